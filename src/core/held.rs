@@ -15,21 +15,23 @@ use std::time::Duration;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
-use crate::core::class::Reason;
 use crate::core::envelope::Envelope;
 use crate::core::guard::{KeyHash, Version, fingerprint};
 use crate::core::lane::{Disposition, Settled};
-use crate::core::position::{Offset, Origin};
-use crate::core::state::{Blocker, Blockers, DeadPredecessor};
+use crate::core::position::Offset;
+use crate::core::state::Blockers;
+use blocking::step;
+use gaps::Gaps;
+
+mod blocking;
+mod gaps;
 
 /// Everything that is held in a task, and what holds its keys up.
 #[derive(Debug)]
 pub(crate) struct Held {
     keys: HashMap<KeyHash, OfKey, FixedState>,
-    /// When the gaps of held records are over at the earliest, by the task's clock.
-    dues: BTreeSet<(Duration, KeyHash, i64)>,
-    /// Held records whose gap is over once the source is read as far as it was when that was asked for.
-    closing: BTreeMap<(KeyHash, i64), Option<Offset>>,
+    /// The gaps before held versions.
+    pub(crate) gaps: Gaps,
     /// Keys of which a record may be released.
     ready: BTreeSet<KeyHash>,
     /// Keys with as many records behind them as may be; those that are in the window then are held all the same.
@@ -59,10 +61,6 @@ pub(crate) struct HeldRecord {
     pub(crate) envelope: Arc<Envelope>,
     /// The [`fingerprint`] of its value.
     pub(crate) tag: u64,
-    /// When its gap is over at the earliest, by the task's clock.
-    pub(crate) due: Duration,
-    /// Its gap is over.
-    pub(crate) over: bool,
 }
 
 /// How far a held record has come.
@@ -90,11 +88,6 @@ impl OfKey {
         self.records.is_empty() && self.blockers.is_empty() && self.committed.is_empty()
     }
 
-    /// Whether a record waits in a tier.
-    pub(crate) fn waits(&self, origin: &Origin) -> bool {
-        self.blockers.waiting.iter().any(|blocker| blocker.origin == *origin)
-    }
-
     /// Whether anything is held that is not released.
     pub(crate) fn holds(&self) -> bool {
         // They are released in the order of their places.
@@ -107,56 +100,14 @@ impl OfKey {
         self.records.last_key_value().map_or(0, |(last, _)| last.saturating_add(1))
     }
 
-    /// Whether a version that could fill the gap between the newest applied one and this one waits in a tier.
+    /// Whether the gap between the newest applied version and this one may still close by what is there: one in between waits for
+    /// its retry, or the next one is on its way. Any other that is held or put aside waits itself, and all would wait for ever.
     pub(crate) fn awaits(&self, newest: Option<Version>, version: Version) -> bool {
         let missing = |found: Version| newest.is_none_or(|newest| found > newest) && found < version;
+        let is_there =
+            |Version(next)| self.records.contains_key(&next) || self.blockers.aside.contains(&next);
         self.blockers.waiting.iter().any(|blocker| blocker.version.is_some_and(missing))
-    }
-}
-
-/// What a record that is settled makes of what holds its key up.
-pub(crate) fn step(blockers: &mut Blockers, settled: &Settled) {
-    let envelope = &*settled.envelope;
-    match &settled.fate {
-        Disposition::Retry { .. } => {
-            let origin = &envelope.origin;
-            if blockers.waiting.iter().all(|blocker| blocker.origin != *origin) {
-                let (origin, version) = (origin.clone(), envelope.version);
-                blockers.waiting.push(Blocker { origin, version });
-            }
-        }
-        // It waits on as it waited.
-        Disposition::Hop { .. } if settled.judged.is_none() => {}
-        Disposition::Obeyed(_) => {}
-        // A version for which there was no room is waited for no more than one that is held: it waits itself.
-        Disposition::Hop { .. }
-        | Disposition::Emit(_)
-        | Disposition::DeadLetter(_)
-        | Disposition::Drop(_)
-        | Disposition::Hold { .. } => {
-            blockers.waiting.retain(|blocker| blocker.origin != envelope.origin);
-        }
-    }
-    if let Some(dead) = &settled.dead {
-        blockers.dead = Some((**dead).clone());
-        return;
-    }
-    let done = |dead: &DeadPredecessor| match &settled.fate {
-        // Applied, or skipped.
-        Disposition::Emit(_) | Disposition::Obeyed(_) => {
-            dead.version.is_some() && dead.version <= envelope.version
-        }
-        Disposition::DeadLetter(verdict) if verdict.reason == Reason::PredecessorDead => {
-            dead.followed_to.is_some() && dead.followed_to == settled.held
-        }
-        Disposition::DeadLetter(_)
-        | Disposition::Retry { .. }
-        | Disposition::Hop { .. }
-        | Disposition::Hold { .. }
-        | Disposition::Drop(_) => false,
-    };
-    if blockers.dead.as_ref().is_some_and(done) {
-        blockers.dead = None;
+            || newest.and_then(Version::next).is_some_and(is_there)
     }
 }
 
@@ -164,8 +115,7 @@ impl Held {
     pub(crate) fn new(seed: u64, per_key: Option<usize>) -> Self {
         Self {
             keys: HashMap::with_hasher(FixedState::with_seed(seed)),
-            dues: BTreeSet::new(),
-            closing: BTreeMap::new(),
+            gaps: Gaps::default(),
             ready: BTreeSet::new(),
             full: BTreeSet::new(),
             per_key,
@@ -177,14 +127,10 @@ impl Held {
     /// A record that stands in the state topic.
     pub(crate) fn restore(&mut self, key: KeyHash, place: i64, envelope: Envelope, due: Option<Duration>) {
         let tag = fingerprint(envelope.value.as_deref());
-        self.dues.extend(due.map(|due| (due, key, place)));
-        let record = HeldRecord {
-            stage: HeldStage::Held,
-            envelope: Arc::new(envelope),
-            tag,
-            due: due.unwrap_or_default(),
-            over: false,
-        };
+        if let Some(due) = due {
+            self.gaps.open((key, place), due);
+        }
+        let record = HeldRecord { stage: HeldStage::Held, envelope: Arc::new(envelope), tag };
         self.bytes = self.bytes.saturating_add(weight_of(&record.envelope));
         self.keys.entry(key).or_default().records.insert(place, record);
         self.ready.insert(key);
@@ -208,17 +154,17 @@ impl Held {
         if let Disposition::Hold { place, due } = settled.fate {
             let tag = fingerprint(settled.envelope.value.as_deref());
             let envelope = Arc::clone(&settled.envelope);
-            let record = HeldRecord { stage: HeldStage::Settled, envelope, tag, due, over: false };
+            let record = HeldRecord { stage: HeldStage::Settled, envelope, tag };
             self.bytes = self.bytes.saturating_add(weight_of(&record.envelope));
             let of_key = self.keys.entry(key).or_default();
             if let Some(before) = of_key.records.insert(place, record) {
                 self.forget_record(key, place, &before);
             }
             if counts {
-                self.dues.insert((due, key, place));
+                self.gaps.open((key, place), due);
             }
         }
-        let waits = matches!(settled.fate, Disposition::Retry { .. });
+        let waits = matches!(settled.fate, Disposition::Retry { .. } | Disposition::Hop { .. });
         if waits || settled.dead.is_some() || self.keys.contains_key(&key) {
             step(&mut self.keys.entry(key).or_default().blockers, settled);
             self.prune(key);
@@ -287,8 +233,7 @@ impl Held {
 
     /// A record is held no more.
     fn forget_record(&mut self, key: KeyHash, place: i64, record: &HeldRecord) {
-        self.dues.remove(&(record.due, key, place));
-        self.closing.remove(&(key, place));
+        self.gaps.forget((key, place));
         self.bytes = self.bytes.saturating_sub(weight_of(&record.envelope));
     }
 
@@ -326,14 +271,12 @@ impl Held {
     /// What of a key is to be released next: `next` is the version that it may be, where the guard counts.
     pub(crate) fn next_of(&self, key: KeyHash, counts: bool, next: Option<Version>) -> Option<Next> {
         let of_key = self.keys.get(&key)?;
-        let mut held = of_key.records.iter().filter(|(_, record)| record.stage == HeldStage::Held);
         if counts {
-            let (place, record) = held.next()?;
-            let is_next = next.is_none_or(|next| *place <= next.0);
-            if is_next || record.over {
-                return Some(Next::Turn(*place));
-            }
-            return held.find(|(_, record)| record.over).map(|(place, _)| Next::Turn(*place));
+            let is_held =
+                |place: &i64| of_key.records.get(place).is_some_and(|record| record.stage == HeldStage::Held);
+            let mut due = of_key.records.range(..=next.map_or(i64::MAX, |next| next.0));
+            let first = due.find(|(_, record)| record.stage == HeldStage::Held).map(|(place, _)| *place);
+            return first.or_else(|| self.gaps.over(key).find(is_held)).map(Next::Turn);
         }
         // Strictly one after another: the first must be committed before any other can be released.
         let is_first = |record: &HeldRecord| !matches!(record.stage, HeldStage::Released(_));
@@ -370,66 +313,9 @@ impl Held {
         }
     }
 
-    /// The gap of a record was over, and is not any more: what could fill it waits again.
-    pub(crate) fn reopen(&mut self, key: KeyHash, place: i64, due: Duration) {
-        if let Some(record) = self.record(key, place).filter(|record| record.over) {
-            record.over = false;
-            self.set_due(key, place, due);
-        }
-    }
-
     /// Whether as many records as may be are held behind a key, and the source must wait.
     pub(crate) fn is_full(&self) -> bool {
         !self.full.is_empty()
-    }
-
-    /// When the first gap may be over.
-    pub(crate) fn first_due(&self) -> Option<Duration> {
-        self.dues.first().map(|(due, ..)| *due)
-    }
-
-    /// Takes a record whose gap may be over at `now`.
-    pub(crate) fn pop_due(&mut self, now: Duration) -> Option<(KeyHash, i64)> {
-        let (due, key, place) = self.dues.first().copied().filter(|(due, ..)| *due <= now)?;
-        self.dues.remove(&(due, key, place));
-        Some((key, place))
-    }
-
-    /// The gap of a record is over at `due` at the earliest.
-    pub(crate) fn set_due(&mut self, key: KeyHash, place: i64, due: Duration) {
-        if let Some(record) = self.record(key, place) {
-            record.due = due;
-            self.dues.insert((due, key, place));
-        }
-    }
-
-    /// The gap of a record is over once the source is read as far as it is now.
-    pub(crate) fn closes(&mut self, key: KeyHash, place: i64) {
-        self.closing.insert((key, place), None);
-    }
-
-    /// Whether a gap waits for the end of the source to be known.
-    pub(crate) fn needs_end(&self) -> bool {
-        self.closing.values().any(Option::is_none)
-    }
-
-    /// The end of the source now.
-    pub(crate) fn found_end(&mut self, end: Offset) {
-        self.closing.values_mut().for_each(|behind| *behind = behind.or(Some(end)));
-    }
-
-    /// The source is read up to `next`: the gaps that are over with that.
-    pub(crate) fn close_up_to(&mut self, next: Offset) -> Vec<(KeyHash, i64)> {
-        let over = |behind: &Option<Offset>| behind.is_some_and(|behind| behind <= next);
-        self.closing.extract_if(.., |_, behind| over(behind)).map(|(record, _)| record).collect()
-    }
-
-    /// The gap of a record is over.
-    pub(crate) fn is_over(&mut self, key: KeyHash, place: i64) {
-        if let Some(record) = self.record(key, place) {
-            record.over = true;
-            self.ready.insert(key);
-        }
     }
 }
 

@@ -184,6 +184,14 @@ impl OrderPolicy {
         }
     }
 
+    /// How long a version waits for those before it, where versions are counted.
+    pub const fn gap_timeout(&self) -> Option<Duration> {
+        match &self.guard {
+            Guard::Contiguous(rules) => Some(rules.gap_timeout),
+            Guard::None | Guard::Latest(_) => None,
+        }
+    }
+
     /// Whether what is known of keys is kept in the state topic, and must be known before a record is handled.
     pub const fn keeps_state(&self) -> bool {
         self.is_guarded() || self.holds()

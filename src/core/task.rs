@@ -80,8 +80,6 @@ pub(crate) struct Guarded {
     pub(crate) clock_timed: bool,
     /// Whether the worker holds as many bytes as it may.
     pub(crate) is_full: bool,
-    /// Whether the end of the source is being asked for.
-    pub(crate) finds_end: bool,
     /// When the timer of gaps wakes.
     pub(crate) wakes_at: Option<Monotonic>,
 }
@@ -127,7 +125,8 @@ impl Guarded {
         let mut held = Held::new(seed, (mode == Mode::Arrival).then_some(order.held.per_key));
         if mode.holds() {
             for ((key, place), HeldRecord { envelope, due }) in records {
-                let due = (mode == Mode::Count).then_some(due);
+                // The timeout may have been shortened since.
+                let due = order.gap_timeout().map(|timeout| due.min(clock.saturating_add(timeout)));
                 held.restore(versions.hash(&key), place, envelope, due);
             }
             for (key, blockers) in blockers {
@@ -144,7 +143,6 @@ impl Guarded {
             is_full: false,
             clock_due: false,
             clock_timed: false,
-            finds_end: false,
             wakes_at: None,
         }
     }

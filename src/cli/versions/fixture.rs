@@ -92,7 +92,7 @@ impl Log {
             version: Some(Version(version)),
             followed_to: None,
         });
-        let blockers = Blockers { waiting: waiting.iter().map(waits).collect(), dead };
+        let blockers = Blockers { waiting: waiting.iter().map(waits).collect(), dead, ..Blockers::default() };
         self.raw(partition, blockers_key(key.as_bytes()), Some(blockers.to_bytes()))
     }
 

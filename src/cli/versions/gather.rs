@@ -82,12 +82,12 @@ impl OfKey {
 
     /// Whether something of it is held or waits in a tier.
     pub(super) fn holds(&self) -> bool {
-        !self.held.is_empty() || !self.blockers.waiting.is_empty()
+        !self.held.is_empty() || self.blockers.in_tiers()
     }
 
     /// Since when something of it is held or waits.
     pub(super) fn since(&self) -> Option<Timestamp> {
-        let waiting = self.blocked_since.filter(|_| !self.blockers.waiting.is_empty());
+        let waiting = self.blocked_since.filter(|_| self.blockers.in_tiers());
         self.held.values().map(|held| held.since).chain(waiting).min()
     }
 }

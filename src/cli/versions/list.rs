@@ -89,7 +89,12 @@ impl List {
                     key_base64: words::base64(key),
                     partition: partition.0,
                     held: of_key.held.len(),
-                    waiting: of_key.blockers.waiting.len(),
+                    waiting: of_key
+                        .blockers
+                        .aside
+                        .iter()
+                        .map(|run| run.size_hint().0)
+                        .fold(of_key.blockers.waiting.len(), usize::saturating_add),
                     since: since.map_or(0, Timestamp::as_millis),
                     gap_left_ms: due.map(|due| millis(due.saturating_sub(clock))),
                 }

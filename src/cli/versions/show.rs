@@ -67,6 +67,9 @@ struct ShownKey {
     partition: i32,
     applied: Option<ShownApplied>,
     waiting: Vec<ShownOrigin>,
+    /// Runs of versions, first and last, that wait in a tier for want of room.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    aside: Vec<(i64, i64)>,
     dead: Option<ShownOrigin>,
     held: Vec<ShownHeld>,
     unreadable: Vec<String>,
@@ -162,6 +165,7 @@ impl ShownKey {
             partition: partition.0,
             applied: of_key.applied.as_ref().map(ShownApplied::of),
             waiting: waiting.map(|Blocker { origin: of, version }| origin(of, *version)).collect(),
+            aside: of_key.blockers.aside.iter().map(|run| (*run.start(), *run.end())).collect(),
             dead: dead.map(|DeadPredecessor { origin: of, version, .. }| origin(of, *version)),
             held: of_key
                 .held
@@ -192,6 +196,13 @@ impl ShownKey {
             |version: Option<i64>| version.map(|version| format!("version {version}, ")).unwrap_or_default();
         for ShownOrigin { origin, version: of } in &self.waiting {
             writeln!(out, "  waits    {}{origin}, in a tier", version(*of))?;
+        }
+        for run in &self.aside {
+            writeln!(
+                out,
+                "  aside    {}, in a tier until there is room behind the key",
+                why::run_in_words(*run)
+            )?;
         }
         if let Some(ShownOrigin { origin, version: of }) = &self.dead {
             writeln!(out, "  dead     {}dead letter {origin}#1", version(*of))?;

@@ -23,6 +23,13 @@ pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
 pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
     let Guard::Contiguous(rules) = &order.guard else { return None };
     let (first, next) = (*of_key.held.first_key_value()?.0, next(rules, of_key)?);
+    // What is put aside has come, too.
+    let first = of_key
+        .blockers
+        .aside
+        .overlapping(next.0..=i64::MAX)
+        .next()
+        .map_or(first, |run| first.min(*run.start()));
     let waits = !of_key.blockers.waiting.is_empty();
     Version(first).before().filter(|before| *before >= next && !waits)
 }
@@ -60,11 +67,13 @@ fn by_count(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
     let waiting = waiting.map(|Blocker { origin, version }| {
         format!("version {} waits in a tier ({origin})", version.unwrap_or(Version(0)))
     });
+    let aside = of_key.blockers.aside.overlapping(next..=place.saturating_sub(1)).take(TOLD);
+    let aside = aside.map(|run| format!("{} put aside in a tier", run_in_words((*run.start(), *run.end()))));
     let dead = of_key.blockers.dead.iter().filter(|dead| is_before(dead.version));
     let dead = dead.map(|DeadPredecessor { origin, version, .. }| {
         format!("version {} is the dead letter {origin}#1", version.unwrap_or(Version(0)))
     });
-    [versions].into_iter().chain(waiting).chain(dead).collect::<Vec<_>>().join("; ")
+    [versions].into_iter().chain(waiting).chain(aside).chain(dead).collect::<Vec<_>>().join("; ")
 }
 
 /// The runs of versions from `next` to the one before `place` that are not held.
@@ -80,7 +89,7 @@ fn missing(held: &BTreeMap<i64, HeldAt>, next: i64, place: i64) -> Vec<(i64, i64
     runs
 }
 
-fn run_in_words((first, last): (i64, i64)) -> String {
+pub(super) fn run_in_words((first, last): (i64, i64)) -> String {
     if first == last { first.to_string() } else { format!("{first} to {last}") }
 }
 
@@ -173,6 +182,16 @@ mod tests {
         let words = "versions 11 to 12 are missing; version 11 waits in a tier (orders/0/4); version 12 is the dead letter \
                      orders/0/5#1";
         assert_eq!(held(&counting(First::Any), &of_key, 13), words);
+    }
+
+    #[test]
+    fn what_is_put_aside_is_named_and_not_proposed_to_be_skipped() {
+        let (any, mut of_key) = (counting(First::Any), key(Some(10), &[15]));
+        of_key.blockers.aside.insert(13..=14);
+        assert_eq!(held(&any, &of_key, 15), "versions 11 to 14 are missing; 13 to 14 put aside in a tier");
+        assert_eq!(skips_to(&any, &of_key), Some(Version(12)));
+        of_key.blockers.aside.insert(11..=11);
+        assert_eq!(skips_to(&any, &of_key), None);
     }
 
     #[test]

@@ -11,6 +11,9 @@ use xxhash_rust::xxh3::xxh3_64;
 pub struct KeyHash(NonZero<u128>);
 
 impl KeyHash {
+    /// None is less.
+    pub(crate) const MIN: Self = Self(NonZero::<u128>::MIN);
+
     /// The first `count` bits, as a number.
     pub(super) fn first_bits(self, count: u32) -> usize {
         let bits = self.0.get().checked_shr(u128::BITS.saturating_sub(count)).unwrap_or(0);

@@ -20,7 +20,7 @@ const MOST_ATTEMPTS: u32 = 1_000_000;
 const LONGEST_ID: usize = 512;
 /// How far a due time may lie past timestamp and deadline: the hop of a longest tier on top.
 const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
-/// How far ahead of its origin a record may be due that was never attempted.
+/// How far ahead of its origin, or of its copy where that is later, a record may be due that was never attempted.
 const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A record that waited in a tier.
@@ -69,7 +69,7 @@ pub fn read_waiting(record: &Record, longest: Duration) -> Result<Waiting, BadCo
     let envelope = read_held(record)?;
     let due = control.required(&name::DUE, time)?;
     let latest = match envelope.life.executions {
-        0 => envelope.origin_timestamp.plus(LONGEST_WAIT),
+        0 => envelope.origin_timestamp.max(record.timestamp).plus(LONGEST_WAIT),
         _ => record.timestamp.plus(longest).plus(DUE_SLACK),
     };
     if due > latest {

@@ -80,8 +80,11 @@ impl Processor {
         }
         let follow = self.policy.order.parks() == Some(OnExhausted::Follow)
             && verdict.reason != Reason::PredecessorDead;
-        let (last, _) = of_key?.records.last_key_value().filter(|_| follow)?;
-        (held.is_none_or(|held| held < *last)).then(|| dead(Some(*last)))?
+        let of_key = of_key.filter(|_| follow)?;
+        let (last, _) = of_key.records.last_key_value()?;
+        // What arrives behind parked records and dies at once is nobody's predecessor.
+        let waited = || of_key.blockers.waits(&envelope.origin) || of_key.committed.waits(&envelope.origin);
+        held.map_or_else(waited, |held| held < *last).then(|| dead(Some(*last)))?
     }
 
     /// Adds what holds keys up, once a transaction that takes these records is committed, to its writes.
@@ -125,7 +128,7 @@ impl Processor {
 
 /// Whether a transaction notes what the clock of a task shows: where something goes by it, with whatever is committed.
 pub(super) fn notes_clock(guarded: &Guarded, takes: bool) -> bool {
-    guarded.clock_due || takes && guarded.held.first_due().is_some()
+    guarded.clock_due || takes && guarded.held.gaps.first_due().is_some()
 }
 
 /// What committed records of a task change of their keys is applied. R5: none of them takes its key back.

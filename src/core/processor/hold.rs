@@ -113,7 +113,7 @@ impl Processor {
             && guarded.clock.set(runs, now.mono)
         {
             guarded.wakes_at = None;
-            guarded.clock_due = !runs && may_note && guarded.held.first_due().is_some();
+            guarded.clock_due = !runs && may_note && guarded.held.gaps.first_due().is_some();
             if guarded.clock_due {
                 self.pace.hinted.insert(partition);
             }
@@ -126,7 +126,7 @@ impl Processor {
         let Some(task) = self.tasks.get_mut(&partition) else { return };
         let Some(guarded) = task.guarded.as_deref_mut() else { return };
         guarded.clock_timed = false;
-        if guarded.clock.runs() && guarded.held.first_due().is_some() {
+        if guarded.clock.runs() && guarded.held.gaps.first_due().is_some() {
             guarded.clock_due = true;
             self.pace.hinted.insert(partition);
         }
@@ -140,7 +140,7 @@ impl Processor {
         let Some(guarded) = task.guarded.as_deref_mut().filter(|guarded| guarded.mode == Mode::Count) else {
             return;
         };
-        let Some(at) = guarded.held.first_due().and_then(|due| guarded.clock.when(due)) else { return };
+        let Some(at) = guarded.held.gaps.first_due().and_then(|due| guarded.clock.when(due)) else { return };
         if !guarded.clock_timed {
             guarded.clock_timed = true;
             self.timers.insert((now.mono.plus(NOTE_EVERY), Timer::Clock(partition, epoch)));
@@ -163,8 +163,7 @@ impl Processor {
     pub(super) fn found_end(&mut self, partition: Partition, epoch: Epoch, end: Offset) {
         let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
         if let Some(guarded) = task.guarded.as_deref_mut() {
-            guarded.finds_end = false;
-            guarded.held.found_end(end);
+            guarded.held.gaps.found_end(end);
             self.touched.insert(partition);
         }
     }
@@ -181,21 +180,17 @@ impl Processor {
             return;
         };
         let clock = guarded.clock.at(now.mono);
-        while let Some((key, place)) = guarded.held.pop_due(clock) {
-            guarded.held.closes(key, place);
-        }
-        for (key, place) in guarded.held.close_up_to(read_to.unwrap_or(Offset(0))) {
+        for (key, place) in guarded.held.gaps.close_up_to(read_to.unwrap_or(Offset(0))) {
             let newest = guarded.newest(key, (Lane::Held, Offset(i64::MAX))).0;
             let applied = newest.map(|newest| newest.version);
             let of_key = guarded.held.get(key);
             if of_key.is_some_and(|of_key| of_key.awaits(applied, Version(place))) {
-                guarded.held.set_due(key, place, clock.saturating_add(rules.gap_timeout));
+                guarded.held.gaps.open((key, place), clock.saturating_add(rules.gap_timeout));
             } else {
-                guarded.held.is_over(key, place);
+                guarded.held.look_at(key);
             }
         }
-        if guarded.held.needs_end() && !guarded.finds_end {
-            guarded.finds_end = true;
+        if guarded.held.gaps.ask(clock) {
             self.actions.push_back(Action::FindEnd { partition, epoch });
         }
         self.time_gaps(partition, now);

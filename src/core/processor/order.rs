@@ -17,7 +17,7 @@ use crate::core::guard::{Entry, KeyHash, Version, fingerprint};
 use crate::core::held::{HeldRecord, HeldStage, OfKey};
 use crate::core::lane::{Disposition, Pending, Stage};
 use crate::core::outcome::Verdict;
-use crate::core::policy::{Contiguous, Guard, Latest, OrderPolicy, Policy};
+use crate::core::policy::{Contiguous, Guard, Latest, Policy};
 use crate::core::position::{Lane, TierIndex};
 use crate::core::task::{Guarded, Mode};
 use crate::core::time::Now;
@@ -74,8 +74,12 @@ impl Processor {
             }
             Decision::Returns(place) => {
                 guarded.held.unrelease(key, place);
-                let due = guarded.clock.at(now.mono).saturating_add(gap_timeout(&policy.order));
-                guarded.held.reopen(key, place, due);
+                if let Some(timeout) = policy.order.gap_timeout()
+                    && guarded.held.gaps.is_over((key, place))
+                {
+                    // What could fill it waits again.
+                    guarded.held.gaps.open((key, place), guarded.clock.at(now.mono).saturating_add(timeout));
+                }
                 self.leave_window(id);
                 return Turn::Passed;
             }
@@ -83,7 +87,7 @@ impl Processor {
         };
         pending.judged = Some(Box::new(pending.envelope.life.clone()));
         let hops = matches!(fate, Disposition::Hop { .. });
-        if hops && pending.envelope.gap_due.is_none() {
+        if hops && guarded.mode == Mode::Count && pending.envelope.gap_due.is_none() {
             // Its gap goes on where it waits.
             let due = due_of(&policy, guarded, &pending, now);
             Arc::make_mut(&mut pending.envelope).gap_due = Some(due);
@@ -152,7 +156,9 @@ fn parked(
     if let Some(place) = pending.held {
         return (!of_key.blockers.waiting.is_empty()).then_some(Decision::Returns(place));
     }
-    if of_key.waits(&pending.envelope.origin) || (of_key.blockers.waiting.is_empty() && !of_key.holds()) {
+    if of_key.blockers.waits(&pending.envelope.origin)
+        || (of_key.blockers.waiting.is_empty() && !of_key.holds())
+    {
         return None;
     }
     let hold = Disposition::Hold { place: of_key.next_place(), due: Duration::ZERO };
@@ -237,11 +243,10 @@ fn deferred(
     let is_awaited = || of_key.is_some_and(|of_key| of_key.awaits(applied, version));
     let held = |place: i64| of_key.and_then(|of_key| of_key.records.get(&place));
     if let Some(place) = pending.held {
-        return match held(place) {
-            Some(record) if record.over && !is_awaited() => {
-                dead(Reason::VersionGap, gap(newest, of_key, version))
-            }
-            Some(_) | None => Decision::Returns(place),
+        return if guarded.held.gaps.is_over((key, place)) && !is_awaited() {
+            dead(Reason::VersionGap, gap(newest, of_key, version))
+        } else {
+            Decision::Returns(place)
         };
     }
     let is_held = |record: &&HeldRecord| !matches!(record.stage, HeldStage::Released(_));
@@ -260,16 +265,9 @@ fn deferred(
     ends(Disposition::Hold { place: version.0, due: due_of(policy, guarded, pending, now) })
 }
 
-fn gap_timeout(order: &OrderPolicy) -> Duration {
-    match &order.guard {
-        Guard::Contiguous(Contiguous { gap_timeout, .. }) => *gap_timeout,
-        Guard::None | Guard::Latest(_) => Duration::ZERO,
-    }
-}
-
 /// When the gap before a record is over at the earliest, by the clock of its task.
 fn due_of(policy: &Policy, guarded: &Guarded, pending: &Pending, now: Now) -> Duration {
-    let latest = guarded.clock.at(now.mono).saturating_add(gap_timeout(&policy.order));
+    let latest = guarded.clock.at(now.mono).saturating_add(policy.order.gap_timeout().unwrap_or_default());
     pending.envelope.gap_due.map_or(latest, |due| due.min(latest))
 }
 

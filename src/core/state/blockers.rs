@@ -1,6 +1,7 @@
 //! The entry of what holds the records of a key up: those of it that wait in tiers, and one that is dead.
 
 use bytes::{BufMut, Bytes, BytesMut};
+use rangemap::RangeInclusiveSet;
 
 use super::{Rest, put_part};
 use crate::core::guard::Version;
@@ -8,8 +9,10 @@ use crate::core::position::{Offset, Origin, Partition, TopicName};
 
 /// The kind of what holds a key up.
 pub(super) const BLOCKERS: &[u8] = b"b";
-/// The only format of it so far.
-const BLOCKERS_FORMAT: u8 = 1;
+/// Its format where nothing is put aside.
+const PLAIN: u8 = 1;
+/// The same, and then the runs of versions that are put aside.
+const WITH_ASIDE: u8 = 2;
 
 /// What holds the records of a key up.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -18,6 +21,8 @@ pub struct Blockers {
     pub waiting: Vec<Blocker>,
     /// The last of its records that ended as a dead letter while others were held behind it, as long as that matters to those.
     pub dead: Option<DeadPredecessor>,
+    /// Its versions that wait in a tier since there was no room to hold them. Of very many runs the last ones are joined.
+    pub aside: RangeInclusiveSet<i64>,
 }
 
 /// A record that waits in a tier.
@@ -50,14 +55,24 @@ pub fn blockers_key(order_key: &[u8]) -> Bytes {
 
 impl Blockers {
     /// Whether nothing holds the key up.
-    pub const fn is_empty(&self) -> bool {
-        self.waiting.is_empty() && self.dead.is_none()
+    pub fn is_empty(&self) -> bool {
+        !self.in_tiers() && self.dead.is_none()
+    }
+
+    /// Whether any record of the key is in a tier.
+    pub fn in_tiers(&self) -> bool {
+        !(self.waiting.is_empty() && self.aside.is_empty())
+    }
+
+    /// Whether this record waits for its retry.
+    pub fn waits(&self, origin: &Origin) -> bool {
+        self.waiting.iter().any(|blocker| blocker.origin == *origin)
     }
 
     /// The value of its entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut to = BytesMut::new();
-        to.put_u8(BLOCKERS_FORMAT);
+        to.put_u8(if self.aside.is_empty() { PLAIN } else { WITH_ASIDE });
         to.put_u32(u32::try_from(self.waiting.len()).unwrap_or(u32::MAX));
         for Blocker { origin, version } in &self.waiting {
             put_origin(&mut to, origin);
@@ -69,12 +84,19 @@ impl Blockers {
             put_number(&mut to, version.map(|version| version.0));
             put_number(&mut to, *followed_to);
         }
+        if !self.aside.is_empty() {
+            to.put_u32(u32::try_from(self.aside.len()).unwrap_or(u32::MAX));
+            for run in self.aside.iter() {
+                to.put_i64(*run.start());
+                to.put_i64(*run.end());
+            }
+        }
         to.freeze()
     }
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [BLOCKERS_FORMAT] = rest.array()? else { return None };
+        let [format @ (PLAIN | WITH_ASIDE)] = rest.array()? else { return None };
         let count = u32::from_be_bytes(rest.array()?);
         let mut waiting = Vec::new();
         for _ in 0..count {
@@ -90,7 +112,13 @@ impl Blockers {
             }),
             [_] => return None,
         };
-        rest.0.is_empty().then_some(Self { waiting, dead })
+        let runs = if format == WITH_ASIDE { u32::from_be_bytes(rest.array()?) } else { 0 };
+        let run = |_| {
+            let (first, last) = (i64::from_be_bytes(rest.array()?), i64::from_be_bytes(rest.array()?));
+            (first <= last).then_some(first..=last)
+        };
+        let aside = (0..runs).map(run).collect::<Option<_>>()?;
+        rest.0.is_empty().then_some(Self { waiting, dead, aside })
     }
 }
 

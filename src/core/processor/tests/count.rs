@@ -352,3 +352,59 @@ fn another_key_goes_on_while_one_waits_for_its_version() {
     guarding.run(echo);
     assert_eq!(guarding.effects(), [7]);
 }
+
+/// With room for one record behind the key, and version 10 applied.
+fn with_room_for_one() -> Guarding {
+    let mut policy = contiguous(GAP);
+    policy.order.held.per_key = 1;
+    let mut guarding = Guarding::new(policy);
+    guarding.apply(10);
+    guarding
+}
+
+#[test]
+fn a_gap_is_not_over_while_the_next_version_waits_in_a_tier_for_want_of_room() {
+    let mut guarding = with_room_for_one();
+    arrive(&mut guarding, [13, 12, 11]);
+    guarding.take_over();
+    guarding.worker.wait(GAP * 2_000);
+    guarding.run(echo);
+    guarding.comes_back(2);
+    guarding.run(echo);
+    assert_eq!((guarding.effects(), guarding.dead()), (vec![11, 12, 13], vec![]));
+    assert!(guarding.keys().blockers.is_empty());
+}
+
+#[test]
+fn a_version_from_years_ago_may_wait_in_a_tier_for_want_of_room() {
+    let mut guarding = with_room_for_one();
+    guarding.worker.skew = 2 * 366 * 24 * 3_600_000;
+    arrive(&mut guarding, [12, 13, 11]);
+    guarding.comes_back(2);
+    guarding.run(echo);
+    assert_eq!((guarding.effects(), guarding.dead()), (vec![11, 12, 13], vec![]));
+}
+
+#[test]
+fn an_end_of_the_source_ends_no_gap_that_was_due_after_it_was_asked_for() {
+    let mut guarding = from_ten();
+    arrive(&mut guarding, [12]);
+    guarding.worker.wait(10_000);
+    arrive(&mut guarding, [14]);
+    guarding.worker.wait(GAP * 1_000 - 5_000);
+    guarding.worker.wait(10_000);
+    guarding.answer_ends();
+    guarding.commit_all();
+    assert_eq!(guarding.held(), [14]);
+}
+
+#[test]
+fn a_gap_timeout_that_was_shortened_holds_for_what_is_held_already() {
+    let mut guarding = from_ten();
+    arrive(&mut guarding, [12]);
+    guarding.policy = contiguous(5);
+    guarding.take_over();
+    guarding.worker.wait(6_000);
+    guarding.run(echo);
+    assert_eq!(guarding.dead(), [("version-gap".to_owned(), 1)]);
+}

@@ -239,3 +239,30 @@ fn a_record_without_a_key_is_a_dead_letter() {
     guarding.run(whence);
     assert_eq!(guarding.dead(), [("no-key".to_owned(), 0)]);
 }
+
+#[test]
+fn a_later_record_that_is_dead_takes_nothing_along_that_was_parked_before_it() {
+    let mut guarding = parked(OnExhausted::Follow);
+    guarding.fetch(Lane::Source, Record { unnamed_headers: 1, ..record(4, "k") });
+    guarding.run(whence);
+    guarding.comes_back(0);
+    guarding.run(whence);
+    assert_eq!(guarding.dead(), [("bad-header-name".to_owned(), 4)]);
+    assert_eq!(guarding.effects(), [0, 1, 2, 3]);
+}
+
+/// 1. the record that three are parked behind succeeds, and so do they,
+/// 2. its output is refused: it is dead, and nothing is left that could follow it,
+/// 3. later records are parked at the places that those had.
+#[test]
+fn a_dead_record_takes_nothing_along_that_is_parked_after_its_death() {
+    let mut guarding = parked(OnExhausted::Follow);
+    guarding.comes_back(0);
+    while let Some(delivery) = guarding.worker.deliveries.first() {
+        guarding.worker.answer(whence(delivery));
+    }
+    guarding.refuse_the_output();
+    guarding.run(whence);
+    arrive(&mut guarding, 2, |_| fails(Class::Transient));
+    assert_eq!((guarding.dead(), guarding.held()), (vec![("too-large".to_owned(), 0)], vec![0]));
+}

@@ -18,6 +18,8 @@ const HELD_KEY: &[u8] = b"\0\0\0\x01h\0\0\0\x02a\0\0\0\0\x08\0\0\0\0\0\0\0\x0c";
 const BLOCKERS: &[u8] = b"\x01\0\0\0\x02\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x64\x01\0\0\0\0\0\0\0\x0b\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x65\0\x01\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x63\x01\0\0\0\0\0\0\0\x0a\x01\0\0\0\0\0\0\0\x07";
 /// Format 1, where nothing is dead.
 const WAITING: &[u8] = b"\x01\0\0\0\x01\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x64\0\0";
+/// Format 2. Written once; never to be changed.
+const ASIDE: &[u8] = b"\x02\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x0c\0\0\0\0\0\0\0\x0e\x7f\xff\xff\xff\xff\xff\xff\xff\x7f\xff\xff\xff\xff\xff\xff\xff";
 const BLOCKERS_KEY: &[u8] = b"\0\0\0\x01b\0\0\0\x02a\0";
 
 /// Format 1. Written once; never to be changed.
@@ -43,11 +45,16 @@ fn blockers() -> Blockers {
             Blocker { origin: origin(101), version: None },
         ],
         dead: Some(DeadPredecessor { origin: origin(99), version: Some(Version(10)), followed_to: Some(7) }),
+        ..Blockers::default()
     }
 }
 
 fn waiting() -> Blockers {
-    Blockers { waiting: vec![Blocker { origin: origin(100), version: None }], dead: None }
+    Blockers { waiting: vec![Blocker { origin: origin(100), version: None }], ..Blockers::default() }
+}
+
+fn aside() -> Blockers {
+    Blockers { aside: [12..=14, i64::MAX..=i64::MAX].into(), ..Blockers::default() }
 }
 
 #[test]
@@ -58,7 +65,7 @@ fn entries_of_keys_are_read_in_every_format_and_written_in_the_newest() {
         assert_eq!(read, Ok(StateEntry::Held { key, place: 12, held: Some(held) }));
         assert_eq!((&held_key(key, 12)[..], &held.to_bytes()[..]), (HELD_KEY, bytes));
     }
-    for (blockers, bytes) in [(blockers(), BLOCKERS), (waiting(), WAITING)] {
+    for (blockers, bytes) in [(blockers(), BLOCKERS), (waiting(), WAITING), (aside(), ASIDE)] {
         assert_eq!((&blockers_key(key)[..], &blockers.to_bytes()[..]), (BLOCKERS_KEY, bytes));
         let read = StateEntry::read(Some(BLOCKERS_KEY), Some(bytes));
         assert_eq!(read, Ok(StateEntry::Blockers { key, blockers: Some(blockers) }));
@@ -80,9 +87,10 @@ fn what_is_cut_or_longer_or_of_another_format_is_told_with_its_key() {
     for (key, whole, words) in [
         (HELD_KEY, HELD, "the record held at `12` behind the key `a\\x00` cannot be read"),
         (BLOCKERS_KEY, BLOCKERS, "what holds the key `a\\x00` up cannot be read"),
+        (BLOCKERS_KEY, ASIDE, "what holds the key `a\\x00` up cannot be read"),
         (CLOCK_KEY, CLOCK, "the clock of the task cannot be read"),
     ] {
-        let other = [&b"\x02"[..], &whole[1..]].concat();
+        let other = [&b"\x7f"[..], &whole[1..]].concat();
         let longer = [whole, b"\0"].concat();
         let cut = (0..whole.len()).map(|length| &whole[..length]);
         for bytes in cut.chain([&other[..], &longer]) {

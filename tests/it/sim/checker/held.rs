@@ -207,7 +207,7 @@ impl Checker {
         Ok(())
     }
 
-    /// R1 of a dead letter that follows another: there is one.
+    /// R1 of a dead letter that follows another: there is one before it.
     fn follows_a_dead_one(&self, cluster: &Cluster, follower: Root) -> bool {
         let key = |root: Root| {
             let original = cluster.log(root.place).at(root.offset)?;
@@ -216,6 +216,7 @@ impl Checker {
         let own = key(follower);
         self.tales.iter().any(|(root, tale)| {
             *root != follower
+                && (root.place != follower.place || root.offset < follower.offset)
                 && root.place.partition == follower.place.partition
                 && tale.state == State::Dead
                 && key(*root) == own
