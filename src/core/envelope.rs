@@ -51,6 +51,15 @@ impl Envelope {
         self.identity.event_id.clone().unwrap_or_else(|| Bytes::from(self.origin.to_string()))
     }
 
+    /// About how many bytes of memory it takes.
+    pub(crate) fn weight(&self) -> usize {
+        /// Everything that has no length of its own.
+        const FIXED: usize = 512;
+        let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
+        let headers = self.foreign.iter().map(|header| length(&header.value).saturating_add(FIXED / 8));
+        headers.chain([length(&self.key), length(&self.value)]).fold(FIXED, usize::saturating_add)
+    }
+
     /// The operation id, the same on every attempt: as configured, else the event id.
     pub fn operation_id(&self) -> Bytes {
         self.identity.operation_id.clone().unwrap_or_else(|| self.event_id())

@@ -77,6 +77,22 @@ pub enum Event {
         /// The end of its partition of the source, records of open transactions included.
         end: Offset,
     },
+    /// Answer to [`Action::Recall`].
+    Recalled {
+        /// The task.
+        partition: Partition,
+        /// The epoch of the action.
+        epoch: Epoch,
+        /// Those of the entries that are there.
+        entries: Vec<Record>,
+    },
+    /// The broker has the records that the open transaction holds behind their keys. Comes before its result.
+    Stored {
+        /// Which transaction.
+        transaction: TransactionId,
+        /// Places in [`Transaction::writes`], with their offsets where the broker told them.
+        offsets: Vec<(usize, Offset)>,
+    },
     /// Answer to [`Action::Handle`].
     Handled {
         /// Which delivery.
@@ -304,6 +320,24 @@ pub enum Action {
         lane: Lane,
         /// The most records to hand over.
         most: usize,
+    },
+    /// Read committed entries of a task's partition of the state topic again. At most one is open per task.
+    Recall {
+        /// The task.
+        partition: Partition,
+        /// Its epoch.
+        epoch: Epoch,
+        /// Where they stand, rising; one at least.
+        offsets: Vec<Offset>,
+    },
+    /// An entry that was recalled is not there: take the task over anew, with what the state topic holds now.
+    BeginAnew {
+        /// The task.
+        partition: Partition,
+        /// Its epoch.
+        epoch: Epoch,
+        /// Where the entry stood.
+        missing: Offset,
     },
     /// Run the handler once.
     Handle(Box<Delivery>),

@@ -19,12 +19,16 @@ use crate::core::envelope::Envelope;
 use crate::core::guard::{KeyHash, Version, fingerprint};
 use crate::core::lane::{Disposition, Settled};
 use crate::core::position::Offset;
-use crate::core::state::Blockers;
+use crate::core::state::{Blockers, HeldEntry};
 use blocking::step;
-use gaps::Gaps;
+use bodies::Bodies;
+use gaps::{Gaps, HeldAt};
+use recall::Recall;
 
 mod blocking;
+mod bodies;
 mod gaps;
+mod recall;
 
 /// Everything that is held in a task, and what holds its keys up.
 #[derive(Debug)]
@@ -38,8 +42,10 @@ pub(crate) struct Held {
     full: BTreeSet<KeyHash>,
     /// How many that is; `None` where nothing must wait for that.
     per_key: Option<usize>,
-    /// About how many bytes the held records take.
-    bytes: usize,
+    /// How many records are held.
+    count: usize,
+    pub(crate) bodies: Bodies,
+    recall: Recall,
     /// The next offset of `Lane::Held`.
     next: Offset,
 }
@@ -58,9 +64,18 @@ pub(crate) struct OfKey {
 #[derive(Clone, Debug)]
 pub(crate) struct HeldRecord {
     pub(crate) stage: HeldStage,
-    pub(crate) envelope: Arc<Envelope>,
+    body: Body,
     /// The [`fingerprint`] of its value.
     pub(crate) tag: u64,
+}
+
+/// Where the bytes of a held record are.
+#[derive(Clone, Debug)]
+enum Body {
+    /// In memory: where its entry stands is not known.
+    Here(Arc<Envelope>),
+    /// At this offset of the state topic, and maybe among the [`Bodies`].
+    At { offset: Offset, weight: usize },
 }
 
 /// How far a held record has come.
@@ -119,19 +134,21 @@ impl Held {
             ready: BTreeSet::new(),
             full: BTreeSet::new(),
             per_key,
-            bytes: 0,
+            count: 0,
+            bodies: Bodies::default(),
+            recall: Recall::default(),
             next: Offset(0),
         }
     }
 
     /// A record that stands in the state topic.
-    pub(crate) fn restore(&mut self, key: KeyHash, place: i64, envelope: Envelope, due: Option<Duration>) {
-        let tag = fingerprint(envelope.value.as_deref());
+    pub(crate) fn restore(&mut self, (key, place): HeldAt, entry: HeldEntry, due: Option<Duration>) {
         if let Some(due) = due {
             self.gaps.open((key, place), due);
         }
-        let record = HeldRecord { stage: HeldStage::Held, envelope: Arc::new(envelope), tag };
-        self.bytes = self.bytes.saturating_add(weight_of(&record.envelope));
+        let HeldEntry { offset, weight, tag, .. } = entry;
+        let record = HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, tag };
+        self.count = self.count.saturating_add(1);
         self.keys.entry(key).or_default().records.insert(place, record);
         self.ready.insert(key);
         self.prune(key);
@@ -153,12 +170,12 @@ impl Held {
     pub(crate) fn settled(&mut self, key: KeyHash, settled: &Settled, counts: bool) {
         if let Disposition::Hold { place, due } = settled.fate {
             let tag = fingerprint(settled.envelope.value.as_deref());
-            let envelope = Arc::clone(&settled.envelope);
-            let record = HeldRecord { stage: HeldStage::Settled, envelope, tag };
-            self.bytes = self.bytes.saturating_add(weight_of(&record.envelope));
+            let body = Body::Here(Arc::clone(&settled.envelope));
+            let record = HeldRecord { stage: HeldStage::Settled, body, tag };
+            self.count = self.count.saturating_add(1);
             let of_key = self.keys.entry(key).or_default();
-            if let Some(before) = of_key.records.insert(place, record) {
-                self.forget_record(key, place, &before);
+            if of_key.records.insert(place, record).is_some() {
+                self.forget_record(key, place);
             }
             if counts {
                 self.gaps.open((key, place), due);
@@ -185,17 +202,17 @@ impl Held {
         (after != *committed).then_some(after)
     }
 
-    /// Takes note of a committed record of a key.
-    pub(crate) fn committed(&mut self, key: KeyHash, settled: &Settled) {
+    /// Takes note of a committed record of a key; `stored` is where its entry stands, if it is held.
+    pub(crate) fn committed(&mut self, key: KeyHash, settled: &Settled, stored: Option<Offset>) {
         // Where a later record has settled what this one began, the key may be forgotten already.
         let of_key = self.keys.entry(key).or_default();
         step(&mut of_key.committed, settled);
         if let Some(place) = settled.held {
             let released = HeldStage::Released(settled.id.offset);
             if of_key.records.get(&place).is_some_and(|record| record.stage == released)
-                && let Some(record) = of_key.records.remove(&place)
+                && of_key.records.remove(&place).is_some()
             {
-                self.forget_record(key, place, &record);
+                self.forget_record(key, place);
             }
         }
         let Some(of_key) = self.keys.get_mut(&key) else { return };
@@ -204,6 +221,10 @@ impl Held {
             && record.stage == HeldStage::Settled
         {
             record.stage = HeldStage::Held;
+            if let Some(offset) = stored {
+                record.body = Body::At { offset, weight: settled.envelope.weight() };
+                self.bodies.keep(offset, Arc::clone(&settled.envelope));
+            }
         }
         self.ready.insert(key);
         self.prune(key);
@@ -224,22 +245,22 @@ impl Held {
     pub(crate) fn unhold(&mut self, key: KeyHash, place: i64) {
         if let Some(of_key) = self.keys.get_mut(&key)
             && of_key.records.get(&place).is_some_and(|record| record.stage == HeldStage::Settled)
-            && let Some(record) = of_key.records.remove(&place)
+            && of_key.records.remove(&place).is_some()
         {
-            self.forget_record(key, place, &record);
+            self.forget_record(key, place);
             self.prune(key);
         }
     }
 
     /// A record is held no more.
-    fn forget_record(&mut self, key: KeyHash, place: i64, record: &HeldRecord) {
+    fn forget_record(&mut self, key: KeyHash, place: i64) {
         self.gaps.forget((key, place));
-        self.bytes = self.bytes.saturating_sub(weight_of(&record.envelope));
+        self.count = self.count.saturating_sub(1);
     }
 
-    /// About how many bytes the held records take.
-    pub(crate) const fn bytes(&self) -> usize {
-        self.bytes
+    /// How many records are held.
+    pub(crate) const fn count(&self) -> usize {
+        self.count
     }
 
     /// Forgets a key that holds nothing up any more, and sees whether there is room behind it.
@@ -291,14 +312,23 @@ impl Held {
         of_key.blockers.waiting.is_empty().then_some(Next::Turn(*place))
     }
 
-    /// Releases a held record: its offset in `Lane::Held`.
-    pub(crate) fn release(&mut self, key: KeyHash, place: i64) -> Option<(Offset, HeldRecord)> {
+    /// Releases a held record: its offset in `Lane::Held`. One that is not in memory is to be [recalled](Self::recall) instead.
+    pub(crate) fn release(&mut self, key: KeyHash, place: i64) -> Option<(Offset, Arc<Envelope>)> {
+        let record = self.keys.get_mut(&key)?.records.get_mut(&place)?;
+        let envelope = match &record.body {
+            Body::Here(envelope) => Arc::clone(envelope),
+            Body::At { offset, .. } => {
+                let Some(envelope) = self.bodies.take(*offset) else {
+                    self.recall.wanted.insert(*offset, (key, place));
+                    return None;
+                };
+                envelope
+            }
+        };
         let offset = self.next;
-        let record = self.record(key, place)?;
         record.stage = HeldStage::Released(offset);
-        let record = record.clone();
         self.next = offset.next();
-        Some((offset, record))
+        Some((offset, envelope))
     }
 
     fn record(&mut self, key: KeyHash, place: i64) -> Option<&mut HeldRecord> {
@@ -317,14 +347,4 @@ impl Held {
     pub(crate) fn is_full(&self) -> bool {
         !self.full.is_empty()
     }
-}
-
-/// About how many bytes a held record takes.
-fn weight_of(envelope: &Envelope) -> usize {
-    /// Everything that has no length of its own.
-    const FIXED: usize = 512;
-    let length = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let headers = envelope.foreign.iter().map(|header| length(&header.value).saturating_add(FIXED / 8));
-    headers.sum::<usize>().saturating_add(length(&envelope.key)).saturating_add(length(&envelope.value))
-        + FIXED
 }

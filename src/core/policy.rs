@@ -306,13 +306,27 @@ pub enum OnExhausted {
 pub struct HeldBounds {
     /// The most records of one key, at least 1.
     pub per_key: usize,
-    /// The most bytes of held records of all tasks of a worker.
+    /// The most bytes of held records that a worker keeps in memory; the rest is read again when it is released.
     pub bytes: usize,
+    /// The most records of all tasks of a worker: each takes memory in the index.
+    pub per_worker: usize,
 }
+
+impl HeldBounds {
+    /// With an index that grows with `bytes`, and is never smaller than by default.
+    pub fn new(per_key: usize, bytes: usize) -> Self {
+        /// About what the index takes for a record, its gap included.
+        const INDEXED: usize = 256;
+        Self { per_key, bytes, per_worker: bytes.max(HELD_BYTES) / INDEXED }
+    }
+}
+
+/// `held-bytes` by default.
+const HELD_BYTES: usize = 64 << 20;
 
 impl Default for HeldBounds {
     fn default() -> Self {
-        Self { per_key: 10_000, bytes: 64 << 20 }
+        Self::new(10_000, HELD_BYTES)
     }
 }
 

@@ -32,6 +32,7 @@ mod obey;
 mod order;
 mod pace;
 mod positions;
+mod recall;
 mod refused;
 mod stale;
 mod suspect;
@@ -169,6 +170,8 @@ impl Processor {
             Event::Absent { lane } => self.is_now(lane, Presence::Absent),
             Event::Present { lane } => self.is_now(lane, Presence::There),
             Event::End { partition, epoch, end } => self.found_end(partition, epoch, end),
+            Event::Recalled { partition, epoch, entries } => self.recalled(partition, epoch, entries),
+            Event::Stored { transaction, offsets } => self.stored(transaction, offsets),
             Event::Handled { delivery, outcome } => self.handled(delivery, outcome, now),
             Event::Transacted { transaction, result } => self.transacted(transaction, result, now),
             Event::ReadBack { transaction, marks } => self.read_back(transaction, &marks, now),

@@ -8,8 +8,8 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use applied::{Applied, applied_key};
 pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
-pub use held::{Held, TaskClock, clock_key, held_key};
-pub use keys::{HeldRecord, Keys};
+pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
+pub use keys::{HeldEntry, Keys};
 
 mod applied;
 mod blockers;

@@ -13,7 +13,7 @@ use crate::core::held::Held;
 use crate::core::lane::{Effect, LaneState, Presence, Settled};
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::{Epoch, Founding, Lane, OffsetRange, Sequence, TierIndex, TopicId};
-use crate::core::state::{HeldRecord, Keys};
+use crate::core::state::Keys;
 use crate::core::time::Monotonic;
 
 /// How far a task has come.
@@ -78,7 +78,7 @@ pub(crate) struct Guarded {
     pub(crate) clock_due: bool,
     /// A timer is set for the next time that it is noted.
     pub(crate) clock_timed: bool,
-    /// Whether the worker holds as many bytes as it may.
+    /// Whether the worker holds as many records as it may.
     pub(crate) is_full: bool,
     /// When the timer of gaps wakes.
     pub(crate) wakes_at: Option<Monotonic>,
@@ -124,10 +124,10 @@ impl Guarded {
         let Keys { versions, held: records, blockers, clock, .. } = keys;
         let mut held = Held::new(seed, (mode == Mode::Arrival).then_some(order.held.per_key));
         if mode.holds() {
-            for ((key, place), HeldRecord { envelope, due }) in records {
+            for ((key, place), entry) in records {
                 // The timeout may have been shortened since.
-                let due = order.gap_timeout().map(|timeout| due.min(clock.saturating_add(timeout)));
-                held.restore(versions.hash(&key), place, envelope, due);
+                let due = order.gap_timeout().map(|timeout| entry.due.min(clock.saturating_add(timeout)));
+                held.restore((versions.hash(&key), place), entry, due);
             }
             for (key, blockers) in blockers {
                 held.restore_blockers(versions.hash(&key), blockers);

@@ -17,6 +17,7 @@ use rdkafka::error::KafkaError;
 use crate::core::event::Restored;
 use crate::core::guard::KeyHasher;
 use crate::core::position::{Epoch, Founding, Lane, Offset, Partition, TopicName};
+use crate::core::record::Record;
 use crate::kafka::context::Context;
 use crate::kafka::error::ClientError;
 use crate::kafka::reader::LaneId;
@@ -31,17 +32,17 @@ mod states;
 mod topic;
 
 pub(crate) use states::Progress;
-pub(super) use states::ends_reading;
-use states::{Client, States, TELL_EVERY};
+pub(super) use states::{Client, ends_reading};
+use states::{States, TELL_EVERY};
 use topic::Watched;
 
 /// How long one question may hold up the others.
-const TRY: Duration = Duration::from_millis(500);
+pub(super) const TRY: Duration = Duration::from_millis(500);
 /// Between two rounds of tries that gave nothing.
 const PAUSE: Duration = Duration::from_millis(100);
 /// People are told of a question that is open for so long: a take-over waits for one pending transaction at most, 10 s
 /// where the topology says nothing else, and for the broker's own check of it.
-const LONG: Duration = Duration::from_secs(30);
+pub(super) const LONG: Duration = Duration::from_secs(30);
 
 /// What a lookup found.
 #[derive(Debug)]
@@ -74,6 +75,15 @@ pub(crate) enum Found {
         epoch: Epoch,
         /// The end of its partition of the source.
         end: Offset,
+    },
+    /// Answer to [`super::recall::Recaller::recall`].
+    Entries {
+        /// The task.
+        partition: Partition,
+        /// The epoch of the question.
+        epoch: Epoch,
+        /// Up to the first that is not there.
+        entries: Vec<Record>,
     },
     /// The source has grown, and topics of redrive's own have not followed: the task cannot begin. Told once, while the
     /// question stays open.

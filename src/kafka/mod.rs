@@ -21,6 +21,7 @@ pub(crate) mod lookup;
 mod producer;
 mod raw;
 pub(crate) mod reader;
+pub(crate) mod recall;
 mod settings;
 pub(crate) mod source;
 pub(crate) mod start;

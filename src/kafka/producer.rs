@@ -9,7 +9,7 @@ use rdkafka::message::{Header as ClientHeader, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
 
 use crate::core::event::Write;
-use crate::core::position::Partition;
+use crate::core::position::{Offset, Partition};
 use crate::kafka::group::GroupMetadata;
 use crate::kafka::settings::{self, SettingsError};
 use crate::topology::model::Kafka;
@@ -154,6 +154,11 @@ impl Producer {
     /// Waits until no record is in flight.
     pub(super) fn wait_for_deliveries(&self, bound: Duration) -> Result<(), StillInFlight> {
         self.client.context().wait_until_none_in_flight(bound)
+    }
+
+    /// Where the entries of held records of this transaction stand, by their places in it.
+    pub(super) fn take_stored(&self) -> Vec<(usize, Offset)> {
+        self.client.context().take_stored()
     }
 
     /// The failure that says most about the records of this transaction.

@@ -85,6 +85,14 @@ pub(super) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig
     config
 }
 
+/// As [`state_consumer`], for entries that are known to be committed: no open transaction before them is waited for.
+pub(super) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+    let mut config = state_consumer(kafka, pipeline);
+    // What is fetched behind the last entry is fetched in vain.
+    config.set("isolation.level", "read_uncommitted").set("queued.max.messages.kbytes", "2048");
+    config
+}
+
 /// As [`lane_consumer`], for questions that must not wait until no transaction is open, as stable offsets and ends do.
 pub(super) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = lane_consumer(kafka, pipeline);

@@ -13,7 +13,7 @@ use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
 use crate::core::event::{Transaction, TransactionId, TransactionResult};
-use crate::core::position::{CommitMark, Partition, TopicName};
+use crate::core::position::{CommitMark, Offset, Partition, TopicName};
 use crate::kafka::epochs::Epochs;
 use crate::kafka::group::GroupMetadata;
 use crate::kafka::settings::SettingsError;
@@ -51,6 +51,13 @@ pub(crate) struct TransactorSettings {
 /// What a transactor answers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Answer {
+    /// To [`Transactor::transact`], before its answer, where it holds records behind their keys.
+    Stored {
+        /// Which transaction.
+        transaction: TransactionId,
+        /// The places of their writes, with their offsets.
+        offsets: Vec<(usize, Offset)>,
+    },
     /// To [`Transactor::transact`].
     Transacted {
         /// Which transaction.
@@ -212,7 +219,7 @@ impl Work {
         for job in inbox {
             let answered = match job {
                 Job::Transact(transaction, group) => self
-                    .carry_out(&transaction, &group)
+                    .carry_out(&transaction, &group, answer)
                     .map(|result| Answer::Transacted { transaction: transaction.id, result }),
                 Job::ReadBack(transaction, partitions) => {
                     match self.marks_of(&partitions, &mut || answer(Answer::NotYet { transaction })) {

@@ -16,8 +16,8 @@ use crate::runtime::clock::Clock;
 use crate::telemetry::Telemetry;
 use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{
-    APPLY, AccessRefused, BrokerFound, BrokerLost, FatalError, LaneBack, LaneBehindEnd, LaneRemade,
-    LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance, RebalanceSeen,
+    APPLY, AccessRefused, BrokerFound, BrokerLost, FatalError, HeldMissing, LaneBack, LaneBehindEnd,
+    LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance, RebalanceSeen,
     RecordsFetched, RecordsLost, Reported, TaskLeft, TaskRestored, TaskRestores, TaskState, TaskWaits,
     TasksCounted, TimePassed, TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown,
     WorkerStarted, WorkerStopped,
@@ -230,6 +230,11 @@ impl Account {
             self.telemetry.emit(PartitionsFollowed { partition, now: self.clock.now().mono });
             self.go_on(Stop::Partitions, &[partition]);
         }
+    }
+
+    /// A held record is not where it was written.
+    pub(super) fn held_missing(&self, partition: Partition, offset: Offset) {
+        self.telemetry.emit(HeldMissing { partition, offset });
     }
 
     /// A lane stands behind the end of its log.

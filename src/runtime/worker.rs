@@ -18,6 +18,7 @@ use crate::kafka::epochs::Epochs;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::{Found, Lookup};
 use crate::kafka::reader::LaneId;
+use crate::kafka::recall::Recaller;
 use crate::kafka::transaction::{Answer, Transactor, TransactorError, TransactorSettings};
 use crate::runtime::account::Account;
 use crate::runtime::clock::Clock;
@@ -83,6 +84,8 @@ pub(crate) struct Worker {
     due: VecDeque<Event>,
     deliveries: Deliveries,
     lookup: Lookup,
+    /// Where the pipeline holds records.
+    recaller: Option<Recaller>,
     transactor: Transactor,
     reading: Reading,
     epochs: Arc<Epochs>,
@@ -204,6 +207,9 @@ impl Worker {
                 fail_point!(ResultArrived);
                 self.transacted(transaction, result);
             }
+            Note::Transactor(Answer::Stored { transaction, offsets }) => {
+                self.due.push_back(Event::Stored { transaction, offsets });
+            }
             Note::Transactor(Answer::NotYet { transaction: _ }) => self.goes_on(),
             Note::Transactor(Answer::ReadBack { transaction, marks }) => {
                 self.ended(Ended::Answered);
@@ -262,6 +268,9 @@ impl Worker {
             }
             Found::End { partition, epoch, end } => {
                 self.due.push_back(Event::End { partition, epoch, end });
+            }
+            Found::Entries { partition, epoch, entries } => {
+                self.due.push_back(Event::Recalled { partition, epoch, entries });
             }
             Found::TooFewPartitions { partition, detail } => {
                 self.account.too_few_partitions(partition, &detail);

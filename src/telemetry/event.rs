@@ -9,6 +9,7 @@ use crate::core::position::Partition;
 use crate::telemetry::Telemetry;
 
 mod delivery;
+mod held;
 mod lane;
 mod partitions;
 mod report;
@@ -17,6 +18,7 @@ mod transaction;
 mod worker;
 
 pub use delivery::{ExecutionEnded, ExecutionStarted};
+pub use held::HeldMissing;
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
 pub use report::Reported;

@@ -88,5 +88,5 @@ pub(super) fn read(
         }
     }
     let retrying = if parks && !counts { WhileRetrying::Park(on_exhausted) } else { WhileRetrying::Overtake };
-    (retrying, HeldBounds { per_key, bytes })
+    (retrying, HeldBounds::new(per_key, bytes))
 }

@@ -25,13 +25,15 @@ use crate::core::task::{Phase, Stale, Task};
 use crate::core::time::{Monotonic, Now};
 
 /// The transaction that is under way.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Open {
-    id: TransactionId,
+    pub(super) id: TransactionId,
     pub(super) tasks: Vec<OpenTask>,
     /// Which part of which task wrote to which target.
     targets: BTreeSet<(Target, Partition, Part)>,
-    writers: Writers,
+    pub(super) writers: Writers,
+    /// Where the entries of the records stand that it holds behind their keys.
+    pub(super) stored: BTreeMap<DeliveryId, Offset>,
     /// The suspects of a search that it tries.
     tried: BTreeSet<DeliveryId>,
 }
@@ -121,7 +123,7 @@ impl Processor {
         let id = self.next_transaction;
         let mut commits = Vec::with_capacity(partitions.len());
         let tasks = Vec::with_capacity(partitions.len());
-        let mut open = Open { id, tasks, targets: BTreeSet::new(), writers: Writers::default(), tried };
+        let mut open = Open { id, tasks, tried, ..Open::default() };
         let mut taken: Vec<&Settled> = Vec::new();
         let stale = self.policy.flow.recommit / 2;
         let mut budget = Budget::of(&self.pace);
@@ -394,7 +396,7 @@ impl Processor {
             if let Some(guarded) = &mut task.guarded {
                 guarded.clock_due &= !clock;
                 breaches.extend(apply(guarded, partition, effects));
-                commit_keys(guarded, of_keys);
+                commit_keys(guarded, of_keys, &open.stored);
             }
             // Meanwhile a lane may have passed what stood behind its records.
             if task.has_passed() {

@@ -9,13 +9,13 @@ use super::Processor;
 use super::write::entry;
 use crate::core::class::Reason;
 use crate::core::closed::Place;
-use crate::core::envelope::Envelope;
+use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::event::{Target, Write};
 use crate::core::guard::{Entry, KeyHash, Version, fingerprint};
 use crate::core::invariant::InvariantId;
 use crate::core::lane::{Disposition, Effect, Pending, Settled};
 use crate::core::policy::{Guard, OnExhausted, OrderPolicy};
-use crate::core::position::Partition;
+use crate::core::position::{Offset, Partition};
 use crate::core::state::{
     Applied, DeadPredecessor, TaskClock, applied_key, blockers_key, clock_key, held_key,
 };
@@ -152,12 +152,16 @@ pub(super) fn apply(
 }
 
 /// Records of keys that may hold others are committed.
-pub(super) fn commit_keys(guarded: &mut Guarded, mut committed: Vec<Settled>) {
+pub(super) fn commit_keys(
+    guarded: &mut Guarded,
+    mut committed: Vec<Settled>,
+    stored: &BTreeMap<DeliveryId, Offset>,
+) {
     committed.sort_unstable_by_key(|settled| settled.order);
     for settled in &committed {
         if let Some(key) = settled.key {
             guarded.forget_staged(key, (settled.id.lane, settled.id.offset));
-            guarded.held.committed(key, settled);
+            guarded.held.committed(key, settled, stored.get(&settled.id).copied());
         }
     }
 }

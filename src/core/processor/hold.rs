@@ -32,7 +32,7 @@ impl Processor {
                 return;
             }
             let Some(key) = task.guarded.as_mut().and_then(|guarded| guarded.held.pop_ready()) else {
-                return;
+                return self.recall(partition);
             };
             self.release_of(partition, key, now);
         }
@@ -60,12 +60,12 @@ impl Processor {
         };
         let Some(next) = guarded.held.next_of(key, counts, next) else { return };
         let (Next::Turn(place) | Next::Follows(place)) = next;
-        let Some((offset, record)) = guarded.held.release(key, place) else { return };
+        let Some((offset, envelope)) = guarded.held.release(key, place) else { return };
         // There may be more of it.
         guarded.held.look_at(key);
         let dead = guarded.held.get(key).and_then(|of_key| of_key.blockers.dead.clone());
         let id = DeliveryId { partition, epoch, lane: Lane::Held, offset };
-        let mut pending = Pending { held: Some(place), ..Pending::new(record.envelope, Some(key)) };
+        let mut pending = Pending { held: Some(place), ..Pending::new(envelope, Some(key)) };
         let Some(lane) = task.lane(Lane::Held) else { return };
         match next {
             Next::Turn(_) => {
@@ -89,16 +89,19 @@ impl Processor {
         }
     }
 
-    /// Sees whether the worker may hold more, and lets tasks go on that waited for that.
+    /// Keeps held records within their memory, sees whether the worker may hold more, and lets tasks go on that waited for that.
     pub(super) fn see_room(&mut self) {
         if !self.policy.order.holds() {
             return;
         }
         let guarded = || self.tasks.values().filter_map(|task| task.guarded.as_deref());
-        let held: usize = guarded().map(|guarded| guarded.held.bytes()).sum();
-        let is_full = held >= self.policy.order.held.bytes;
+        let held: usize = guarded().map(|guarded| guarded.held.count()).sum();
+        let is_full = held >= self.policy.order.held.per_worker;
+        let share = self.held_share();
         for (partition, task) in &mut self.tasks {
-            if let Some(guarded) = task.guarded.as_deref_mut().filter(|guarded| guarded.is_full != is_full) {
+            let Some(guarded) = task.guarded.as_deref_mut() else { continue };
+            guarded.held.bodies.trim(share);
+            if guarded.is_full != is_full {
                 guarded.is_full = is_full;
                 self.touched.insert(*partition);
             }

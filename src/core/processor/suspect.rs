@@ -56,7 +56,7 @@ impl Writers {
     }
 
     /// Whose write stands at `place`.
-    fn of(&self, place: usize) -> Option<DeliveryId> {
+    pub(super) fn of(&self, place: usize) -> Option<DeliveryId> {
         let index = self.0.partition_point(|(_, end)| *end <= place);
         self.0.get(index).map(|(id, _)| *id)
     }

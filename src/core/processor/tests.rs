@@ -29,6 +29,7 @@ mod invariant;
 mod obey;
 mod park;
 mod positions;
+mod recall;
 mod refused;
 mod skip;
 mod stale;

@@ -48,6 +48,11 @@ pub fn held_key(order_key: &[u8], place: i64) -> Bytes {
     key.freeze()
 }
 
+/// Whether a key begins as those of held records do.
+pub fn is_held_key(key: &[u8]) -> bool {
+    Rest(key).part() == Some(HELD)
+}
+
 /// The key of the entry of a task's clock.
 pub fn clock_key() -> Bytes {
     let mut key = BytesMut::new();

@@ -3,12 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use bytes::Bytes;
-
 use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock};
-use crate::core::envelope::Envelope;
-use crate::core::guard::{Entry, KeyHasher, VersionTable};
-use crate::core::policy::{Guard, OrderKey, OrderPolicy};
+use crate::core::guard::{Entry, KeyHasher, VersionTable, fingerprint};
+use crate::core::policy::{Guard, OrderPolicy};
+use crate::core::position::Offset;
 use crate::core::record::Header;
 
 /// What is known of the keys of a task.
@@ -17,22 +15,25 @@ pub struct Keys {
     /// The newest applied version of each key.
     pub versions: VersionTable,
     /// The records that are held, by order key and place.
-    pub held: BTreeMap<(Vec<u8>, i64), HeldRecord>,
+    pub held: BTreeMap<(Vec<u8>, i64), HeldEntry>,
     /// What holds keys up.
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
     /// How long the task has processed.
     pub clock: Duration,
     counts: bool,
-    keys_in_values: bool,
     /// Entries that cannot be read, by key of the entry: a later one may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
 }
 
-/// A record that is held.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct HeldRecord {
-    /// The record.
-    pub envelope: Envelope,
+/// What is kept of the entry of a held record: the record itself is read again when it is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldEntry {
+    /// Where it stands in the state topic.
+    pub offset: Offset,
+    /// About how many bytes of memory the record takes.
+    pub weight: usize,
+    /// The [`fingerprint`] of its value.
+    pub tag: u64,
     /// When its gap is over at the earliest, by the clock of its task.
     pub due: Duration,
 }
@@ -46,7 +47,6 @@ impl Keys {
             blockers: BTreeMap::new(),
             clock: Duration::ZERO,
             counts: matches!(order.guard, Guard::Contiguous(_)),
-            keys_in_values: matches!(order.key, OrderKey::Json(_)),
             bad: BTreeMap::new(),
         }
     }
@@ -57,6 +57,7 @@ impl Keys {
     /// What is no entry of redrive. An entry that cannot be read is kept back: [`Self::unreadable`].
     pub fn take<'a>(
         &mut self,
+        offset: Offset,
         key: Option<&'a [u8]>,
         value: Option<&'a [u8]>,
         headers: impl FnOnce() -> Vec<Header>,
@@ -79,9 +80,14 @@ impl Keys {
         match entry {
             StateEntry::Applied { key, applied } => self.apply(key, applied),
             StateEntry::Held { key: of, place, held: Some(held) } => match held.envelope(headers()) {
-                Ok(mut envelope) => {
-                    envelope.order_key = self.keys_in_values.then(|| Bytes::copy_from_slice(of));
-                    self.held.insert((of.to_vec(), place), HeldRecord { envelope, due: held.due });
+                Ok(envelope) => {
+                    let entry = HeldEntry {
+                        offset,
+                        weight: envelope.weight(),
+                        tag: fingerprint(held.value),
+                        due: held.due,
+                    };
+                    self.held.insert((of.to_vec(), place), entry);
                 }
                 Err(problem) => {
                     let problem = problem.to_string();

@@ -7,6 +7,7 @@ use rdkafka::message::{BorrowedMessage, Message};
 
 use crate::core::guard::KeyHasher;
 use crate::core::policy::OrderPolicy;
+use crate::core::position::Offset;
 use crate::core::state::{BadStateEntry, Keys, LanePosition, StateEntry};
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
@@ -66,7 +67,9 @@ impl Entries {
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
         let (key, value) = (found.key(), found.payload());
         let entry = match &mut self.keys {
-            Some(keys) => keys.take(key, value, || Converter::default().record(found).headers),
+            Some(keys) => {
+                keys.take(Offset(found.offset()), key, value, || Converter::default().record(found).headers)
+            }
             None => StateEntry::read(key, value).map(Some),
         };
         match entry {

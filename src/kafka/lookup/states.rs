@@ -57,7 +57,7 @@ struct Clients {
 }
 
 /// A client beside the one that is of the group. Dropped, it writes no more logs.
-pub(super) struct Client(BaseConsumer<Context>);
+pub(in crate::kafka) struct Client(pub(in crate::kafka) BaseConsumer<Context>);
 
 /// One partition, as far as it is read.
 struct Reading {
@@ -295,7 +295,7 @@ impl Reading {
 }
 
 impl Client {
-    pub(super) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
+    pub(in crate::kafka) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
         Ok(Self(settings::create(config, Context::new("lookup"), kafka)?))
     }
 

@@ -7,9 +7,12 @@ use std::time::Duration;
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 
 use crate::core::event::Flaw;
+use crate::core::position::Offset;
+use crate::core::state::is_held_key;
 use crate::kafka::stopwatch::Stopwatch;
 
 /// A record that was not delivered.
@@ -40,6 +43,8 @@ struct Told {
     refused: Vec<DeliveryFailure>,
     /// The topics that the coordinator does not take into the transaction.
     not_added: Vec<String>,
+    /// Where held records were written, by their places in the transaction.
+    stored: Vec<(usize, Offset)>,
     authentication: Option<String>,
 }
 
@@ -49,6 +54,7 @@ impl Ledger {
         told.failure = None;
         told.refused.clear();
         told.not_added.clear();
+        told.stored.clear();
     }
 
     /// Before the record is handed to the client, since its report may come at once.
@@ -76,6 +82,10 @@ impl Ledger {
     /// The topics that the coordinator did not take into the transaction through a fault of their own.
     pub(super) fn not_added(&self) -> Vec<String> {
         self.lock().not_added.clone()
+    }
+
+    pub(super) fn take_stored(&self) -> Vec<(usize, Offset)> {
+        std::mem::take(&mut self.lock().stored)
     }
 
     pub(super) fn authentication_failure(&self) -> Option<String> {
@@ -189,6 +199,14 @@ impl ProducerContext for Ledger {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, index: usize) {
+        // A batch that the broker knew already may be acknowledged without offsets.
+        if let Ok(record) = result
+            && record.key().is_some_and(is_held_key)
+            && record.payload_len() > 0
+            && record.offset() >= 0
+        {
+            self.lock().stored.push((index, Offset(record.offset())));
+        }
         if let Err((error, _)) = result {
             let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
             let mut told = self.lock();

@@ -20,7 +20,7 @@ use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::kafka::transaction::fault::{self, Blame, Fault, Wear};
 use crate::kafka::transaction::slots::HealError;
-use crate::kafka::transaction::{Fatal, Work};
+use crate::kafka::transaction::{Answer, Fatal, Work};
 use crate::telemetry::event::RemakeCause;
 
 /// One call to the coordinator; repeated where the transaction leaves time.
@@ -36,6 +36,7 @@ impl Work {
         &mut self,
         transaction: &Transaction,
         group: &GroupMetadata,
+        answer: &dyn Fn(Answer),
     ) -> Result<TransactionResult, Fatal> {
         match self.slots.heal(&self.ending) {
             Ok(()) => {}
@@ -52,7 +53,13 @@ impl Work {
         }
         fail_point!(BeforeBegin);
         match self.prepare(producer, transaction, group, clock) {
-            Ok(()) => Ok(self.commit(slot)),
+            Ok(()) => {
+                let offsets = producer.take_stored();
+                if !offsets.is_empty() {
+                    answer(Answer::Stored { transaction: transaction.id, offsets });
+                }
+                Ok(self.commit(slot))
+            }
             Err(fault) => Ok(self.give_up(slot, fault, clock, group.generation)),
         }
     }

@@ -33,6 +33,17 @@ impl Worker {
                     self.lookup.find_end(partition, epoch);
                 }
             }
+            Action::Recall { partition, epoch, offsets } => {
+                if let Some(recaller) = &self.recaller {
+                    recaller.recall(partition, epoch, offsets);
+                }
+            }
+            Action::BeginAnew { partition, epoch, missing } => {
+                if self.epochs.is_current(partition, epoch) {
+                    self.account.held_missing(partition, missing);
+                    self.misplaced.insert(LaneId { partition, lane: Lane::Held });
+                }
+            }
             Action::Handle(delivery) => {
                 if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
                     self.due.extend(self.deliveries.begin(*delivery));

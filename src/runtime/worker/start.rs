@@ -12,6 +12,7 @@ use crate::handler::AnyHandler;
 use crate::kafka::epochs::Epochs;
 use crate::kafka::lookup::Lookup;
 use crate::kafka::reader::{Reader, Wake};
+use crate::kafka::recall::Recaller;
 use crate::kafka::source::Source;
 use crate::kafka::transaction::Transactor;
 use crate::runtime::account::Account;
@@ -59,12 +60,17 @@ impl Worker {
                 let _ = answers.send(Note::Transactor(answer));
             })?;
         starting.over();
-        let (answers, abort) = (notes.clone(), AbortOnPanic);
-        let lookup = Lookup::start(kafka, pipeline, KeyHasher::new(settings.seed), move |found| {
-            // As above.
-            let _ = &abort;
-            let _ = answers.send(Note::Looked(found));
-        })?;
+        let looked = || {
+            let (answers, abort) = (notes.clone(), AbortOnPanic);
+            move |found| {
+                // As above.
+                let _ = &abort;
+                let _ = answers.send(Note::Looked(found));
+            }
+        };
+        let lookup = Lookup::start(kafka, pipeline, KeyHasher::new(settings.seed), looked())?;
+        let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), looked());
+        let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
         let wakes = Wakes::new(notes.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
         let tiers = Reader::of_tiers(kafka, pipeline, wake())?;
@@ -77,6 +83,7 @@ impl Worker {
             due: VecDeque::new(),
             deliveries: Deliveries::new(handler, runtime, notes, account.telemetry(), clock),
             lookup,
+            recaller,
             transactor,
             reading: Reading::new(source, tiers, Codec::new(pipeline)),
             epochs,

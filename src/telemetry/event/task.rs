@@ -134,7 +134,7 @@ impl Happening for TaskWaits<'_> {
             worker = t.worker,
             %partition,
             detail,
-            "a task waits: the brokers do not tell where its lanes go on; it is asked until they do"
+            "a task waits: the brokers do not tell what it must know to go on; it is asked until they do"
         );
     }
 }

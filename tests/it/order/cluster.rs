@@ -83,8 +83,10 @@ pub(crate) struct Cluster {
     logs: BTreeMap<(Partition, Lane), Vec<Record>>,
     committed: BTreeMap<(Partition, Lane), Offset>,
     marks: BTreeMap<Partition, CommitMark>,
-    /// The last value and headers of each key of the state topic.
-    state: BTreeMap<(Partition, Bytes), (Bytes, Vec<Header>)>,
+    /// The last entry of each key of the state topic.
+    state: BTreeMap<(Partition, Bytes), Record>,
+    /// The offset of the last of them.
+    state_offset: Offset,
     /// The records that stand there.
     held: BTreeMap<(Partition, Bytes), Told>,
     /// Where each lane is read, and how many records are asked for.
@@ -107,6 +109,7 @@ impl Cluster {
             committed: BTreeMap::new(),
             marks: BTreeMap::new(),
             state: BTreeMap::new(),
+            state_offset: Offset(0),
             held: BTreeMap::new(),
             readers: BTreeMap::new(),
             running: Vec::new(),
@@ -300,6 +303,14 @@ impl Cluster {
                 let end = Offset(self.logs.get(&(partition, Lane::Source)).map_or(0, Vec::len) as i64);
                 self.processor.handle(Event::End { partition, epoch, end }, self.time());
             }
+            Action::Recall { partition, epoch, offsets } => {
+                let entries = self
+                    .entries(partition)
+                    .filter(|entry| offsets.contains(&entry.offset))
+                    .cloned()
+                    .collect();
+                self.processor.handle(Event::Recalled { partition, epoch, entries }, self.time());
+            }
             Action::Handle(delivery) => self.running.push(*delivery),
             Action::Transact(transaction) => {
                 assert!(self.open.is_none(), "two transactions at a time");
@@ -313,7 +324,9 @@ impl Cluster {
             }
             Action::Report(Report::Broken(breach)) => panic!("{breach}"),
             Action::Report(_) => {}
-            Action::GiveBack { .. } | Action::Stop(_) => panic!("nobody asked for {action:?}"),
+            Action::BeginAnew { .. } | Action::GiveBack { .. } | Action::Stop(_) => {
+                panic!("nobody asked for {action:?}")
+            }
         }
     }
 
@@ -339,6 +352,10 @@ impl Cluster {
         })
     }
 
+    fn entries(&self, partition: Partition) -> impl Iterator<Item = &Record> {
+        self.state.iter().filter(move |((of, _), _)| *of == partition).map(|(_, entry)| entry)
+    }
+
     /// What Kafka knows of a task.
     fn restored(&self, partition: Partition) -> Restored {
         let lane = |lane| match self.committed.get(&(partition, lane)) {
@@ -346,8 +363,8 @@ impl Cluster {
             None => LaneStart::Fresh(Offset(0)),
         };
         let mut keys = Keys::new(KeyHasher::new(self.lives), &self.policy.order);
-        for ((_, key), (value, headers)) in self.state.iter().filter(|((of, _), _)| *of == partition) {
-            keys.take(Some(key), Some(value), || headers.clone()).unwrap();
+        for Record { offset, key, value, headers, .. } in self.entries(partition) {
+            keys.take(*offset, key.as_deref(), value.as_deref(), || headers.clone()).unwrap();
         }
         assert_eq!(keys.unreadable(), None);
         Restored {
@@ -385,8 +402,9 @@ impl Cluster {
                     silent.remove(own.unwrap_or_else(|| panic!("{write:?} holds nothing that it consumes")));
                     assert_eq!(self.held.insert(key.clone(), told), None, "{write:?} takes a place");
                 }
-                match write.value.clone() {
-                    Some(value) => drop(self.state.insert(key, (value, write.headers.clone()))),
+                self.state_offset = self.state_offset.next();
+                match write.value {
+                    Some(_) => drop(self.state.insert(key, as_record(write, self.state_offset))),
                     None => drop(self.state.remove(&key)),
                 }
                 continue;
@@ -442,4 +460,9 @@ fn told_of(key: Option<&Bytes>, value: Option<&Bytes>, headers: &[Header], event
 fn text(headers: &[Header], name: &str) -> Option<String> {
     let header = headers.iter().find(|header| header.name.as_str() == name)?;
     String::from_utf8(header.value.clone()?.to_vec()).ok()
+}
+
+fn as_record(write: &Write, offset: Offset) -> Record {
+    let Write { timestamp, key, value, headers, .. } = write.clone();
+    Record { offset, timestamp: timestamp.unwrap(), key, value, headers, unnamed_headers: 0, decoded: None }
 }

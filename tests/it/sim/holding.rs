@@ -5,11 +5,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive::core::event::Event;
 use redrive::core::guard::Version;
+use redrive::core::invariant::{Breach, InvariantId};
 use redrive::core::policy::{
     Contiguous, First, Guard, HeldBounds, OnExhausted, OrderPolicy, Source, WhileRetrying,
 };
-use redrive::core::position::TopicName;
+use redrive::core::position::{Epoch, Offset, Partition, TopicName};
 use redrive::core::record::{Header, HeaderName, Record};
 use redrive::core::state::{Held, Keys, StateEntry};
 
@@ -18,12 +20,16 @@ use super::cluster::{Cluster, Place, Topic};
 use super::lineage;
 use super::planted::Bug;
 use super::random::{Random, mix};
+use super::reached::Situation;
 use super::versions::VERSION;
+use super::world::{WorkerStep, World};
 
 /// Lets some plans hold records. Drawn apart, so that whatever else a seed decides stays.
 pub(crate) fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x4e1d));
-    let held = HeldBounds { per_key: *random.pick(&[2, 4, 10_000]), ..HeldBounds::default() };
+    let (bytes, per_worker) =
+        [(0, 10_000), (20_000, 10_000), (20_000, 5), (64 << 20, 10_000)][(mix(seed) % 4) as usize];
+    let held = HeldBounds { per_key: *random.pick(&[2, 4, 10_000]), bytes, per_worker };
     let on_exhausted = *random.pick(&[OnExhausted::Continue, OnExhausted::Follow]);
     let park = OrderPolicy { retrying: WhileRetrying::Park(on_exhausted), held, ..order.clone() };
     match &order.guard {
@@ -127,5 +133,38 @@ pub(crate) fn spoil(keys: &mut Keys, bug: Option<Bug>) {
         }
         Some(Bug::ClockWhileStopped) => keys.clock += Duration::from_secs(3_600),
         _ => {}
+    }
+}
+
+impl World {
+    /// The write at `index` of a slot's transaction has just been appended.
+    pub(crate) fn note_stored(&mut self, slot: usize, index: usize, place: Place) {
+        let offset = self.cluster.log(place).end() - 1;
+        if place.topic == Topic::State
+            && stored(&self.cluster, place, offset).is_some()
+            && let Some(job) = &mut self.slots[slot].job
+        {
+            job.stored.push((index, Offset(offset)));
+        }
+    }
+
+    /// Reads entries again, at times slowly. What was aborted is compacted away.
+    pub(crate) fn recall(&mut self, slot: usize, partition: Partition, epoch: Epoch, offsets: &[Offset]) {
+        self.reached.insert(Situation::Recalled);
+        let log = self.cluster.log(Place { topic: Topic::State, partition: partition.0 });
+        let entry = |offset: &Offset| {
+            let stored = log.at(offset.0).filter(|stored| self.cluster.counts(stored.by))?;
+            Some(Record { offset: *offset, ..stored.record.clone() })
+        };
+        let event = Event::Recalled { partition, epoch, entries: offsets.iter().filter_map(entry).collect() };
+        let wait = if self.random.chance(10) { self.random.millis(100, 3_000) } else { self.latency() };
+        self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
+    }
+
+    /// The core takes a record for lost, and this cluster loses none.
+    pub(crate) fn nothing_is_lost(&mut self, said: &dyn std::fmt::Debug) {
+        if self.bug.is_none() {
+            self.check(Err(Breach { id: InvariantId::R10, detail: format!("nothing is lost: {said:?}") }));
+        }
     }
 }

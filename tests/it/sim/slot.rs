@@ -41,6 +41,8 @@ pub(crate) struct Job {
     pub(crate) stage: Stage,
     /// An epoch was old when the shell was to check.
     pub(crate) stale: bool,
+    /// Where it has written held records.
+    pub(crate) stored: Vec<(usize, redrive::core::position::Offset)>,
     /// The broker took its offsets.
     pub(crate) offsets_taken: bool,
 }

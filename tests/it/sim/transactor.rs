@@ -91,6 +91,7 @@ impl World {
             begun: self.now,
             stage: Stage::Begin,
             stale: false,
+            stored: Vec::new(),
             offsets_taken: false,
         });
         self.next_stage(slot, Stage::Begin);
@@ -188,6 +189,7 @@ impl World {
         let producer = self.producer(slot, turn);
         match self.cluster.append(producer, place, record) {
             Ok(serial) => {
+                self.note_stored(slot, index, place);
                 self.broker_began(slot, serial);
                 self.next_stage(slot, Stage::Produce(index + 1));
             }
@@ -474,6 +476,9 @@ impl World {
             self.slots[slot].doubtful_mark = job.transaction.tasks.first().map(|task| task.mark);
         }
         let transaction = job.transaction.id;
+        if !job.stored.is_empty() {
+            self.feed(slot, Event::Stored { transaction, offsets: job.stored });
+        }
         self.feed(slot, Event::Transacted { transaction, result });
     }
 }

@@ -147,7 +147,9 @@ impl World {
         };
         let mut keys = Keys::new(KeyHasher::new(self.plan.seed), order);
         for record in self.cluster.read(Place { topic: Topic::State, partition }, 0, usize::MAX, isolation) {
-            let taken = keys.take(record.key.as_deref(), record.value.as_deref(), || record.headers.clone());
+            let taken = keys.take(record.offset, record.key.as_deref(), record.value.as_deref(), || {
+                record.headers.clone()
+            });
             assert!(taken.is_ok() && keys.unreadable().is_none(), "{record:?}");
         }
         if self.bug == Some(Bug::FailedVersions) {

@@ -379,6 +379,8 @@ impl World {
                 self.ask_records(slot, partition, epoch, lane, most);
             }
             Action::FindEnd { partition, epoch } => self.find_end(slot, partition, epoch),
+            Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
+            Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, *delivery),
             Action::Transact(transaction) => self.begin_job(slot, transaction),
             Action::ReadBack { transaction, partitions } => {

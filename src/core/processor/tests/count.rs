@@ -336,9 +336,9 @@ fn a_version_that_waits_for_room_is_no_reason_to_wait_for() {
 }
 
 #[test]
-fn beyond_the_bytes_that_a_worker_may_hold_versions_wait_in_the_first_tier() {
+fn beyond_the_records_that_a_worker_may_hold_versions_wait_in_the_first_tier() {
     let mut policy = contiguous(GAP);
-    policy.order.held.bytes = 1_000;
+    policy.order.held.per_worker = 2;
     all_go_on(without_room(policy));
 }
 

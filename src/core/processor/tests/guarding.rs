@@ -69,7 +69,9 @@ pub(super) struct Guarding {
     pub(super) policy: Policy,
     pub(super) worker: Worker,
     /// What was committed to the state topic.
-    state: Vec<Write>,
+    pub(super) state: Vec<Write>,
+    /// How many entries of it were read again, each time.
+    pub(super) recalls: Vec<usize>,
     pub(super) offsets: BTreeMap<Lane, Offset>,
     pub(super) fates: Vec<FateKind>,
     /// The lane of each fate.
@@ -89,6 +91,7 @@ impl Guarding {
             policy,
             worker,
             state: Vec::new(),
+            recalls: Vec::new(),
             offsets,
             fates: Vec::new(),
             lanes: Vec::new(),
@@ -117,8 +120,8 @@ impl Guarding {
     /// What a new owner of the task reads.
     pub(super) fn keys(&self) -> Keys {
         let mut keys = Keys::new(KeyHasher::new(1), &self.policy.order);
-        for Write { key, value, headers, .. } in &self.state {
-            let other = keys.take(key.as_deref(), value.as_deref(), || headers.clone());
+        for (offset, Write { key, value, headers, .. }) in (0..).zip(&self.state) {
+            let other = keys.take(Offset(offset), key.as_deref(), value.as_deref(), || headers.clone());
             assert_eq!(other, Ok(None));
             assert_eq!(keys.unreadable(), None);
         }
@@ -192,6 +195,7 @@ impl Guarding {
     pub(super) fn run(&mut self, mut answer: impl FnMut(&Delivery) -> Outcome) {
         loop {
             self.answer_ends();
+            self.answer_recalls();
             if let Some(delivery) = self.worker.deliveries.first() {
                 let outcome = answer(delivery);
                 self.worker.answer(outcome);
@@ -220,8 +224,25 @@ impl Guarding {
         }
     }
 
+    /// Hands over the entries of the state topic that are asked for.
+    pub(super) fn answer_recalls(&mut self) {
+        let asked = |action: &Action| matches!(action, Action::Recall { .. });
+        while let Some(place) = self.worker.others.iter().position(asked)
+            && let Action::Recall { partition, epoch, offsets } = self.worker.others.remove(place)
+        {
+            self.recalls.push(offsets.len());
+            let there = (0..).zip(&self.state).filter(|(offset, _)| offsets.contains(&Offset(*offset)));
+            let entries = there.map(|(offset, write)| as_record(write, offset)).collect();
+            self.worker.tell(Event::Recalled { partition, epoch, entries });
+        }
+    }
+
     /// Commits the transaction that is formed.
     pub(super) fn commit(&mut self) -> Transaction {
+        let Transaction { id, writes, .. } = &self.worker.transactions[0];
+        let places = (0..writes.len()).filter(|place| writes[*place].target == Target::State);
+        let offsets = places.zip((0..).map(Offset).skip(self.state.len())).collect();
+        self.worker.tell(Event::Stored { transaction: *id, offsets });
         let transaction = self.worker.end(TransactionResult::Committed);
         self.note(&transaction);
         transaction

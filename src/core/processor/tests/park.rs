@@ -5,12 +5,12 @@ use super::*;
 use crate::core::policy::{OnExhausted, WhileRetrying};
 
 /// Where a record stood in the source, as its output.
-fn whence(delivery: &Delivery) -> Outcome {
+pub(super) fn whence(delivery: &Delivery) -> Outcome {
     let value = Some(Bytes::from(delivery.envelope.origin.offset.to_string()));
     Outcome::Done(vec![Output { to: OutputName::Main, key: None, value, headers: vec![] }])
 }
 
-fn arrive(guarding: &mut Guarding, count: usize, mut answer: impl FnMut(&Delivery) -> Outcome) {
+pub(super) fn arrive(guarding: &mut Guarding, count: usize, mut answer: impl FnMut(&Delivery) -> Outcome) {
     for _ in 0..count {
         let offset = guarding.offsets[&Lane::Source].0;
         guarding.fetch(Lane::Source, record(offset, "k"));
@@ -19,7 +19,7 @@ fn arrive(guarding: &mut Guarding, count: usize, mut answer: impl FnMut(&Deliver
 }
 
 /// The record at offset 0 waits in the tier, three more are held.
-fn parked(on_exhausted: OnExhausted) -> Guarding {
+pub(super) fn parked(on_exhausted: OnExhausted) -> Guarding {
     let mut guarding = Guarding::new(parking(on_exhausted));
     arrive(&mut guarding, 4, |_| fails(Class::Transient));
     assert_eq!((guarding.held(), guarding.copies.len()), (vec![0, 1, 2], 1));
@@ -170,9 +170,9 @@ fn without_room_behind_a_key_the_source_stops_until_there_is_some() {
 }
 
 #[test]
-fn beyond_the_bytes_that_a_worker_may_hold_the_source_stops_until_there_is_room() {
+fn beyond_the_records_that_a_worker_may_hold_the_source_stops_until_there_is_room() {
     let mut policy = parking(OnExhausted::Continue);
-    policy.order.held.bytes = 1_000;
+    policy.order.held.per_worker = 2;
     let mut guarding = Guarding::new(policy);
     arrive(&mut guarding, 3, |_| fails(Class::Transient));
     assert_eq!(guarding.held(), [0, 1]);

@@ -108,15 +108,15 @@ fn what_cannot_be_read_keeps_back_until_another_entry_of_its_key_comes() {
     let mut keys = Keys::new(KeyHasher::new(1), &crate::core::policy::OrderPolicy::default());
     let newer = Bytes::from_static(b"\x02");
     for (key, good) in [(BLOCKERS_KEY, WAITING), (CLOCK_KEY, CLOCK)] {
-        assert_eq!(keys.take(Some(key), Some(&newer), Vec::new), Ok(None));
+        assert_eq!(keys.take(Offset(0), Some(key), Some(&newer), Vec::new), Ok(None));
         assert!(keys.unreadable().is_some());
-        assert_eq!(keys.take(Some(key), Some(good), Vec::new), Ok(None));
+        assert_eq!(keys.take(Offset(0), Some(key), Some(good), Vec::new), Ok(None));
         assert_eq!(keys.unreadable(), None);
     }
     // A held record without its control headers is none.
-    assert_eq!(keys.take(Some(HELD_KEY), Some(HELD), Vec::new), Ok(None));
+    assert_eq!(keys.take(Offset(0), Some(HELD_KEY), Some(HELD), Vec::new), Ok(None));
     let told = keys.unreadable().map(ToString::to_string).unwrap();
     assert!(told.ends_with("control header `redrive-event-id` is missing"), "{told}");
-    assert_eq!(keys.take(Some(HELD_KEY), None, Vec::new), Ok(None));
+    assert_eq!(keys.take(Offset(0), Some(HELD_KEY), None, Vec::new), Ok(None));
     assert_eq!((keys.unreadable(), keys.held.len(), keys.clock), (None, 0, Duration::from_secs(90)));
 }

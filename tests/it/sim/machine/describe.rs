@@ -54,11 +54,15 @@ fn write_event(f: &mut Formatter<'_>, event: &Event) -> fmt::Result {
         Event::Passed { partition, epoch, lane: of, next } => {
             write!(f, "Passed p{partition} e{} {} {next}", epoch.0, lane(*of))
         }
+        Event::Recalled { partition, epoch, entries } => {
+            write!(f, "Recalled p{partition} e{}: {}", epoch.0, entries.len())
+        }
         Event::Assigned(_)
         | Event::Restored { .. }
         | Event::Revoked(_)
         | Event::Lost(_)
         | Event::End { .. }
+        | Event::Stored { .. }
         | Event::Transacted { .. }
         | Event::ReadBack { .. }
         | Event::Absent { .. }
@@ -78,6 +82,8 @@ fn write_action(f: &mut Formatter<'_>, action: &Action) -> fmt::Result {
         Action::Restore { .. }
         | Action::Open { .. }
         | Action::FindEnd { .. }
+        | Action::Recall { .. }
+        | Action::BeginAnew { .. }
         | Action::Fetch { .. }
         | Action::ReadBack { .. }
         | Action::GiveBack { .. }

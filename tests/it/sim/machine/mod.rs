@@ -176,6 +176,8 @@ impl Machine {
             | Event::Fetched { .. }
             | Event::Passed { .. }
             | Event::End { .. }
+            | Event::Recalled { .. }
+            | Event::Stored { .. }
             | Event::Handled { .. }
             | Event::ReadBack { .. }
             | Event::Absent { .. }
@@ -230,6 +232,8 @@ impl Machine {
                 self.followers.opened(*partition, *epoch, lanes);
             }
             Action::FindEnd { .. }
+            | Action::Recall { .. }
+            | Action::BeginAnew { .. }
             | Action::Fetch { .. }
             | Action::ReadBack { .. }
             | Action::GiveBack { .. }

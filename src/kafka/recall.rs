@@ -1,0 +1,182 @@
+//! Entries of the state topic that are read again by their offsets: held records that memory had no room for.
+//!
+//! Owns a thread, so that a release waits for no take-over, and a consumer for as long as there is something to read.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::thread::{self, JoinHandle};
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use rdkafka::consumer::Consumer;
+use rdkafka::error::KafkaError;
+use rdkafka::message::Message;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::core::position::{Epoch, Offset, Partition};
+use crate::core::record::Record;
+use crate::kafka::convert::Converter;
+use crate::kafka::epochs::Epochs;
+use crate::kafka::error::ClientError;
+use crate::kafka::lookup::{Client, Found, LONG, TRY, ends_reading};
+use crate::kafka::settings;
+use crate::kafka::stopwatch::Stopwatch;
+use crate::topology::model::{Kafka, Pipeline};
+
+/// A consumer that has had nothing to read for so long is ended.
+const IDLE: Duration = Duration::from_secs(60);
+/// A partition that gives nothing for so long lets the others have their turn.
+const SILENT: Duration = Duration::from_secs(5);
+/// Beyond so many offsets to the next entry it is cheaper to begin anew there than to read on: a few fetches of small entries.
+const FAR: i64 = 20_000;
+
+/// The thread that reads.
+#[derive(Debug)]
+pub(crate) struct Recaller {
+    jobs: Option<Sender<Job>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+#[derive(Debug)]
+struct Job {
+    partition: Partition,
+    epoch: Epoch,
+    left: VecDeque<Offset>,
+    entries: Vec<Record>,
+    /// Since when it is open, until people are told that it takes long.
+    untold: Option<Stopwatch>,
+}
+
+impl Recaller {
+    /// Starts the thread; `answer` is called from it.
+    pub(crate) fn start(
+        kafka: &Kafka,
+        pipeline: &Arc<Pipeline>,
+        epochs: Arc<Epochs>,
+        answer: impl Fn(Found) + Send + 'static,
+    ) -> Result<Self, ClientError> {
+        let (jobs, inbox) = crossbeam_channel::unbounded();
+        let mut work = Work {
+            kafka: kafka.clone(),
+            pipeline: Arc::clone(pipeline),
+            epochs,
+            inbox,
+            jobs: VecDeque::new(),
+        };
+        let spawned = thread::Builder::new()
+            .name(format!("{}-recall", pipeline.name))
+            .spawn(move || work.run(&answer).unwrap_or_else(|error| answer(Found::Failed(error))));
+        let thread = spawned.map_err(|source| ClientError::Thread { client: "recall", source })?;
+        Ok(Self { jobs: Some(jobs), thread: Some(thread) })
+    }
+
+    /// Has the entries at these rising offsets read, for as long as the epoch is current. Answered by [`Found::Entries`].
+    pub(crate) fn recall(&self, partition: Partition, epoch: Epoch, offsets: Vec<Offset>) {
+        let job = Job {
+            partition,
+            epoch,
+            left: offsets.into(),
+            entries: Vec::new(),
+            untold: Some(Stopwatch::start()),
+        };
+        // The thread ends before its handle only after it has said why.
+        let _ = self.jobs.as_ref().map(|jobs| jobs.send(job));
+    }
+}
+
+impl Drop for Recaller {
+    fn drop(&mut self) {
+        self.jobs = None;
+        // A panic there has been told by the panic hook.
+        let _ = self.thread.take().map(JoinHandle::join);
+    }
+}
+
+struct Work {
+    kafka: Kafka,
+    pipeline: Arc<Pipeline>,
+    epochs: Arc<Epochs>,
+    inbox: Receiver<Job>,
+    jobs: VecDeque<Job>,
+}
+
+impl Work {
+    fn run(&mut self, answer: &impl Fn(Found)) -> Result<(), ClientError> {
+        let mut kept = None;
+        let mut pause = Duration::ZERO;
+        while self.hears(if self.jobs.is_empty() { IDLE } else { std::mem::take(&mut pause) }) {
+            self.jobs.retain(|job| self.epochs.is_current(job.partition, job.epoch));
+            let (Some(mut job), client) = (self.jobs.pop_front(), kept.take()) else { continue };
+            let make = || Client::new(&settings::recall_consumer(&self.kafka, &self.pipeline), &self.kafka);
+            let client = client.map_or_else(make, Ok)?;
+            let partition = job.partition;
+            match self.read(&client, &mut job).and_then(|()| client.0.unassign()) {
+                Ok(()) => kept = Some(client),
+                Err(error) => {
+                    pause = TRY;
+                    if job.untold.take_if(|since| since.elapsed() >= LONG).is_some() {
+                        let topic = &self.pipeline.state.name;
+                        let detail =
+                            format!("held records cannot be read from `{topic}/{partition}`: {error}");
+                        answer(Found::Waits { partition, detail });
+                    }
+                }
+            }
+            if job.left.is_empty() {
+                answer(Found::Entries { partition, epoch: job.epoch, entries: job.entries });
+            } else {
+                self.jobs.push_back(job);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes in a job that comes within this time; whether the worker is still there.
+    fn hears(&mut self, within: Duration) -> bool {
+        let heard = self.inbox.recv_timeout(within).map(|job| self.jobs.push_back(job));
+        heard != Err(RecvTimeoutError::Disconnected)
+    }
+
+    /// Reads the next entries of a job that stand near each other. The job ends at one that is not there.
+    fn read(&mut self, Client(consumer): &Client, job: &mut Job) -> Result<(), KafkaError> {
+        let pipeline = Arc::clone(&self.pipeline);
+        let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
+        let Some(Offset(mut at)) = job.left.front().copied() else { return Ok(()) };
+        let mut list = TopicPartitionList::with_capacity(1);
+        list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
+        consumer.assign(&list)?;
+        let (mut converter, mut silent) = (Converter::default(), None);
+        while let Some(Offset(next)) =
+            job.left.front().copied().filter(|next| next.0.saturating_sub(at) < FAR)
+        {
+            let error = match consumer.poll(TRY) {
+                Some(Ok(found)) => {
+                    (at, silent) = (found.offset(), None);
+                    if at == next {
+                        job.left.pop_front();
+                        job.entries.push(converter.record(&found));
+                    } else if at > next {
+                        job.left.clear();
+                    }
+                    continue;
+                }
+                Some(Err(error)) => error,
+                None => KafkaError::NoMessageReceived,
+            };
+            if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
+                // Either may be left over from the last reading: the broker and the position say whether it is true.
+                let (start, end) = consumer.fetch_watermarks(topic, partition, SILENT)?;
+                let position = consumer.position()?.elements().first().and_then(|of| of.offset().to_raw());
+                if !(start..end).contains(&next) || position > Some(next) {
+                    job.left.clear();
+                    return Ok(());
+                }
+            }
+            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT || !self.hears(Duration::ZERO)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
