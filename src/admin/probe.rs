@@ -132,6 +132,10 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                     let text = "has tasks that wait for a person (positions-stale)";
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
+                BlockedBy::Held => {
+                    let text = "has tasks that read no further: as much is held as may be";
+                    verdict.notes.push(format!("worker `{name}` {text}"));
+                }
                 BlockedBy::Partitions => {
                     let text = "has tasks that wait: topics of redrive's own have too few partitions";
                     verdict.notes.push(format!("worker `{name}` {text}"));

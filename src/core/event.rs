@@ -74,7 +74,9 @@ pub enum Event {
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
-        /// The end of its partition of the source, records of open transactions included.
+        /// The lane.
+        lane: Lane,
+        /// Its end, records of open transactions included.
         end: Offset,
     },
     /// Answer to [`Action::Recall`].
@@ -303,8 +305,10 @@ pub enum Action {
         /// Where each lane begins.
         lanes: Vec<(Lane, Offset)>,
     },
-    /// Find out where a task's partition of the source ends now.
+    /// Find out where a lane of a task ends now.
     FindEnd {
+        /// The lane.
+        lane: Lane,
         /// The task.
         partition: Partition,
         /// Its epoch.

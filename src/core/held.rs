@@ -12,6 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use bytes::Bytes;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
@@ -24,11 +25,13 @@ use blocking::step;
 use bodies::Bodies;
 use gaps::{Gaps, HeldAt};
 use recall::Recall;
+use roll_call::RollCall;
 
 mod blocking;
 mod bodies;
 mod gaps;
 mod recall;
+mod roll_call;
 
 /// Everything that is held in a task, and what holds its keys up.
 #[derive(Debug)]
@@ -46,6 +49,9 @@ pub(crate) struct Held {
     count: usize,
     pub(crate) bodies: Bodies,
     recall: Recall,
+    pub(crate) roll_call: Option<RollCall>,
+    /// Keys of which the state topic says more than [`OfKey::committed`], with their bytes.
+    outdated: BTreeMap<KeyHash, Bytes>,
     /// The next offset of `Lane::Held`.
     next: Offset,
 }
@@ -58,6 +64,8 @@ pub(crate) struct OfKey {
     pub(crate) blockers: Blockers,
     /// The same as the state topic has it.
     pub(crate) committed: Blockers,
+    /// The order key itself, once a record of it was in a tier.
+    name: Bytes,
 }
 
 /// A held record.
@@ -137,6 +145,8 @@ impl Held {
             count: 0,
             bodies: Bodies::default(),
             recall: Recall::default(),
+            roll_call: None,
+            outdated: BTreeMap::new(),
             next: Offset(0),
         }
     }
@@ -155,8 +165,9 @@ impl Held {
     }
 
     /// What the state topic says holds a key up.
-    pub(crate) fn restore_blockers(&mut self, key: KeyHash, blockers: Blockers) {
+    pub(crate) fn restore_blockers(&mut self, key: KeyHash, name: Bytes, blockers: Blockers) {
         let of_key = self.keys.entry(key).or_default();
+        of_key.name = name;
         of_key.committed = blockers.clone();
         of_key.blockers = blockers;
         self.ready.insert(key);
@@ -199,14 +210,22 @@ impl Held {
         let committed = self.keys.get(&key).map_or(&empty, |of_key| &of_key.committed);
         let mut after = committed.clone();
         settled.for_each(|settled| step(&mut after, settled));
-        (after != *committed).then_some(after)
+        (after != *committed || self.outdated.contains_key(&key)).then_some(after)
     }
 
     /// Takes note of a committed record of a key; `stored` is where its entry stands, if it is held.
-    pub(crate) fn committed(&mut self, key: KeyHash, settled: &Settled, stored: Option<Offset>) {
+    pub(crate) fn committed(
+        &mut self,
+        (key, name): (KeyHash, &[u8]),
+        settled: &Settled,
+        stored: Option<Offset>,
+    ) {
         // Where a later record has settled what this one began, the key may be forgotten already.
         let of_key = self.keys.entry(key).or_default();
         step(&mut of_key.committed, settled);
+        if of_key.committed.in_tiers() && of_key.name.is_empty() {
+            of_key.name = Bytes::copy_from_slice(name);
+        }
         if let Some(place) = settled.held {
             let released = HeldStage::Released(settled.id.offset);
             if of_key.records.get(&place).is_some_and(|record| record.stage == released)

@@ -34,6 +34,7 @@ mod pace;
 mod positions;
 mod recall;
 mod refused;
+mod roll_call;
 mod stale;
 mod suspect;
 mod take_back;
@@ -106,6 +107,8 @@ enum Timer {
     Gap(Partition, Epoch),
     /// What the clock of a task shows is to be noted.
     Clock(Partition, Epoch),
+    /// What keys wait for is looked for in the tiers.
+    RollCall(Partition, Epoch),
 }
 
 impl Timer {
@@ -116,6 +119,7 @@ impl Timer {
             | Self::GiveBack(partition, epoch)
             | Self::Recommit(partition, epoch)
             | Self::Note(partition, epoch)
+            | Self::RollCall(partition, epoch)
             | Self::Gap(partition, epoch)
             | Self::Clock(partition, epoch) => (*partition, *epoch),
             Self::Execution(DeliveryId { partition, epoch, .. }) => (*partition, *epoch),
@@ -169,7 +173,7 @@ impl Processor {
             Event::Passed { partition, epoch, lane, next } => self.passed((partition, epoch, lane), next),
             Event::Absent { lane } => self.is_now(lane, Presence::Absent),
             Event::Present { lane } => self.is_now(lane, Presence::There),
-            Event::End { partition, epoch, end } => self.found_end(partition, epoch, end),
+            Event::End { partition, epoch, lane, end } => self.found_end((partition, epoch, lane), end),
             Event::Recalled { partition, epoch, entries } => self.recalled(partition, epoch, entries),
             Event::Stored { transaction, offsets } => self.stored(transaction, offsets),
             Event::Handled { delivery, outcome } => self.handled(delivery, outcome, now),
@@ -284,6 +288,7 @@ impl Processor {
         self.actions.push_back(Action::Open { partition, epoch: task.epoch, lanes });
         self.touched.insert(partition);
         self.set_clock(partition, now);
+        self.call_the_roll(partition);
         self.time_the_next_note(partition, now.mono);
     }
 
@@ -314,6 +319,7 @@ impl Processor {
                 Timer::Note(..) => self.note_by_time(partition, now.mono),
                 Timer::Gap(..) => self.gap_may_be_over(partition),
                 Timer::Clock(..) => self.note_clock(partition, now),
+                Timer::RollCall(..) => self.call_the_roll(partition),
                 Timer::GiveBack(..) => {}
             }
         }

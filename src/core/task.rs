@@ -80,6 +80,12 @@ pub(crate) struct Guarded {
     pub(crate) clock_timed: bool,
     /// Whether the worker holds as many records as it may.
     pub(crate) is_full: bool,
+    /// Whether people know that the source is stopped.
+    pub(crate) told_full: bool,
+    /// A timer is set for the next roll call.
+    pub(crate) roll_call_timed: bool,
+    /// Copies may wait where no roll call finds them.
+    pub(crate) has_unread_tier: bool,
     /// When the timer of gaps wakes.
     pub(crate) wakes_at: Option<Monotonic>,
 }
@@ -121,7 +127,7 @@ impl Guarded {
             Guard::None | Guard::Latest(_) if order.parks().is_some() => Mode::Arrival,
             Guard::None | Guard::Latest(_) => Mode::Newest,
         };
-        let Keys { versions, held: records, blockers, clock, .. } = keys;
+        let Keys { versions, held: records, blockers, clock, has_unread_tier, .. } = keys;
         let mut held = Held::new(seed, (mode == Mode::Arrival).then_some(order.held.per_key));
         if mode.holds() {
             for ((key, place), entry) in records {
@@ -130,7 +136,7 @@ impl Guarded {
                 held.restore((versions.hash(&key), place), entry, due);
             }
             for (key, blockers) in blockers {
-                held.restore_blockers(versions.hash(&key), blockers);
+                held.restore_blockers(versions.hash(&key), key.into(), blockers);
             }
         }
         Self {
@@ -143,6 +149,9 @@ impl Guarded {
             is_full: false,
             clock_due: false,
             clock_timed: false,
+            told_full: false,
+            roll_call_timed: false,
+            has_unread_tier,
             wakes_at: None,
         }
     }

@@ -69,11 +69,11 @@ pub(crate) enum Found {
     },
     /// Answer to [`Lookup::find_end`].
     End {
-        /// The task.
-        partition: Partition,
+        /// The lane.
+        id: LaneId,
         /// The epoch of the question.
         epoch: Epoch,
-        /// The end of its partition of the source.
+        /// Its end.
         end: Offset,
     },
     /// Answer to [`super::recall::Recaller::recall`].
@@ -155,7 +155,7 @@ pub(crate) struct Lookup {
 enum Question {
     Task { partition: Partition, epoch: Epoch },
     Position { id: LaneId, topic: TopicName, next: Offset, epoch: Epoch },
-    End { partition: Partition, epoch: Epoch },
+    End { id: LaneId, epoch: Epoch },
     Reach,
 }
 
@@ -170,14 +170,16 @@ enum About {
     Broker,
     Task(Partition),
     Lane(LaneId),
-    End(Partition),
+    End(LaneId),
 }
 
 impl About {
     fn is_of(self, partition: Partition) -> bool {
         match self {
             Self::Broker => false,
-            Self::Task(of) | Self::End(of) | Self::Lane(LaneId { partition: of, .. }) => of == partition,
+            Self::Task(of)
+            | Self::End(LaneId { partition: of, .. })
+            | Self::Lane(LaneId { partition: of, .. }) => of == partition,
         }
     }
 
@@ -185,9 +187,9 @@ impl About {
     fn waits(self, detail: String) -> Option<Found> {
         match self {
             Self::Broker => None,
-            Self::Task(partition) | Self::End(partition) | Self::Lane(LaneId { partition, .. }) => {
-                Some(Found::Waits { partition, detail })
-            }
+            Self::Task(partition)
+            | Self::End(LaneId { partition, .. })
+            | Self::Lane(LaneId { partition, .. }) => Some(Found::Waits { partition, detail }),
         }
     }
 }
@@ -230,9 +232,9 @@ impl Lookup {
         self.order(Order::Ask(Question::Position { id, topic, next, epoch }));
     }
 
-    /// Asks where a task's partition of the source ends now, records of open transactions included.
-    pub(crate) fn find_end(&self, partition: Partition, epoch: Epoch) {
-        self.order(Order::Ask(Question::End { partition, epoch }));
+    /// Asks where a lane ends now, records of open transactions included.
+    pub(crate) fn find_end(&self, id: LaneId, epoch: Epoch) {
+        self.order(Order::Ask(Question::End { id, epoch }));
     }
 
     /// Asks for any answer of a broker.
@@ -356,7 +358,7 @@ impl Asker {
             Question::Reach => About::Broker,
             Question::Task { partition, .. } => About::Task(*partition),
             Question::Position { id, .. } => About::Lane(*id),
-            Question::End { partition, .. } => About::End(*partition),
+            Question::End { id, .. } => About::End(*id),
         };
         // The same question again is as old, and has been told already.
         if open.get(&about).is_none_or(|asked| asked.question != question) {
@@ -399,7 +401,7 @@ impl Asker {
                 }
                 Err(error) => not_yet(&error),
             }),
-            Question::End { partition, epoch } => self.end(*partition, *epoch),
+            Question::End { id, epoch } => self.end(*id, *epoch),
             Question::Reach => {
                 Ok(match self.consumer.fetch_metadata(Some(self.pipeline.source.as_str()), TRY) {
                     Ok(_) => Tried::Answered(Found::Broker),
@@ -409,8 +411,8 @@ impl Asker {
         }
     }
 
-    fn end(&self, partition: Partition, epoch: Epoch) -> Result<Tried, ClientError> {
-        let source = self.pipeline.source.as_str();
+    fn end(&self, id: LaneId, epoch: Epoch) -> Result<Tried, ClientError> {
+        let topic = self.pipeline.lane_topic(id.lane).as_str();
         let mut slot = self.impatient.borrow_mut();
         let impatient = match &mut *slot {
             Some(impatient) => impatient,
@@ -419,8 +421,8 @@ impl Asker {
                 none.insert(Client::new(&config, &self.kafka)?)
             }
         };
-        Ok(match impatient.end(source, partition) {
-            Ok(end) => Tried::Answered(Found::End { partition, epoch, end }),
+        Ok(match impatient.end(topic, id.partition) {
+            Ok(end) => Tried::Answered(Found::End { id, epoch, end }),
             Err(error) => not_yet(&error),
         })
     }

@@ -55,6 +55,8 @@ enum Stop {
     Positions,
     /// All of it, until redrive's own topics have as many partitions as the source.
     Partitions,
+    /// Its source, until held records are released.
+    Source,
 }
 
 #[derive(Debug)]
@@ -170,7 +172,7 @@ impl Account {
         self.telemetry.emit(TaskLeft { partition });
         self.health.restored(partition);
         let parts = Part::ALL.map(Stop::Part);
-        for stop in parts.into_iter().chain([Stop::Positions, Stop::Partitions]) {
+        for stop in parts.into_iter().chain([Stop::Positions, Stop::Partitions, Stop::Source]) {
             self.go_on(stop, &[partition]);
         }
         self.count();
@@ -285,7 +287,7 @@ impl Account {
                 return;
             }
         }
-        if let Report::Stale { partition, .. } = &report
+        if let Report::Stale { partition, .. } | Report::Full { partition } = &report
             && !self.tasks.contains_key(partition)
         {
             return;
@@ -303,7 +305,9 @@ impl Account {
             }
             Report::RepeatsAccepted { partition } => self.go_on(Stop::Positions, &[*partition]),
             Report::Unblocked { part, partitions, .. } => self.go_on(Stop::Part(*part), partitions),
-            Report::Answered { .. } | Report::Settled(_) | Report::Broken(_) => {}
+            Report::Full { partition } => self.stop(Stop::Source, BlockedBy::Held, &[*partition]),
+            Report::Room { partition } => self.go_on(Stop::Source, &[*partition]),
+            Report::CopiesGone { .. } | Report::Answered { .. } | Report::Settled(_) | Report::Broken(_) => {}
         }
     }
 

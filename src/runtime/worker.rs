@@ -248,7 +248,9 @@ impl Worker {
                     self.account.has_partitions(partition);
                     remade.into_iter().for_each(|(id, left)| self.account.remade(id, left));
                     losses.into_iter().for_each(|loss| self.account.records_lost(loss));
-                    self.account.versions(partition, &found);
+                    if self.settings.transactor.pipeline.policy.order.is_guarded() {
+                        self.account.versions(partition, &found);
+                    }
                     self.due.push_back(Event::Restored { partition, epoch, found });
                 }
             }
@@ -266,8 +268,8 @@ impl Worker {
                     self.due.push_back(Event::Passed { partition, epoch, lane, next: loss.to });
                 }
             }
-            Found::End { partition, epoch, end } => {
-                self.due.push_back(Event::End { partition, epoch, end });
+            Found::End { id: LaneId { partition, lane }, epoch, end } => {
+                self.due.push_back(Event::End { partition, epoch, lane, end });
             }
             Found::Entries { partition, epoch, entries } => {
                 self.due.push_back(Event::Recalled { partition, epoch, entries });

@@ -35,11 +35,13 @@ pub enum BlockedBy {
     MemberName,
     /// The topic of stale records cannot be written.
     StaleOutput,
+    /// As much is parked as may be: the source is read no further.
+    Held,
 }
 
 impl BlockedBy {
     /// All of them.
-    pub const ALL: [Self; 12] = [
+    pub const ALL: [Self; 13] = [
         Self::Output,
         Self::Tier,
         Self::DeadLetter,
@@ -52,6 +54,7 @@ impl BlockedBy {
         Self::Broker,
         Self::MemberName,
         Self::StaleOutput,
+        Self::Held,
     ];
 
     /// Its place in [`BlockedBy::ALL`].
@@ -69,6 +72,7 @@ impl BlockedBy {
             Self::Broker => 9,
             Self::MemberName => 10,
             Self::StaleOutput => 11,
+            Self::Held => 12,
         }
     }
 
@@ -87,6 +91,7 @@ impl BlockedBy {
             Self::Broker => "broker",
             Self::MemberName => "member-name",
             Self::StaleOutput => "stale-output",
+            Self::Held => "held",
         }
     }
 }
@@ -121,6 +126,8 @@ pub(super) struct BlockedClock {
     tasks: BTreeMap<(Part, BlockedBy), BTreeSet<Partition>>,
     whole: BTreeSet<BlockedBy>,
     at: Monotonic,
+    /// When it was last told of a task that it is full.
+    told_full: BTreeMap<Partition, Monotonic>,
 }
 
 impl BlockedClock {
@@ -135,8 +142,9 @@ impl BlockedClock {
 
     /// This part of these tasks does not go on, whatever stopped it before.
     pub(super) fn block(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
-        for ((stopped, _), others) in &mut self.tasks {
-            if *stopped == part {
+        for ((stopped, before), others) in &mut self.tasks {
+            // Room comes and goes whatever else is in the way.
+            if *stopped == part && ![by, *before].contains(&BlockedBy::Held) {
                 others.retain(|task| !tasks.contains(task));
             }
         }
@@ -148,6 +156,13 @@ impl BlockedClock {
         if let Some(stopped) = self.tasks.get_mut(&(part, by)) {
             stopped.retain(|task| !tasks.contains(task));
         }
+    }
+
+    /// Whether to tell that a task is full: once a minute, since at the bound it is so again after every commit.
+    pub(super) fn tells_full(&mut self, task: Partition, now: Monotonic) -> bool {
+        let tells = self.told_full.get(&task).is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
+        self.told_full.extend(tells.then_some((task, now)));
+        tells
     }
 
     /// Nothing of the worker goes on.

@@ -2,7 +2,7 @@
 
 use crate::core::control::Reply;
 use crate::core::event::{Part, Target};
-use crate::core::position::{Lane, OffsetRange, Partition};
+use crate::core::position::{Lane, OffsetRange, Origin, Partition};
 
 /// A change that people must see.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -37,6 +37,23 @@ pub enum Report {
     },
     /// It was accepted, and the task goes on.
     RepeatsAccepted {
+        /// The task.
+        partition: Partition,
+    },
+    /// Records that their keys waited for are in no tier: those keys go on without them.
+    CopiesGone {
+        /// The task.
+        partition: Partition,
+        /// Their source records.
+        origins: Vec<Origin>,
+    },
+    /// As much is parked as may be: the source of a task is read no further until some of it is released.
+    Full {
+        /// The task.
+        partition: Partition,
+    },
+    /// There is room again.
+    Room {
         /// The task.
         partition: Partition,
     },

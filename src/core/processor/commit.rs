@@ -8,6 +8,7 @@ use super::check::{self, Ended};
 use super::effects::{NewestEffects, apply, commit_keys, effect_write, notes_clock, release_write};
 use super::pace::{Budget, MOST_BYTES, MOST_RECORDS};
 use super::positions::{Note, noted, notes_of};
+use super::roll_call::corrections;
 use super::suspect::Writers;
 use super::take_back::Alone;
 use super::twin::Fence;
@@ -52,6 +53,8 @@ pub(super) struct OpenTask {
     notes: Vec<Note>,
     /// Whether it notes the clock.
     clock: bool,
+    /// How many entries it corrects after a roll call.
+    pub(super) corrects: usize,
     /// Whether it commits that a person has accepted repeats.
     accepts: Accepts,
 }
@@ -168,8 +171,10 @@ impl Processor {
             let notes = notes_of(task, &counts, probe, now.mono);
             let takes = counts.iter().any(|count| *count > 0);
             let clock = task.guarded.as_deref().is_some_and(|guarded| notes_clock(guarded, takes));
+            let corrects = corrections(task);
             let hinted = self.pace.hinted.remove(&partition) && !self.pace.wanted.contains(&partition);
-            if hinted && !clock && probe.is_none() && !takes && notes.is_empty() && !task.has_passed() {
+            let writes = takes || clock || corrects > 0 || !notes.is_empty();
+            if hinted && !writes && probe.is_none() && !task.has_passed() {
                 continue;
             }
             let accepts = accepts(task, &counts);
@@ -188,6 +193,7 @@ impl Processor {
                 carries,
                 notes,
                 clock,
+                corrects,
                 accepts,
                 lost: false,
             });
@@ -219,7 +225,7 @@ impl Processor {
             open.targets.extend(written.map(|write| (write.target, partition, part)));
         }
         let before = writes.len();
-        self.write_blockers(&taken, now, &mut writes);
+        self.write_blockers(&open.tasks, &taken, now, &mut writes);
         for OpenTask { partition, notes, clock, counts, .. } in &open.tasks {
             writes.extend(clock.then(|| self.clock_write(*partition, now)).flatten());
             self.write_notes(*partition, notes, counts, now, &mut writes);
@@ -356,7 +362,7 @@ impl Processor {
                 continue;
             };
             breaches.extend(check::prefix(task, &of_task, ended));
-            let OpenTask { offsets, counts, carries, notes, clock, accepts, .. } = of_task;
+            let OpenTask { offsets, counts, carries, notes, clock, corrects, accepts, .. } = of_task;
             self.touched.insert(partition);
             if ended == Ended::Aborted {
                 task.lanes.iter_mut().for_each(|lane| lane.in_transaction = 0);
@@ -396,7 +402,8 @@ impl Processor {
             if let Some(guarded) = &mut task.guarded {
                 guarded.clock_due &= !clock;
                 breaches.extend(apply(guarded, partition, effects));
-                commit_keys(guarded, of_keys, &open.stored);
+                guarded.held.corrected(corrects);
+                commit_keys(guarded, &self.policy.order, of_keys, &open.stored);
             }
             // Meanwhile a lane may have passed what stood behind its records.
             if task.has_passed() {

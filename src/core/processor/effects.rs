@@ -6,6 +6,7 @@ use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
 use super::Processor;
+use super::commit::OpenTask;
 use super::write::entry;
 use crate::core::class::Reason;
 use crate::core::closed::Place;
@@ -88,24 +89,35 @@ impl Processor {
     }
 
     /// Adds what holds keys up, once a transaction that takes these records is committed, to its writes.
-    pub(super) fn write_blockers(&self, taken: &[&Settled], now: Now, writes: &mut Vec<Write>) {
+    pub(super) fn write_blockers(
+        &self,
+        tasks: &[OpenTask],
+        taken: &[&Settled],
+        now: Now,
+        writes: &mut Vec<Write>,
+    ) {
         if !self.policy.order.holds() {
             return;
         }
-        let mut keys: BTreeMap<(Partition, KeyHash), Vec<&Settled>> = BTreeMap::new();
+        let guarded = |partition| self.tasks.get(&partition).and_then(|task| task.guarded.as_deref());
+        let mut keys: BTreeMap<_, (&[u8], Vec<&Settled>)> = BTreeMap::new();
+        for OpenTask { partition, corrects, .. } in tasks {
+            let outdated = guarded(*partition).into_iter().flat_map(|guarded| guarded.held.outdated());
+            keys.extend(
+                outdated.take(*corrects).map(|(key, name)| ((*partition, *key), (name.as_ref(), Vec::new()))),
+            );
+        }
         for settled in taken {
-            if let Some(key) = settled.key {
-                keys.entry((settled.id.partition, key)).or_default().push(settled);
+            if let Some((key, name)) = settled.key.zip(self.policy.order.key_of(&settled.envelope)) {
+                keys.entry((settled.id.partition, key)).or_insert((name, Vec::new())).1.push(settled);
             }
         }
-        for ((partition, key), settled) in keys {
-            let guarded = self.tasks.get(&partition).and_then(|task| task.guarded.as_deref());
-            let blockers = guarded.and_then(|guarded| guarded.held.after(key, settled.iter().copied()));
+        for ((partition, key), (name, settled)) in keys {
+            let blockers =
+                guarded(partition).and_then(|guarded| guarded.held.after(key, settled.into_iter()));
             let Some(blockers) = blockers else { continue };
-            let envelope = settled.first().map(|settled| &settled.envelope);
-            let order_key = envelope.and_then(|envelope| self.policy.order.key_of(envelope));
             let value = (!blockers.is_empty()).then(|| blockers.to_bytes());
-            let key = Some(blockers_key(order_key.unwrap_or_default()));
+            let key = Some(blockers_key(name));
             let timestamp = Some(now.wall);
             writes.push(Write {
                 target: Target::State,
@@ -154,14 +166,16 @@ pub(super) fn apply(
 /// Records of keys that may hold others are committed.
 pub(super) fn commit_keys(
     guarded: &mut Guarded,
+    order: &OrderPolicy,
     mut committed: Vec<Settled>,
     stored: &BTreeMap<DeliveryId, Offset>,
 ) {
     committed.sort_unstable_by_key(|settled| settled.order);
     for settled in &committed {
-        if let Some(key) = settled.key {
+        guarded.held.roll_call.iter_mut().for_each(|call| call.strike_off(settled));
+        if let Some((key, name)) = settled.key.zip(order.key_of(&settled.envelope)) {
             guarded.forget_staged(key, (settled.id.lane, settled.id.offset));
-            guarded.held.committed(key, settled, stored.get(&settled.id).copied());
+            guarded.held.committed((key, name), settled, stored.get(&settled.id).copied());
         }
     }
 }

@@ -9,7 +9,7 @@ use super::positions::{NOTE_EVERY, may_note};
 use super::{Processor, Timer};
 use crate::core::class::{Class, Reason};
 use crate::core::envelope::DeliveryId;
-use crate::core::event::Action;
+use crate::core::event::{Action, Report};
 use crate::core::guard::{KeyHash, Version};
 use crate::core::held::Next;
 use crate::core::lane::{Disposition, Entry, Pending, Stage};
@@ -22,6 +22,10 @@ use crate::core::time::Now;
 impl Processor {
     /// Releases held records of a task whose turn it is, as far as the window has room.
     pub(super) fn release(&mut self, partition: Partition, now: Now) {
+        if !self.policy.order.holds() {
+            return;
+        }
+        self.see_to_roll_call(partition, now);
         self.close_gaps(partition, now);
         let window = self.policy.flow.window;
         loop {
@@ -105,6 +109,11 @@ impl Processor {
                 guarded.is_full = is_full;
                 self.touched.insert(*partition);
             }
+            let (partition, stops) = (*partition, guarded.stops_source());
+            if std::mem::replace(&mut guarded.told_full, stops) != stops {
+                let report = if stops { Report::Full { partition } } else { Report::Room { partition } };
+                self.actions.push_back(Action::Report(report));
+            }
         }
     }
 
@@ -162,11 +171,15 @@ impl Processor {
         self.touched.insert(partition);
     }
 
-    /// The end of the source is known as it is now.
-    pub(super) fn found_end(&mut self, partition: Partition, epoch: Epoch, end: Offset) {
+    /// The end of a lane is known as it is now.
+    pub(super) fn found_end(&mut self, (partition, epoch, lane): (Partition, Epoch, Lane), end: Offset) {
         let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
         if let Some(guarded) = task.guarded.as_deref_mut() {
-            guarded.held.gaps.found_end(end);
+            if lane == Lane::Source {
+                guarded.held.gaps.found_end(end);
+            } else if let Some(call) = &mut guarded.held.roll_call {
+                call.ends.insert(lane, end);
+            }
             self.touched.insert(partition);
         }
     }
@@ -194,7 +207,7 @@ impl Processor {
             }
         }
         if guarded.held.gaps.ask(clock) {
-            self.actions.push_back(Action::FindEnd { partition, epoch });
+            self.actions.push_back(Action::FindEnd { partition, epoch, lane: Lane::Source });
         }
         self.time_gaps(partition, now);
     }

@@ -79,7 +79,9 @@ impl Processor {
             Ok(waiting) => waiting,
             Err(bad) => {
                 let verdict = Verdict { class: Class::Poison, reason: Reason::BadControlHeader };
-                return self.dead(id, headers::lenient(record, here), verdict, bad.to_string(), now);
+                let order_key = order_key_in(&record.decoded);
+                let envelope = Envelope { order_key, ..headers::lenient(record, here) };
+                return self.dead(id, envelope, verdict, bad.to_string(), now);
             }
         };
         let lane_due = record.timestamp.plus(delay);
@@ -89,6 +91,7 @@ impl Processor {
             Some(tier) if !remaining.is_zero() => {
                 // By this reader's clock from now on, or a writer's that was hours ahead would be waited for in full.
                 let due = now.wall.plus(remaining);
+                let envelope = Envelope { order_key: order_key_in(&record.decoded), ..envelope };
                 Look::Decided { envelope, fate: Disposition::Hop { tier, due } }
             }
             // Without a tier to wait in it waits here, and so does what stands behind it.
@@ -114,7 +117,7 @@ impl Processor {
                 return self.dead(id, envelope, verdict, detail.clone(), now);
             }
         };
-        envelope.order_key = decoded.and_then(|decoded| decoded.order_key.as_ref()?.name()).cloned();
+        envelope.order_key = order_key_in(&decoding);
         self.guarded(id, envelope, decoded, due, now)
     }
 
@@ -171,6 +174,11 @@ impl Processor {
     pub(super) fn word(&self, lane: Lane) -> Bytes {
         self.words.get(lane.index()).cloned().unwrap_or_default()
     }
+}
+
+/// The key of a record's order, where it stands in the value and could be read.
+fn order_key_in(decoding: &Decoding) -> Option<Bytes> {
+    decoding.as_deref()?.as_ref().ok()?.order_key.as_ref()?.name().cloned()
 }
 
 /// Writes a failure into what has happened to a record.

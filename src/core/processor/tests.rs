@@ -31,6 +31,7 @@ mod park;
 mod positions;
 mod recall;
 mod refused;
+mod roll_call;
 mod skip;
 mod stale;
 mod suspect;

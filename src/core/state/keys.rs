@@ -20,6 +20,8 @@ pub struct Keys {
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
     /// How long the task has processed.
     pub clock: Duration,
+    /// Whether an earlier owner had a tier that this one does not read, as while a topology with a further tier is rolled out.
+    pub has_unread_tier: bool,
     counts: bool,
     /// Entries that cannot be read, by key of the entry: a later one may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
@@ -46,6 +48,7 @@ impl Keys {
             held: BTreeMap::new(),
             blockers: BTreeMap::new(),
             clock: Duration::ZERO,
+            has_unread_tier: false,
             counts: matches!(order.guard, Guard::Contiguous(_)),
             bad: BTreeMap::new(),
         }

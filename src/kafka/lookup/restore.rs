@@ -64,7 +64,7 @@ impl Asker {
         if let Some(detail) = short {
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
-        let State { positions: notes, keys } = if self.pipeline.policy.order.keeps_state()
+        let State { positions: notes, mut keys } = if self.pipeline.policy.order.keeps_state()
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
             let clients = (&self.kafka, &self.pipeline);
@@ -72,6 +72,9 @@ impl Asker {
         } else {
             State::default()
         };
+        if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
+            keys.has_unread_tier = self.has_unread_tier(&notes)?;
+        }
         let founding = match (mark, notes.values().next()) {
             (Some(mark), _) => mark.founding,
             (None, Some(note)) => note.founding,

@@ -12,6 +12,7 @@ use std::time::Duration;
 use rdkafka::error::KafkaError;
 
 use crate::core::position::{Lane, Partition, TopicName};
+use crate::kafka::lookup::noted::Positions;
 use crate::kafka::lookup::{Asker, Found, TRY};
 use crate::kafka::raw::{self, Topic};
 use crate::kafka::stopwatch::Stopwatch;
@@ -122,6 +123,15 @@ impl Asker {
             .collect();
         let topics = lanes.iter().copied().zip(topics).collect();
         Ok((topics, (!short.is_empty()).then(|| short.join(", "))))
+    }
+
+    /// Whether a topic is there that an earlier owner of a task has read, and this worker does not.
+    pub(super) fn has_unread_tier(&self, notes: &Positions) -> Result<bool, KafkaError> {
+        let policy = &self.pipeline.policy;
+        let is_unread = |topic: &&TopicName| policy.lanes().all(|lane| policy.topic(lane) != *topic);
+        let unread: Vec<&TopicName> = notes.values().map(|note| &note.topic).filter(is_unread).collect();
+        Ok(!unread.is_empty()
+            && raw::topics(&self.consumer, &unread, TRY)?.iter().any(|topic| *topic != Topic::Missing))
     }
 
     /// The topics of lanes as they are now.

@@ -28,9 +28,9 @@ impl Worker {
                     self.met(id, met);
                 }
             }
-            Action::FindEnd { partition, epoch } => {
+            Action::FindEnd { partition, epoch, lane } => {
                 if self.epochs.is_current(partition, epoch) {
-                    self.lookup.find_end(partition, epoch);
+                    self.lookup.find_end(LaneId { partition, lane }, epoch);
                 }
             }
             Action::Recall { partition, epoch, offsets } => {

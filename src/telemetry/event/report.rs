@@ -1,6 +1,6 @@
 //! What the core reports: fates, stops, breaches.
 
-use tracing::{debug, error, info};
+use tracing::{debug, error, info, warn};
 
 use crate::core::class::Reason;
 use crate::core::control::{Reply, RequestId};
@@ -11,6 +11,9 @@ use crate::core::time::Monotonic;
 use crate::telemetry::Telemetry;
 use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{Happening, Partitions};
+
+/// So many records are named in one line.
+const NAMED: usize = 20;
 
 /// A report of the core.
 #[derive(Clone, Copy, Debug)]
@@ -75,6 +78,35 @@ impl Happening for Reported<'_> {
                 t.pass(self.now);
                 t.blocked_clock().unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: the task goes on");
+            }
+            Report::CopiesGone { partition, origins } => {
+                let first: Vec<String> = origins.iter().take(NAMED).map(ToString::to_string).collect();
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    %partition,
+                    count = origins.len(),
+                    origins = first.join(" "),
+                    hint = "unless they were handled under another order, they are lost: send them to the source again",
+                    "records that their keys waited for are in no tier: those keys go on without them"
+                );
+            }
+            Report::Full { partition } => {
+                t.pass(self.now);
+                t.blocked_clock().block(Part::Records, BlockedBy::Held, &[*partition]);
+                if t.blocked_clock().tells_full(*partition, self.now) {
+                    warn!(
+                        pipeline = t.pipeline,
+                        worker = t.worker,
+                        %partition,
+                        hint = "redrive versions ls --held",
+                        "as much is held as may be: the task reads no further from its source until some is released"
+                    );
+                }
+            }
+            Report::Room { partition } => {
+                t.pass(self.now);
+                t.blocked_clock().unblock(Part::Records, BlockedBy::Held, &[*partition]);
             }
             Report::Answered { partition, reply } => answered(t, *partition, reply),
             Report::Settled(fates) => {

@@ -299,9 +299,9 @@ impl Cluster {
                     reader.2 = Some(most);
                 }
             }
-            Action::FindEnd { partition, epoch } => {
-                let end = Offset(self.logs.get(&(partition, Lane::Source)).map_or(0, Vec::len) as i64);
-                self.processor.handle(Event::End { partition, epoch, end }, self.time());
+            Action::FindEnd { partition, epoch, lane } => {
+                let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
+                self.processor.handle(Event::End { partition, epoch, lane, end }, self.time());
             }
             Action::Recall { partition, epoch, offsets } => {
                 let entries = self

@@ -4,8 +4,10 @@ use std::collections::BTreeSet;
 
 use redrive::core::class::Reason;
 use redrive::core::event::{AbortCause, Dropped, FateKind, Part, Report, Suspects, TransactionResult};
+use redrive::core::invariant::Breach;
 
 use super::plan::{LostVerdict, Micro, Strike};
+use super::world::World;
 
 /// A situation that an ordinary run must lead to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -24,6 +26,7 @@ pub(crate) enum Situation {
     Hopped,
     Held,
     Recalled,
+    Full,
     Dead(&'static str),
     Dropped(Dropped),
     GivenBackWhileRunning,
@@ -50,7 +53,7 @@ pub(crate) const fn word(strike: Strike) -> &'static str {
 }
 
 /// The situations behind a report.
-pub(crate) fn of_report(report: &Report) -> Vec<Situation> {
+fn of_report(report: &Report) -> Vec<Situation> {
     match report {
         Report::Blocked { part: Part::Records, .. } => vec![Situation::Blocked],
         Report::Unblocked { part: Part::Records, .. } => vec![Situation::Unblocked],
@@ -84,7 +87,12 @@ pub(crate) fn of_report(report: &Report) -> Vec<Situation> {
                 })),
             })
             .collect(),
-        Report::Stale { .. } | Report::RepeatsAccepted { .. } | Report::Broken(_) => Vec::new(),
+        Report::Full { .. } => vec![Situation::Full],
+        Report::Room { .. }
+        | Report::CopiesGone { .. }
+        | Report::Stale { .. }
+        | Report::RepeatsAccepted { .. }
+        | Report::Broken(_) => Vec::new(),
     }
 }
 
@@ -142,9 +150,27 @@ pub(crate) fn expected() -> Reached {
         Situation::Hopped,
         Situation::Held,
         Situation::Recalled,
+        Situation::Full,
         Situation::Dropped(Dropped::Stale),
         Situation::Dropped(Dropped::Duplicate),
         Situation::GivenBackWhileRunning,
     ]);
     expected
+}
+
+impl World {
+    /// Takes in what the core tells people.
+    pub(crate) fn report(&mut self, report: &Report) {
+        self.reached.extend(of_report(report));
+        if let Report::CopiesGone { .. } = report {
+            self.nothing_is_lost(report);
+        }
+        if let Report::Broken(breach) = report {
+            // A planted bug must be seen from outside, not by the core itself.
+            if self.bug.is_none() {
+                let detail = format!("the core reports: {}", breach.detail);
+                self.check(Err(Breach { id: breach.id, detail }));
+            }
+        }
+    }
 }

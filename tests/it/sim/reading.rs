@@ -61,11 +61,11 @@ impl World {
         }
     }
 
-    /// The end of a task's source, open transactions included.
-    pub(crate) fn find_end(&mut self, slot: usize, partition: Partition, epoch: Epoch) {
-        let end = self.cluster.log(Place::lane(Lane::Source, partition.0)).end();
+    /// The end of a lane, open transactions included.
+    pub(crate) fn find_end(&mut self, slot: usize, partition: Partition, epoch: Epoch, lane: Lane) {
+        let end = self.cluster.log(Place::lane(lane, partition.0)).end();
         let wait = self.latency();
-        let event = Event::End { partition, epoch, end: Offset(end) };
+        let event = Event::End { partition, epoch, lane, end: Offset(end) };
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 

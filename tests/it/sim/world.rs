@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use redrive::core::envelope::DeliveryId;
-use redrive::core::event::{Action, Event, Report, StopReason, Target, TransactionResult};
+use redrive::core::event::{Action, Event, StopReason, Target, TransactionResult};
 use redrive::core::invariant::Breach;
 use redrive::core::outcome::Outcome;
 use redrive::core::position::{Epoch, Lane, Partition, TierIndex};
@@ -21,7 +21,7 @@ use super::machine::describe;
 use super::plan::{Fault, Identities, Micro, Plan};
 use super::planted::Bug;
 use super::random::{Random, mix};
-use super::reached::{self, Reached, Situation};
+use super::reached::{Reached, Situation};
 use super::slot::{Doubt, Slot};
 use super::source::{self, Mood};
 use super::trace::Trace;
@@ -378,7 +378,7 @@ impl World {
             Action::Fetch { partition, epoch, lane, most } => {
                 self.ask_records(slot, partition, epoch, lane, most);
             }
-            Action::FindEnd { partition, epoch } => self.find_end(slot, partition, epoch),
+            Action::FindEnd { partition, epoch, lane } => self.find_end(slot, partition, epoch, lane),
             Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, *delivery),
@@ -393,17 +393,6 @@ impl World {
             Action::GiveBack { partition, epoch } => self.give_back(slot, partition, epoch),
             Action::Report(report) => self.report(&report),
             Action::Stop(reason) => self.stop(slot, reason),
-        }
-    }
-
-    fn report(&mut self, report: &Report) {
-        self.reached.extend(reached::of_report(report));
-        if let Report::Broken(breach) = report {
-            // A planted bug must be seen from outside, not by the core itself.
-            if self.bug.is_none() {
-                let detail = format!("the core reports: {}", breach.detail);
-                self.check(Err(Breach { id: breach.id, detail }));
-            }
         }
     }
 

@@ -16,7 +16,7 @@ fn from_ten() -> Guarding {
     guarding
 }
 
-fn arrive(guarding: &mut Guarding, versions: impl IntoIterator<Item = i64>) {
+pub(super) fn arrive(guarding: &mut Guarding, versions: impl IntoIterator<Item = i64>) {
     for version in versions {
         guarding.arrives(version, Some(&format!("value-{version}")));
         guarding.run(echo);
@@ -220,10 +220,10 @@ fn a_gap_is_not_over_before_the_source_is_read_as_far_as_it_was_then() {
     let mut guarding = from_ten();
     arrive(&mut guarding, [12]);
     guarding.worker.wait(GAP * 1_000 + 1_000);
-    let asked = |action: &mut Action| matches!(action, Action::FindEnd { .. });
+    let asked = |action: &mut Action| matches!(action, Action::FindEnd { lane: Lane::Source, .. });
     assert_eq!(guarding.worker.others.extract_if(.., asked).count(), 1);
     let (epoch, end) = (guarding.worker.epoch(), Offset(5));
-    guarding.worker.tell(Event::End { partition: P, epoch, end });
+    guarding.worker.tell(Event::End { partition: P, epoch, lane: Lane::Source, end });
     guarding.worker.wait(1_000);
     assert!(guarding.letters.is_empty() && guarding.worker.transactions.is_empty());
     // The missing one was there, unread.
@@ -354,7 +354,7 @@ fn another_key_goes_on_while_one_waits_for_its_version() {
 }
 
 /// With room for one record behind the key, and version 10 applied.
-fn with_room_for_one() -> Guarding {
+pub(super) fn with_room_for_one() -> Guarding {
     let mut policy = contiguous(GAP);
     policy.order.held.per_key = 1;
     let mut guarding = Guarding::new(policy);

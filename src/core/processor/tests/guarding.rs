@@ -74,6 +74,8 @@ pub(super) struct Guarding {
     pub(super) recalls: Vec<usize>,
     pub(super) offsets: BTreeMap<Lane, Offset>,
     pub(super) fates: Vec<FateKind>,
+    /// What else was reported.
+    pub(super) reports: Vec<Report>,
     /// The lane of each fate.
     lanes: Vec<Lane>,
     /// What was committed to the output, as it was given, and to the dead letter topic.
@@ -94,6 +96,7 @@ impl Guarding {
             recalls: Vec::new(),
             offsets,
             fates: Vec::new(),
+            reports: Vec::new(),
             lanes: Vec::new(),
             copies: BTreeMap::new(),
             outputs: Vec::new(),
@@ -217,10 +220,10 @@ impl Guarding {
 
     /// The source ends where it is read to.
     pub(super) fn answer_ends(&mut self) {
-        let asked = |action: &mut Action| matches!(action, Action::FindEnd { .. });
+        let asked = |action: &mut Action| matches!(action, Action::FindEnd { lane: Lane::Source, .. });
         if self.worker.others.extract_if(.., asked).count() > 0 {
             let (epoch, end) = (self.worker.epoch(), self.offsets[&Lane::Source]);
-            self.worker.tell(Event::End { partition: P, epoch, end });
+            self.worker.tell(Event::End { partition: P, epoch, lane: Lane::Source, end });
         }
     }
 
@@ -302,6 +305,7 @@ impl Guarding {
                     }
                 }
                 Action::Report(Report::Broken(breach)) => panic!("{breach}"),
+                Action::Report(report) => self.reports.push(report),
                 _ => {}
             }
         }

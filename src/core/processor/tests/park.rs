@@ -163,10 +163,12 @@ fn without_room_behind_a_key_the_source_stops_until_there_is_some() {
     guarding.fetch(Lane::Source, record(6, "other"));
     guarding.run(whence);
     assert_eq!((guarding.effects(), guarding.offsets[&Lane::Source]), (vec![], Offset(6)), "it stands");
+    assert_eq!(guarding.reports, [Report::Full { partition: P }]);
     guarding.comes_back(0);
     guarding.run(whence);
     assert_eq!(guarding.effects().into_iter().filter(|at| *at != 6).collect::<Vec<_>>(), [0, 1, 2, 3, 4, 5]);
     assert_eq!((guarding.held(), guarding.offsets[&Lane::Source]), (vec![], Offset(7)));
+    assert_eq!(guarding.reports[1..], [Report::Room { partition: P }]);
 }
 
 #[test]
