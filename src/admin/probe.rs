@@ -128,8 +128,8 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                          session is not over; after {seconds} s at most it has it or ends"
                     ));
                 }
-                BlockedBy::PositionsStale => {
-                    let text = "has tasks that wait for a person (positions-stale)";
+                BlockedBy::PositionsStale | BlockedBy::StateUnusable => {
+                    let text = format!("has tasks that wait for a person ({})", by.as_str());
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
                 BlockedBy::Held => {

@@ -207,6 +207,8 @@ pub enum Going {
     /// It does.
     #[default]
     On,
+    /// Records may be held behind its keys: it goes on only once its state is read, whatever its order is by then.
+    Holding,
     /// Its positions may be old: it goes on only when a person has accepted what may be repeated.
     Stale,
 }
@@ -219,6 +221,7 @@ impl fmt::Display for CommitMark {
         }
         match self.going {
             Going::On => Ok(()),
+            Going::Holding => f.write_str(" holding"),
             Going::Stale => f.write_str(" stale"),
         }
     }
@@ -327,6 +330,8 @@ impl FromStr for CommitMark {
                 founding = partitions.parse().ok().map(Founding);
             } else if let Some(id) = word.strip_prefix("id=") {
                 topic = id.parse().ok();
+            } else if word == "holding" {
+                going = Going::Holding;
             } else if word == "stale" {
                 going = Going::Stale;
             }

@@ -6,6 +6,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
+use std::mem::{Discriminant, discriminant};
 use std::thread::JoinHandle;
 use std::time::Duration;
 use std::{io, thread};
@@ -91,6 +92,13 @@ pub(crate) enum Found {
         /// The task.
         partition: Partition,
         /// Which topics, with the partitions that they have.
+        detail: String,
+    },
+    /// A task cannot go by its state. Told once, while the question stays open.
+    Unusable {
+        /// The task.
+        partition: Partition,
+        /// Why, and what to do.
         detail: String,
     },
     /// A lane stands behind the end of its log: the topic was made anew, or has lost its end. Going on at the start would
@@ -281,14 +289,8 @@ type Open = BTreeMap<About, Asked>;
 struct Asked {
     question: Question,
     since: Stopwatch,
-    told: Told,
-}
-
-/// Whether people know why there is no answer yet.
-#[derive(Clone, Copy, PartialEq, Eq)]
-enum Told {
-    No,
-    Yes,
+    /// What people were told last of why there is no answer yet.
+    told: Option<Discriminant<Found>>,
 }
 
 enum Tried {
@@ -362,7 +364,7 @@ impl Asker {
         };
         // The same question again is as old, and has been told already.
         if open.get(&about).is_none_or(|asked| asked.question != question) {
-            open.insert(about, Asked { question, since: Stopwatch::start(), told: Told::No });
+            open.insert(about, Asked { question, since: Stopwatch::start(), told: None });
         }
     }
 
@@ -374,15 +376,17 @@ impl Asker {
                 return None;
             }
             Ok(Tried::Stuck(found)) => Some(found),
-            Ok(Tried::NotYet(detail)) if asked.since.elapsed() >= LONG => about.waits(detail),
+            Ok(Tried::NotYet(detail)) if asked.told.is_none() && asked.since.elapsed() >= LONG => {
+                about.waits(detail)
+            }
             Ok(Tried::NotYet(_)) => None,
             Err(error) => {
                 answer(Found::Failed(error));
                 return None;
             }
         };
-        if let (Some(why), Told::No) = (why, asked.told) {
-            asked.told = Told::Yes;
+        if let Some(why) = why.filter(|why| asked.told != Some(discriminant(why))) {
+            asked.told = Some(discriminant(&why));
             answer(why);
         }
         Some(asked)

@@ -180,3 +180,40 @@ impl Work {
         Ok(())
     }
 }
+
+#[cfg(test)]
+#[cfg(feature = "broker-tests")]
+mod tests {
+    use super::*;
+    use crate::kafka::{broker, fixture};
+
+    #[test]
+    fn entries_are_read_near_and_far_up_to_the_first_that_is_not_there() {
+        let kafka = broker::Kafka::shared();
+        let topology = fixture::topology(kafka.bootstrap(), fixture::pipeline(&kafka.name("recall")));
+        let pipeline = Arc::new(topology.pipelines[0].clone());
+        kafka.create(pipeline.state.name.as_str(), 1, &[]);
+        let last = FAR + 100;
+        kafka.produce(
+            pipeline.state.name.as_str(),
+            None,
+            &(0..=last).map(|_| (None, None)).collect::<Vec<_>>(),
+        );
+        let (epochs, (answers, inbox)) = (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
+        epochs.set(Partition(0), Epoch(1));
+        let recaller =
+            Recaller::start(&topology.kafka, &pipeline, epochs, move |found| answers.send(found).unwrap())
+                .unwrap();
+        for (offsets, there) in
+            [([3, 7, last], 3), ([1, last, last + 1], 2), ([0, 3 * FAR, 4 * FAR], 1), ([0, 1, 2], 3)]
+        {
+            let (offsets, clock) = (offsets.map(Offset), Stopwatch::start());
+            recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
+            let Ok(Found::Entries { entries, .. }) = inbox.recv_timeout(broker::PATIENCE) else {
+                panic!("{offsets:?}")
+            };
+            println!("{offsets:?} in {:?}", clock.elapsed());
+            assert_eq!(entries.iter().map(|entry| entry.offset).collect::<Vec<_>>(), offsets[..there]);
+        }
+    }
+}

@@ -18,9 +18,9 @@ use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{
     APPLY, AccessRefused, BrokerFound, BrokerLost, FatalError, HeldMissing, LaneBack, LaneBehindEnd,
     LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance, RebalanceSeen,
-    RecordsFetched, RecordsLost, Reported, TaskLeft, TaskRestored, TaskRestores, TaskState, TaskWaits,
-    TasksCounted, TimePassed, TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown,
-    WorkerStarted, WorkerStopped,
+    RecordsFetched, RecordsLost, Reported, StateUnusable, StateUsable, TaskLeft, TaskRestored, TaskRestores,
+    TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded, TransactionLate,
+    VersionsUnknown, WorkerStarted, WorkerStopped,
 };
 
 /// Time that tasks were blocked is counted this often.
@@ -57,6 +57,8 @@ enum Stop {
     Partitions,
     /// Its source, until held records are released.
     Source,
+    /// All of it, until it can go by its state.
+    State,
 }
 
 #[derive(Debug)]
@@ -172,7 +174,7 @@ impl Account {
         self.telemetry.emit(TaskLeft { partition });
         self.health.restored(partition);
         let parts = Part::ALL.map(Stop::Part);
-        for stop in parts.into_iter().chain([Stop::Positions, Stop::Partitions, Stop::Source]) {
+        for stop in parts.into_iter().chain([Stop::Positions, Stop::Partitions, Stop::Source, Stop::State]) {
             self.go_on(stop, &[partition]);
         }
         self.count();
@@ -232,6 +234,21 @@ impl Account {
             self.telemetry.emit(PartitionsFollowed { partition, now: self.clock.now().mono });
             self.go_on(Stop::Partitions, &[partition]);
         }
+    }
+
+    /// A task cannot go by its state.
+    pub(super) fn unusable(&mut self, partition: Partition, detail: String) {
+        if self.tasks.contains_key(&partition) {
+            self.telemetry.emit(StateUnusable { partition, detail: &detail, now: self.clock.now().mono });
+            self.stop(Stop::State, BlockedBy::StateUnusable, &[partition]);
+            self.health.asks(partition, detail);
+        }
+    }
+
+    /// It can.
+    pub(super) fn usable(&mut self, partition: Partition) {
+        self.telemetry.emit(StateUsable { partition, now: self.clock.now().mono });
+        self.go_on(Stop::State, &[partition]);
     }
 
     /// A held record is not where it was written.
@@ -355,7 +372,7 @@ impl Account {
     }
 
     fn go_on(&mut self, stop: Stop, partitions: &[Partition]) {
-        if matches!(stop, Stop::Positions | Stop::Partitions) {
+        if matches!(stop, Stop::Positions | Stop::Partitions | Stop::State) {
             partitions.iter().for_each(|partition| self.health.asks_nothing(*partition));
         }
         for ((_, stopped), blocked) in &mut self.blocked {

@@ -246,6 +246,7 @@ impl Worker {
             Found::Task { partition, epoch, found, losses, remade } => {
                 if self.epochs.is_current(partition, epoch) {
                     self.account.has_partitions(partition);
+                    self.account.usable(partition);
                     remade.into_iter().for_each(|(id, left)| self.account.remade(id, left));
                     losses.into_iter().for_each(|loss| self.account.records_lost(loss));
                     if self.settings.transactor.pipeline.policy.order.is_guarded() {
@@ -277,6 +278,7 @@ impl Worker {
             Found::TooFewPartitions { partition, detail } => {
                 self.account.too_few_partitions(partition, &detail);
             }
+            Found::Unusable { partition, detail } => self.account.unusable(partition, detail),
             Found::BehindEnd { id, next, end } => {
                 self.account.behind_end(id, next, end);
                 self.misplaced.insert(id);

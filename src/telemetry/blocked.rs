@@ -37,11 +37,13 @@ pub enum BlockedBy {
     StaleOutput,
     /// As much is parked as may be: the source is read no further.
     Held,
+    /// The state topic holds what cannot be read, or records that another order has held.
+    StateUnusable,
 }
 
 impl BlockedBy {
     /// All of them.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Output,
         Self::Tier,
         Self::DeadLetter,
@@ -55,6 +57,7 @@ impl BlockedBy {
         Self::MemberName,
         Self::StaleOutput,
         Self::Held,
+        Self::StateUnusable,
     ];
 
     /// Its place in [`BlockedBy::ALL`].
@@ -73,6 +76,7 @@ impl BlockedBy {
             Self::MemberName => 10,
             Self::StaleOutput => 11,
             Self::Held => 12,
+            Self::StateUnusable => 13,
         }
     }
 
@@ -92,6 +96,7 @@ impl BlockedBy {
             Self::MemberName => "member-name",
             Self::StaleOutput => "stale-output",
             Self::Held => "held",
+            Self::StateUnusable => "state-unusable",
         }
     }
 }

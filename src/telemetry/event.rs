@@ -9,19 +9,19 @@ use crate::core::position::Partition;
 use crate::telemetry::Telemetry;
 
 mod delivery;
-mod held;
 mod lane;
 mod partitions;
 mod report;
+mod state;
 mod task;
 mod transaction;
 mod worker;
 
 pub use delivery::{ExecutionEnded, ExecutionStarted};
-pub use held::HeldMissing;
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
 pub use report::Reported;
+pub use state::{HeldMissing, StateUnusable, StateUsable};
 pub use task::{
     LaneBehindEnd, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, TaskLeft, TaskRestored,
     TaskRestores, TaskState, TaskWaits, TasksCounted, VersionsUnknown,

@@ -8,7 +8,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive::core::position::{Lane, TierIndex};
+use redrive::core::position::{CommitMark, Lane, TierIndex};
 use redrive::core::state::applied_key;
 use redrive::topology::model::{Pipeline, Topology};
 use serde_json::Value;
@@ -17,6 +17,7 @@ use tokio::runtime::Runtime;
 use crate::binary::Binary;
 use crate::expired::committed_of;
 use crate::found::Found;
+use crate::group::marks;
 use crate::handler::{Answer, HttpHandler, told};
 use crate::process::eventually;
 use crate::size;
@@ -27,7 +28,7 @@ use crate::topology::Draft;
 const CASES: &str = include_str!("../cases/guard.json");
 const GUARD: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\n";
 /// What fails at its first attempt begins with it.
-const FAILS: &str = "fails once, ";
+pub(crate) const FAILS: &str = "fails once, ";
 
 pub(crate) fn answer(attempt: u32, value: Bytes) -> Answer {
     if attempt == 1 && value.starts_with(FAILS.as_bytes()) {
@@ -229,15 +230,37 @@ fn rev(version: &str) -> OwnedHeaders {
 pub(crate) const KEYS: usize = 100;
 
 /// Writes the next version of every key over and over, while a second process joins and leaves every second, in order or killed;
-/// for ten minutes in the tests at full size. The last version, and how often the process came and went.
+/// for ten minutes in the tests at full size. The last version, and how often tasks were seen to move.
 #[expect(clippy::disallowed_methods, reason = "the test goes on for a while")]
-pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str, lasts: Duration) -> (i64, usize) {
-    let lasts = if size::is_full() { Duration::from_secs(600) } else { lasts };
-    let (begun, mut version, mut moves) = (Instant::now(), 0, 0);
-    while begun.elapsed() < lasts {
-        let guest = Binary::run(text, 1);
-        let joined = Instant::now();
-        while joined.elapsed() < Duration::from_secs(1) {
+pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64, usize) {
+    let lasts = Duration::from_secs(if size::is_full() { 600 } else { 30 });
+    let Pipeline { group, source, .. } = pipeline(topology);
+    let commit = |processes| {
+        let are = |marks: Vec<CommitMark>| {
+            marks.iter().map(|mark| mark.writer.0).collect::<BTreeSet<_>>().len() == processes
+        };
+        eventually("tasks have moved", || marks(kafka, group, source.as_str(), 4).is_some_and(are));
+    };
+    let guests = || {
+        commit(1);
+        let (begun, mut visits) = (Instant::now(), 0);
+        while begun.elapsed() < lasts {
+            let guest = Binary::run(text, 1);
+            commit(2);
+            // The tasks of one that is killed lie idle for a session.
+            if visits % 5 == 1 {
+                guest.kill();
+            } else {
+                assert_eq!(guest.end().code(), Some(0));
+            }
+            commit(1);
+            visits += 1;
+        }
+        visits * 2
+    };
+    thread::scope(|scope| {
+        let (guests, mut version) = (scope.spawn(guests), 0);
+        while !guests.is_finished() {
             version += 1;
             let of_key = |key: usize| {
                 let fails =
@@ -246,16 +269,12 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str, lasts: 
             };
             send(kafka, topology, &(0..KEYS).map(of_key).collect::<Vec<_>>());
         }
-        // In turn in order and not.
-        if moves % 2 == 0 {
-            guest.kill();
-        } else {
-            assert_eq!(guest.end().code(), Some(0));
-        }
-        moves += 1;
-    }
-    (version, moves)
+        (version, guests.join().unwrap())
+    })
 }
+
+/// With heartbeats five times a session, tasks move within about a second.
+pub(crate) const SHORT_SESSION: &str = "\"2s\"";
 
 #[test]
 fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_applied() {
@@ -265,10 +284,11 @@ fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_
     let stale = kafka.topic("stale", 4);
     let order = format!("{GUARD}stale-output = \"{stale}\"\n");
     let draft = Draft::new(kafka, 4).http(&handler.url).tiers(&["500ms", "2s"]).order(&order);
+    let draft = draft.workers("session-timeout", SHORT_SESSION);
     let topology = draft.made(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
-    let (version, moves) = move_tasks(kafka, &topology, &text, Duration::from_secs(20));
+    let (version, moves) = move_tasks(kafka, &topology, &text);
     let sent = KEYS * usize::try_from(version).unwrap();
     eventually("every record has its fate", || {
         output(kafka, &topology).len() + kafka.read(&stale).len() >= sent

@@ -35,11 +35,11 @@ fn while_tasks_move_under_load_every_counted_version_comes_once_and_in_order() {
     let handler = runtime.block_on(HttpHandler::start("/work", guard::answer)).unwrap();
     let order = "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"30m\"\nfirst = 1\n";
     let draft = Draft::new(kafka, 4).http(&handler.url).tiers(&["300ms", "1s"]).order(order);
-    let draft = draft.retry("last-tier-repeats", "100");
+    let draft = draft.retry("last-tier-repeats", "100").workers("session-timeout", guard::SHORT_SESSION);
     let topology = draft.made(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
-    let (version, moves) = move_tasks(kafka, &topology, &text, Duration::from_secs(10));
+    let (version, moves) = move_tasks(kafka, &topology, &text);
     let sent = KEYS * usize::try_from(version).unwrap();
     eventually("every version has its effect", || output(kafka, &topology).len() >= sent);
     assert_eq!(settled.end().code(), Some(0));

@@ -72,6 +72,7 @@ mod local_kafka;
 mod lost_verdict;
 mod outages;
 mod panics;
+mod parked;
 mod positions;
 mod protocols;
 mod refused;

@@ -51,6 +51,7 @@ impl Processor {
             topic: task.topics.get(Lane::Source.index()).copied().flatten(),
             going: match (&task.stale, accepts) {
                 (Some(Stale::Asked(_) | Stale::Accepted), Accepts::Nothing) => Going::Stale,
+                (Some(_), Accepts::Repeats) | (None, _) if self.policy.order.holds() => Going::Holding,
                 (Some(_), Accepts::Repeats) | (None, _) => Going::On,
             },
         }

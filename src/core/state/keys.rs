@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock};
-use crate::core::guard::{Entry, KeyHasher, VersionTable, fingerprint};
-use crate::core::policy::{Guard, OrderPolicy};
+use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock, is_held_key};
+use crate::core::envelope::Envelope;
+use crate::core::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
+use crate::core::policy::{Guard, OrderKey, OrderPolicy};
 use crate::core::position::Offset;
 use crate::core::record::Header;
 
@@ -22,7 +23,7 @@ pub struct Keys {
     pub clock: Duration,
     /// Whether an earlier owner had a tier that this one does not read, as while a topology with a further tier is rolled out.
     pub has_unread_tier: bool,
-    counts: bool,
+    order: OrderPolicy,
     /// Entries that cannot be read, by key of the entry: a later one may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
 }
@@ -38,6 +39,8 @@ pub struct HeldEntry {
     pub tag: u64,
     /// When its gap is over at the earliest, by the clock of its task.
     pub due: Duration,
+    /// Whether the order can release it: another one may have held it.
+    pub fits: bool,
 }
 
 impl Keys {
@@ -49,7 +52,7 @@ impl Keys {
             blockers: BTreeMap::new(),
             clock: Duration::ZERO,
             has_unread_tier: false,
-            counts: matches!(order.guard, Guard::Contiguous(_)),
+            order: order.clone(),
             bad: BTreeMap::new(),
         }
     }
@@ -65,14 +68,17 @@ impl Keys {
         value: Option<&'a [u8]>,
         headers: impl FnOnce() -> Vec<Header>,
     ) -> Result<Option<StateEntry<'a>>, BadStateEntry> {
+        // Without an order nothing of keys matters, but for records that one has left held.
+        let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
         let entry = match StateEntry::read(key, value) {
+            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => return Ok(None),
             Err(
                 bad @ (BadStateEntry::Applied { .. }
                 | BadStateEntry::Held { .. }
                 | BadStateEntry::Blockers { .. }
                 | BadStateEntry::Clock { .. }),
             ) => {
-                self.bad.insert(key.unwrap_or_default().to_vec(), bad);
+                self.bad.extend(matters.then(|| (key.unwrap_or_default().to_vec(), bad)));
                 return Ok(None);
             }
             other => other?,
@@ -88,6 +94,7 @@ impl Keys {
                         offset,
                         weight: envelope.weight(),
                         tag: fingerprint(held.value),
+                        fits: self.fits((of, place), &envelope),
                         due: held.due,
                     };
                     self.held.insert((of.to_vec(), place), entry);
@@ -114,12 +121,29 @@ impl Keys {
         self.bad.values().next()
     }
 
+    /// How many records another order has held, which this one would never release, or in no order.
+    pub fn misfits(&self) -> usize {
+        self.held.values().filter(|entry| !entry.fits).count()
+    }
+
+    fn fits(&self, (key, place): (&[u8], i64), envelope: &Envelope) -> bool {
+        let order = &self.order;
+        let of_key = matches!(order.key, OrderKey::Json(_)) || order.key_of(envelope) == Some(key);
+        let judged = match order.guard {
+            Guard::None => true,
+            Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
+            Guard::Contiguous(_) => envelope.version == Some(Version(place)),
+        };
+        order.holds() && of_key && judged
+    }
+
     fn apply(&mut self, key: &[u8], applied: Option<Applied<'_>>) {
         let hash = self.versions.hash(key);
         match applied {
             Some(Applied { version, first, fingerprint, .. }) => {
                 // A count that another guard did not keep starts with what that one applied.
-                let tag = if self.counts { first.unwrap_or(version).as_tag() } else { fingerprint };
+                let counts = matches!(self.order.guard, Guard::Contiguous(_));
+                let tag = if counts { first.unwrap_or(version).as_tag() } else { fingerprint };
                 self.versions.set(hash, Entry { version, tag });
             }
             None => drop(self.versions.remove(hash)),

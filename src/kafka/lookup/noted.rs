@@ -28,6 +28,8 @@ pub(super) struct State {
 pub(super) enum NotRead {
     /// Not all of it is read.
     Yet(String),
+    /// It is read, and the task cannot go by it until a person has done what this says.
+    Unusable(String),
     /// The client cannot go on.
     Never(ClientError),
 }
@@ -47,31 +49,36 @@ impl From<KafkaError> for NotRead {
 /// The newest entries of what is read so far.
 pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
-    keys: Option<Box<Keys>>,
+    keys: Box<Keys>,
 }
 
 impl Entries {
-    /// Nothing; what is known of keys is left out without their order.
-    pub(super) fn new(order: Option<&(KeyHasher, OrderPolicy)>) -> Self {
-        let keys = order.map(|(hasher, order)| Box::new(Keys::new(*hasher, order)));
-        Self { positions: BTreeMap::new(), keys }
+    /// Nothing.
+    pub(super) fn new((hasher, order): &(KeyHasher, OrderPolicy)) -> Self {
+        Self { positions: BTreeMap::new(), keys: Box::new(Keys::new(*hasher, order)) }
     }
 
-    /// One that cannot be read.
-    pub(super) fn unreadable(&self) -> Option<&BadStateEntry> {
-        let positions = self.positions.values().filter_map(|position| position.as_ref().err());
-        positions.chain(self.keys.iter().filter_map(|keys| keys.unreadable())).next()
+    /// Why no task can go by them, and what to do.
+    pub(super) fn unusable(&self) -> Option<String> {
+        let mut positions = self.positions.values().filter_map(|position| position.as_ref().err());
+        // Without its position a lane would begin somewhere without a word, and without its version a key with anything.
+        if let Some(bad) = positions.next().or(self.keys.unreadable()) {
+            return Some(format!(
+                "{bad}; a newer redrive may have written it: run that, or write the entry of this key anew"
+            ));
+        }
+        let misfits = self.keys.misfits();
+        (misfits > 0).then(|| format!(
+            "`{misfits}` records are held by another `order` than the topology has now; run with the former one until \
+             `redrive versions ls --held` lists nothing"
+        ))
     }
 
     /// Takes in one record.
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
         let (key, value) = (found.key(), found.payload());
-        let entry = match &mut self.keys {
-            Some(keys) => {
-                keys.take(Offset(found.offset()), key, value, || Converter::default().record(found).headers)
-            }
-            None => StateEntry::read(key, value).map(Some),
-        };
+        let entry =
+            self.keys.take(Offset(found.offset()), key, value, || Converter::default().record(found).headers);
         match entry {
             Ok(Some(StateEntry::Position { lane, position: Some(position) })) => {
                 self.positions.insert(lane, Ok(position));
@@ -88,9 +95,9 @@ impl Entries {
     }
 
     /// What they say, those that cannot be read left out.
-    pub(super) fn into_state(self) -> State {
+    pub(super) fn into_state(self, order: &OrderPolicy) -> State {
         let positions = self.positions.into_iter();
         let positions = positions.filter_map(|(lane, position)| Some((lane, position.ok()?))).collect();
-        State { positions, keys: self.keys }
+        State { positions, keys: order.keeps_state().then_some(self.keys) }
     }
 }

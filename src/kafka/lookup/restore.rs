@@ -41,6 +41,7 @@ impl Asker {
                 tracing::debug!(%partition, detail, "not known yet, asking again");
                 Ok(Tried::NotYet(detail))
             }
+            Err(NotRead::Unusable(detail)) => Ok(Tried::Stuck(Found::Unusable { partition, detail })),
             Err(NotRead::Never(ClientError::Call { source, .. })) => Ok(not_yet(&source)),
             Err(NotRead::Never(error)) => Err(error),
         }
@@ -65,6 +66,7 @@ impl Asker {
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
         let State { positions: notes, mut keys } = if self.pipeline.policy.order.keeps_state()
+            || mark.is_some_and(|mark| mark.going == Going::Holding)
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
             let clients = (&self.kafka, &self.pipeline);

@@ -27,6 +27,8 @@ use crate::topology::model::{Kafka, Pipeline};
 
 /// A pending transaction ends sooner.
 const LONGEST_END: Duration = Duration::from_secs(60);
+/// Between two readings of a state that no task can go by.
+const READ_ANEW_AFTER: Duration = Duration::from_secs(5);
 /// People are told of a task whose state is being read this often.
 pub(super) const TELL_EVERY: Duration = Duration::from_secs(5);
 
@@ -66,12 +68,10 @@ struct Reading {
     end: Offset,
     stage: Stage,
     entries: Entries,
-    /// How keys are hashed, and their order, where the pipeline has a guard or parks.
-    order: Option<(KeyHasher, OrderPolicy)>,
+    /// How keys are hashed, and their order.
+    order: (KeyHasher, OrderPolicy),
     next: Offset,
     told: Stopwatch,
-    /// What could not be read when it was read to its end last.
-    unreadable_last: Option<String>,
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -80,6 +80,8 @@ enum Stage {
     Waits,
     Reads,
     Ended,
+    /// No task can go by it; it is read anew in a while, since somebody may mend it.
+    Unusable,
 }
 
 impl States {
@@ -90,10 +92,13 @@ impl States {
         hasher: KeyHasher,
         (partition, epoch): (Partition, Epoch),
     ) -> Result<State, NotRead> {
-        let policy = &pipeline.policy.order;
-        let order = policy.keeps_state().then(|| (hasher, policy.clone()));
+        let order = (hasher, pipeline.policy.order.clone());
         let topic = pipeline.state.name.as_str();
-        if self.readings.get(&partition).is_none_or(|reading| reading.epoch != epoch) {
+        if self
+            .readings
+            .get(&partition)
+            .is_none_or(|reading| reading.epoch != epoch || reading.stage == Stage::Unusable)
+        {
             self.forget(partition, topic);
             let end = self.clients(kafka, pipeline)?.impatient.end(topic, partition)?;
             self.readings.insert(partition, Reading::new(epoch, end, order));
@@ -103,7 +108,7 @@ impl States {
         };
         match reading.stage {
             Stage::Waits => self.begin((kafka, pipeline), partition),
-            Stage::Reads => Err(NotRead::Yet(reading.goes_on(topic, partition))),
+            Stage::Reads | Stage::Unusable => Err(NotRead::Yet(reading.goes_on(topic, partition))),
             Stage::Ended => self.take(pipeline, partition),
         }
     }
@@ -111,7 +116,8 @@ impl States {
     /// Why a task that has asked before still waits, where it does for nothing but its state.
     pub(super) fn goes_on(&self, topic: &str, (partition, epoch): (Partition, Epoch)) -> Option<String> {
         let reading = self.readings.get(&partition).filter(|reading| reading.epoch == epoch)?;
-        (reading.stage == Stage::Reads).then(|| reading.goes_on(topic, partition))
+        let rests = reading.stage == Stage::Unusable && reading.begun.elapsed() < READ_ANEW_AFTER;
+        (reading.stage == Stage::Reads || rests).then(|| reading.goes_on(topic, partition))
     }
 
     /// Whether anything is being read now.
@@ -245,21 +251,16 @@ impl States {
         let Some(mut reading) = self.readings.remove(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };
-        let entries = std::mem::replace(&mut reading.entries, Entries::new(reading.order.as_ref()));
-        // Without its position a lane would begin somewhere without a word, and without its version a key with anything.
-        if let Some(bad) = entries.unreadable() {
-            let place = format!("{}/{partition}", pipeline.state.name);
-            let hint = "a newer redrive may have written it: run that, or write the entry of this key anew";
-            let detail = format!("`{place}`: {bad}; {hint}");
-            // All of it, since somebody may have mended it.
-            reading.stage = Stage::Waits;
-            reading.next = Offset(0);
-            reading.unreadable_last = Some(detail.clone());
+        let entries = std::mem::replace(&mut reading.entries, Entries::new(&reading.order));
+        if let Some(why) = entries.unusable() {
+            let detail = format!("`{}/{partition}`: {why}", pipeline.state.name);
+            reading.stage = Stage::Unusable;
+            reading.begun = Stopwatch::start();
             self.readings.insert(partition, reading);
-            return Err(NotRead::Yet(detail));
+            return Err(NotRead::Unusable(detail));
         }
         self.rest();
-        Ok(entries.into_state())
+        Ok(entries.into_state(&reading.order.1))
     }
 
     /// Forgets what was read of partitions that are not read to their ends.
@@ -267,30 +268,28 @@ impl States {
         for reading in self.readings.values_mut().filter(|reading| reading.stage == Stage::Reads) {
             reading.stage = Stage::Waits;
             reading.next = Offset(0);
-            reading.entries = Entries::new(reading.order.as_ref());
+            reading.entries = Entries::new(&reading.order);
         }
     }
 }
 
 impl Reading {
-    fn new(epoch: Epoch, end: Offset, order: Option<(KeyHasher, OrderPolicy)>) -> Self {
+    fn new(epoch: Epoch, end: Offset, order: (KeyHasher, OrderPolicy)) -> Self {
         Self {
             epoch,
             begun: Stopwatch::start(),
             end,
             stage: Stage::Waits,
-            entries: Entries::new(order.as_ref()),
+            entries: Entries::new(&order),
             order,
             next: Offset(0),
             told: Stopwatch::start(),
-            unreadable_last: None,
         }
     }
 
     fn goes_on(&self, topic: &str, partition: Partition) -> String {
         let Self { next, end, .. } = self;
-        let goes_on = || format!("`{topic}/{partition}` is being read, up to `{next}` of `{end}`");
-        self.unreadable_last.clone().unwrap_or_else(goes_on)
+        format!("`{topic}/{partition}` is being read, up to `{next}` of `{end}`")
     }
 }
 

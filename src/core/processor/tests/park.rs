@@ -1,8 +1,8 @@
 //! `while-retrying = "park"`: nothing of a key overtakes a record of it that waits in a tier.
 
-use super::guarding::{Guarding, copy_in, guarded, latest, parking, versioned};
+use super::guarding::{Guarding, contiguous, copy_in, guarded, latest, parking, versioned};
 use super::*;
-use crate::core::policy::{OnExhausted, WhileRetrying};
+use crate::core::policy::{OnExhausted, OrderKey, WhileRetrying};
 
 /// Where a record stood in the source, as its output.
 pub(super) fn whence(delivery: &Delivery) -> Outcome {
@@ -267,4 +267,18 @@ fn a_dead_record_takes_nothing_along_that_is_parked_after_its_death() {
     guarding.run(whence);
     arrive(&mut guarding, 2, |_| fails(Class::Transient));
     assert_eq!((guarding.dead(), guarding.held()), (vec![("too-large".to_owned(), 0)], vec![0]));
+}
+
+#[test]
+fn parked_records_fit_no_order_that_would_not_release_them_in_turn() {
+    let mut guarding = parked(OnExhausted::Continue);
+    let (mut by_partition, mut with_versions) = (guarding.policy.clone(), guarding.policy.clone());
+    by_partition.order.key = OrderKey::Partition;
+    with_versions.order.guard = guarded(latest()).order.guard;
+    for policy in [policy(&[5]), guarded(latest()), contiguous(60), by_partition, with_versions] {
+        guarding.policy = policy;
+        assert_eq!(guarding.keys().misfits(), 3, "{:?}", guarding.policy.order);
+    }
+    guarding.policy = parking(OnExhausted::Follow);
+    assert_eq!(guarding.keys().misfits(), 0);
 }

@@ -6,6 +6,7 @@ use bytes::Bytes;
 
 use super::super::*;
 use crate::core::guard::{KeyHasher, Version};
+use crate::core::policy::{OnExhausted, OrderPolicy, WhileRetrying};
 use crate::core::position::{Offset, Origin, Partition, TopicName};
 
 /// Format 1. Written once; never to be changed.
@@ -105,7 +106,9 @@ fn what_is_cut_or_longer_or_of_another_format_is_told_with_its_key() {
 
 #[test]
 fn what_cannot_be_read_keeps_back_until_another_entry_of_its_key_comes() {
-    let mut keys = Keys::new(KeyHasher::new(1), &crate::core::policy::OrderPolicy::default());
+    let order =
+        OrderPolicy { retrying: WhileRetrying::Park(OnExhausted::Continue), ..OrderPolicy::default() };
+    let mut keys = Keys::new(KeyHasher::new(1), &order);
     let newer = Bytes::from_static(b"\x02");
     for (key, good) in [(BLOCKERS_KEY, WAITING), (CLOCK_KEY, CLOCK)] {
         assert_eq!(keys.take(Offset(0), Some(key), Some(&newer), Vec::new), Ok(None));

@@ -4,8 +4,11 @@ const LONG: Duration = Duration::from_secs(3_600);
 
 /// Two tasks, one of which waits for a transaction.
 fn states() -> States {
-    let reading =
-        |stage, next| Reading { stage, next: Offset(next), ..Reading::new(Epoch(1), Offset(90), None) };
+    let reading = |stage, next| Reading {
+        stage,
+        next: Offset(next),
+        ..Reading::new(Epoch(1), Offset(90), (KeyHasher::new(1), OrderPolicy::default()))
+    };
     let readings =
         [(Partition(3), reading(Stage::Reads, 40)), (Partition(4), reading(Stage::Waits, 0))].into();
     States { clients: None, readings }

@@ -1,0 +1,147 @@
+//! Parked records on a real Kafka at their edges: more than memory takes, a copy that is gone, an order that is changed.
+
+use redrive::core::position::Lane;
+use redrive::topology::model::{Pipeline, Topology};
+use tokio::runtime::Runtime;
+
+use crate::binary::Binary;
+use crate::expired::committed_of;
+use crate::guard::{FAILS, answer, output, pipeline};
+use crate::handler::HttpHandler;
+use crate::positions::delete_before;
+use crate::probe::Probes;
+use crate::process::eventually;
+use crate::support::Kafka;
+use crate::topology::Draft;
+
+const PARK: &str = "while-retrying = \"park\"\n";
+/// Longer than any test: the key waits until its copy is deleted, or the clock of a process is ahead.
+const TIER: &str = "30m";
+const AHEAD: i64 = 31 * 60_000;
+
+/// One partition whose first record fails once.
+struct Parking {
+    kafka: &'static Kafka,
+    draft: Draft,
+    topology: Topology,
+    _handler: (HttpHandler, Runtime),
+}
+
+impl Parking {
+    fn new(tier: &str, more: &str) -> Self {
+        let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
+        let handler = runtime.block_on(HttpHandler::start("/work", answer)).unwrap();
+        let draft = Draft::new(kafka, 1).http(&handler.url).tiers(&[tier]).order(&format!("{PARK}{more}"));
+        let parking = Self { kafka, topology: draft.made(kafka), draft, _handler: (handler, runtime) };
+        parking.send("k", &[FAILS]);
+        parking
+    }
+
+    /// With `a` and `b` parked, and no process.
+    fn stopped() -> Self {
+        let parking = Self::new(TIER, "");
+        parking.send("k", &["a", "b"]);
+        let process = Binary::run(&parking.text(), 0);
+        parking.is_read_to(3);
+        assert_eq!(process.end().code(), Some(0));
+        parking
+    }
+
+    fn pipeline(&self) -> &Pipeline {
+        pipeline(&self.topology)
+    }
+
+    fn text(&self) -> String {
+        self.draft.text(self.kafka)
+    }
+
+    fn send(&self, key: &str, values: &[impl AsRef<[u8]>]) {
+        let records: Vec<_> =
+            values.iter().map(|value| (Some(key.as_bytes()), Some(value.as_ref()))).collect();
+        self.kafka.produce(self.pipeline().source.as_str(), None, &records);
+    }
+
+    fn is_read_to(&self, offset: i64) {
+        eventually("the source is read", || {
+            committed_of(self.kafka, self.pipeline(), Lane::Source) >= offset
+        });
+    }
+
+    /// The outputs, once there are so many.
+    fn outputs(&self, count: usize) -> Vec<String> {
+        let outputs = || output(self.kafka, &self.topology);
+        eventually("the outputs are there", || outputs().len() >= count);
+        outputs().into_iter().map(|found| String::from_utf8(found.value.unwrap()).unwrap()).collect()
+    }
+}
+
+/// Each of 50 kB, and like no other.
+fn large(count: usize) -> Vec<String> {
+    (0..count).map(|number| format!("{number:>10}").repeat(5_000)).collect()
+}
+
+#[test]
+fn what_memory_has_no_room_for_is_read_again_whole_and_in_order() {
+    let (parking, values) = (Parking::new("5s", "held-bytes = \"1MiB\"\n"), large(200));
+    parking.send("k", &values);
+    let (_process, words) = Binary::heard(&parking.text(), 0);
+    assert!(parking.outputs(201)[1..] == values);
+    assert!(!words.said().contains("not in the state topic"), "{}", words.said());
+}
+
+#[test]
+fn parked_records_take_no_memory_beyond_the_bound_nor_when_they_are_restored() {
+    const COUNT: usize = 6_000;
+    let mut parking = Parking::new(TIER, "held-bytes = \"1MiB\"\n");
+    parking.draft = parking.draft.workers("window", "64");
+    parking.send("k", &large(COUNT));
+    for life in 1..=2 {
+        parking.send("other", &["goes on"]);
+        let process = Binary::run(&parking.text(), 0);
+        parking.outputs(life);
+        let memory = process.memory() >> 20;
+        println!("300 MB parked, {memory} MB resident");
+        assert!(memory < 250, "{memory} MB");
+        assert_eq!(process.end().code(), Some(0));
+    }
+}
+
+#[test]
+fn a_task_that_is_full_says_so() {
+    let (parking, probes) = (Parking::new(TIER, "held-per-key = 2\n"), Probes::somewhere());
+    parking.send("k", &["a", "b"]);
+    let _process = Binary::run(&parking.draft.clone().listen(probes.address()).text(parking.kafka), 0);
+    eventually("it is told", || probes.says("/ready", 200, "as much is held as may be"));
+    let counts = |line: &str| {
+        line.starts_with("redrive_blocked_seconds") && line.contains("\"held\"") && !line.ends_with(" 0")
+    };
+    eventually("it is counted", || probes.ask("/metrics").is_some_and(|said| said.text.lines().any(counts)));
+}
+
+#[test]
+fn a_key_goes_on_whose_copy_was_deleted_from_its_tier() {
+    let parking = Parking::stopped();
+    let tier = parking.pipeline().tiers[0].topic.name.as_str();
+    delete_before(parking.kafka, tier, 0, parking.kafka.read(tier)[0].offset + 1);
+    let (_process, words) = Binary::heard(&parking.text(), 0);
+    assert_eq!(parking.outputs(2), ["a", "b"]);
+    let origin = format!("{}/0/0", parking.pipeline().source);
+    assert!(words.said().lines().any(|line| line.contains("in no tier") && line.contains(&origin)));
+}
+
+#[test]
+fn without_its_order_a_task_does_not_go_past_what_is_held_and_with_it_again_nothing_is_lost() {
+    let parking = Parking::stopped();
+    parking.send("k", &["c"]);
+    let without = parking.draft.clone().order("").text(parking.kafka);
+    let (process, words) = Binary::heard(&without, 0);
+    eventually("it says why it waits", || words.said().contains("`2` records are held by another `order`"));
+    assert_eq!(process.end().code(), Some(0));
+
+    let process = Binary::run_ahead(&parking.text(), 0, AHEAD);
+    assert_eq!(parking.outputs(4), [FAILS, "a", "b", "c"]);
+    assert_eq!(process.end().code(), Some(0));
+    let _process = Binary::run(&without, 0);
+    parking.send("k", &["d"]);
+    assert_eq!(parking.outputs(5)[4], "d");
+}
