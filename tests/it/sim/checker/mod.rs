@@ -199,6 +199,10 @@ impl Checker {
             let holding = (process, task.partition.0, task.epoch);
             // A start is committed before the lanes are opened.
             let Some(first) = self.opened.get(&holding).copied() else { continue };
+            // Nor may one that has it again, and has not heard yet that another had it in between.
+            if self.opened.iter().any(|((_, of, _), at)| *of == task.partition.0 && *at > first) {
+                return Ok(());
+            }
             let last = self.recommitted.get(&task.partition.0).copied();
             if now < last.map_or(first, |last: Duration| last.max(first)) + self.policy.flow.recommit / 2 {
                 let detail =
