@@ -8,4 +8,6 @@ pub(super) const SEEDS: &[u64] = &[
     2934, 3149,
     // A transaction had room for a part of what belongs together only, and took nothing, over and over.
     5103,
+    // A success behind a refused output is taken back, and there is no room to hold its record.
+    3048,
 ];

@@ -90,7 +90,12 @@ impl Checker {
         let source = consumed.source;
         let before = self.tales[&source].attempt;
         let attempt = lineage::number(&copy.record.headers, "redrive-attempt").unwrap_or(0);
-        let answer = consumed.answer;
+        // A success behind a version whose output was refused is taken back, and is no attempt: the record is deferred instead.
+        let headers = &copy.record.headers;
+        let is_deferred =
+            lineage::text(headers, "redrive-gap-due").or(lineage::text(headers, "redrive-case")).is_some();
+        let taken_back = self.policy.order.gap_timeout().is_some() && is_deferred && attempt == before;
+        let answer = consumed.answer.filter(|answer| !(taken_back && *answer == Answer::Done));
         let expected = before + i64::from(answer.is_some());
         let most = i64::from(self.policy.ladder.most_attempts());
         if attempt != expected || attempt > most {
@@ -115,7 +120,7 @@ impl Checker {
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
         self.tells_why(source, answer, place, headers)?;
-        if self.is_put_aside(consumed, copy) {
+        if self.is_put_aside(answer, copy) {
             let due = lineage::number(headers, "redrive-due").unwrap_or_default();
             self.due_skews.insert((place, offset), skew);
             self.put_aside(source, by.now);

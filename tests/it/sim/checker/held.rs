@@ -1,6 +1,7 @@
 //! Records that are held behind their key: R1 and R7 (they stand whole and have their fate once), R9 (they leave in order), R5 (counted
 //! versions without a gap).
 
+use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -15,7 +16,7 @@ use super::super::cluster::{Cluster, Place, Topic};
 use super::super::holding::{self, count, held_in};
 use super::super::lineage::{self, Root};
 use super::super::versions::{applied_in, order_key, version_of_copy};
-use super::calls::CallKey;
+use super::calls::{Answer, CallKey};
 use super::copies::Consumed;
 use super::{Author, Checker, State, broken};
 
@@ -30,6 +31,8 @@ const UNCOMMITTED: Duration = Duration::from_secs(45);
 pub(super) struct Holds {
     /// Those that stand in the state topic: what they are of, and where the entry is.
     standing: BTreeMap<(KeyOf, i64), (Root, i64)>,
+    /// How far each partition of the state topic was searched, and where it speaks of held records: most entries do not.
+    entries: RefCell<BTreeMap<i32, (i64, Vec<i64>)>>,
     /// How long the task had been open when each was first held, or put aside.
     since: BTreeMap<Root, Duration>,
     /// The newest delivery of each from there.
@@ -155,9 +158,9 @@ impl Checker {
     }
 
     /// A record for which there is no room behind its key waits in the first tier, without an attempt. Whether it is one of those.
-    pub(super) fn is_put_aside(&self, consumed: &Consumed, copy: &Stored) -> bool {
+    pub(super) fn is_put_aside(&self, answer: Option<Answer>, copy: &Stored) -> bool {
         let never = lineage::number(&copy.record.headers, "redrive-attempt") == Some(0);
-        self.policy.order.holds() && consumed.answer.is_none() && never
+        self.policy.order.holds() && answer.is_none() && never
     }
 
     /// A record waits in the first tier, and its gap goes on.
@@ -172,7 +175,15 @@ impl Checker {
         let mut standing: BTreeMap<(i32, Vec<u8>, i64), Root> = BTreeMap::new();
         for partition in 0..cluster.partitions() {
             let log = cluster.log(Place { topic: Topic::State, partition });
-            for (_, stored) in log.data(0, log.end()).filter(|(_, stored)| cluster.counts(stored.by)) {
+            let mut entries = self.holds.entries.borrow_mut();
+            let (searched, offsets) = entries.entry(partition).or_default();
+            let new = log.data(std::mem::replace(searched, log.end()), log.end());
+            offsets.extend(
+                new.filter(|(_, stored)| held_in(&stored.record).is_some()).map(|(offset, _)| offset),
+            );
+            for stored in
+                offsets.iter().filter_map(|offset| log.at(*offset)).filter(|stored| cluster.counts(stored.by))
+            {
                 let Some((key, at, held)) = held_in(&stored.record) else { continue };
                 match (held, stored.origin) {
                     (Some(_), Some(root)) => drop(standing.insert((partition, key, at), root)),
