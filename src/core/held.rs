@@ -48,6 +48,8 @@ pub(crate) struct Held {
     /// How many records are held.
     count: usize,
     pub(crate) bodies: Bodies,
+    /// The last entry of a held record in the state topic.
+    last_stored: Option<Offset>,
     recall: Recall,
     pub(crate) roll_call: Option<RollCall>,
     /// Keys of which the state topic says more than [`OfKey::committed`], with their bytes.
@@ -144,6 +146,7 @@ impl Held {
             per_key,
             count: 0,
             bodies: Bodies::default(),
+            last_stored: None,
             recall: Recall::default(),
             roll_call: None,
             outdated: BTreeMap::new(),
@@ -157,6 +160,7 @@ impl Held {
             self.gaps.open((key, place), due);
         }
         let HeldEntry { offset, weight, tag, .. } = entry;
+        self.last_stored = self.last_stored.max(Some(offset));
         let record = HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, tag };
         self.count = self.count.saturating_add(1);
         self.keys.entry(key).or_default().records.insert(place, record);
@@ -240,7 +244,9 @@ impl Held {
             && record.stage == HeldStage::Settled
         {
             record.stage = HeldStage::Held;
-            if let Some(offset) = stored {
+            // A state topic that was made anew tells offsets once more, and each must stand for one record.
+            if let Some(offset) = stored.filter(|_| stored > self.last_stored) {
+                self.last_stored = stored;
                 record.body = Body::At { offset, weight: settled.envelope.weight() };
                 self.bodies.keep(offset, Arc::clone(&settled.envelope));
             }

@@ -29,6 +29,8 @@ const IDLE: Duration = Duration::from_secs(60);
 const SILENT: Duration = Duration::from_secs(5);
 /// Beyond so many offsets to the next entry it is cheaper to begin anew there than to read on: a few fetches of small entries.
 const FAR: i64 = 20_000;
+/// The same in bytes that were passed over, where entries are large.
+const FAR_BYTES: usize = 1 << 20;
 
 /// The thread that reads.
 #[derive(Debug)]
@@ -137,7 +139,7 @@ impl Work {
         heard != Err(RecvTimeoutError::Disconnected)
     }
 
-    /// Reads the next entries of a job that stand near each other. The job ends at one that is not there.
+    /// Reads the next entries of a job that stand near each other, for one try. The job ends at one that is not there.
     fn read(&mut self, Client(consumer): &Client, job: &mut Job) -> Result<(), KafkaError> {
         let pipeline = Arc::clone(&self.pipeline);
         let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
@@ -146,6 +148,7 @@ impl Work {
         list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
         consumer.assign(&list)?;
         let (mut converter, mut silent) = (Converter::default(), None);
+        let (turn, mut passed) = (Stopwatch::start(), 0_usize);
         while let Some(Offset(next)) =
             job.left.front().copied().filter(|next| next.0.saturating_sub(at) < FAR)
         {
@@ -155,8 +158,14 @@ impl Work {
                     if at == next {
                         job.left.pop_front();
                         job.entries.push(converter.record(&found));
+                        passed = 0;
                     } else if at > next {
                         job.left.clear();
+                    } else {
+                        passed = passed.saturating_add(found.payload_len());
+                    }
+                    if passed > FAR_BYTES || turn.elapsed() > TRY {
+                        return Ok(());
                     }
                     continue;
                 }

@@ -82,10 +82,13 @@ fn large(count: usize) -> Vec<String> {
 
 #[test]
 fn what_memory_has_no_room_for_is_read_again_whole_and_in_order() {
-    let (parking, values) = (Parking::new("5s", "held-bytes = \"1MiB\"\n"), large(200));
+    let (parking, values) = (Parking::new("10s", "held-bytes = \"1MiB\"\n"), large(200));
     parking.send("k", &values);
     let (_process, words) = Binary::heard(&parking.text(), 0);
     assert!(parking.outputs(201)[1..] == values);
+    let state = parking.kafka.read(parking.pipeline().state.name.as_str());
+    let held: usize = state.iter().flat_map(|found| &found.value).map(Vec::len).sum();
+    assert!(held > 2 << 20, "only {held} bytes were parked");
     assert!(!words.said().contains("not in the state topic"), "{}", words.said());
 }
 

@@ -28,7 +28,7 @@ pub(crate) struct RollCall {
 }
 
 impl RollCall {
-    /// A record is committed.
+    /// A record has answered.
     pub(crate) fn strike_off(&mut self, settled: &Settled) {
         self.waiting.remove(&settled.envelope.origin);
         if let Some((key, Version(version))) = settled.key.zip(aside(settled))
@@ -59,8 +59,13 @@ impl Held {
     }
 
     /// Ends the roll call: no key waits any longer for what has not answered. Returns the retries among that.
-    pub(crate) fn end_roll_call(&mut self) -> Vec<Origin> {
-        let RollCall { waiting, mut aside, .. } = self.roll_call.take().unwrap_or_default();
+    pub(crate) fn end_roll_call<'a>(
+        &mut self,
+        uncommitted: impl Iterator<Item = &'a Settled>,
+    ) -> Vec<Origin> {
+        let mut call = self.roll_call.take().unwrap_or_default();
+        uncommitted.for_each(|settled| call.strike_off(settled));
+        let RollCall { waiting, mut aside, .. } = call;
         aside.retain(|_, versions| !versions.is_empty());
         for key in waiting.values().chain(aside.keys()) {
             let Some(of_key) = self.keys.get_mut(key) else { continue };

@@ -6,9 +6,9 @@ use super::positions::owes_a_note;
 use super::{Mode, Processor, Timer};
 use crate::core::event::{Action, StopReason};
 use crate::core::lane::LaneState;
-use crate::core::position::{Epoch, Partition};
+use crate::core::position::{Epoch, Lane, Partition};
 use crate::core::task::{Phase, Task};
-use crate::core::time::Now;
+use crate::core::time::{Monotonic, Now};
 
 impl Processor {
     /// Kafka takes tasks back: what runs may end and what is settled is committed first, within a bound.
@@ -117,6 +117,13 @@ impl Processor {
             self.leaving.remove(&partition);
             self.blocked.remove(&partition);
             self.timers.retain(|(_, timer)| timer.task() != (partition, task.epoch));
+            // What it held may be what others had no room for.
+            let full = self
+                .tasks
+                .iter()
+                .filter(|(_, task)| task.guarded.as_ref().is_some_and(|guarded| guarded.is_full));
+            let wakes = full.map(|(partition, task)| Timer::Release(*partition, task.epoch, Lane::Held));
+            self.timers.extend(wakes.map(|timer| (Monotonic::default(), timer)));
             self.recount();
         }
     }

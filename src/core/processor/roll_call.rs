@@ -43,7 +43,8 @@ impl Processor {
         });
         let Some(guarded) = task.guarded.as_deref_mut() else { return };
         if is_over {
-            let origins = guarded.held.end_roll_call();
+            let window = task.lanes.iter().flat_map(|lane| &lane.window);
+            let origins = guarded.held.end_roll_call(window.filter_map(|entry| entry.stage.settled()));
             self.actions.extend(
                 (!origins.is_empty()).then_some(Action::Report(Report::CopiesGone { partition, origins })),
             );

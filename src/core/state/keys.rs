@@ -94,7 +94,7 @@ impl Keys {
                         offset,
                         weight: envelope.weight(),
                         tag: fingerprint(held.value),
-                        fits: self.fits((of, place), &envelope),
+                        fits: self.fits((of, place), &envelope, held.due),
                         due: held.due,
                     };
                     self.held.insert((of.to_vec(), place), entry);
@@ -126,7 +126,7 @@ impl Keys {
         self.held.values().filter(|entry| !entry.fits).count()
     }
 
-    fn fits(&self, (key, place): (&[u8], i64), envelope: &Envelope) -> bool {
+    fn fits(&self, (key, place): (&[u8], i64), envelope: &Envelope, due: Duration) -> bool {
         let order = &self.order;
         let of_key = matches!(order.key, OrderKey::Json(_)) || order.key_of(envelope) == Some(key);
         let judged = match order.guard {
@@ -134,7 +134,9 @@ impl Keys {
             Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
             Guard::Contiguous(_) => envelope.version == Some(Version(place)),
         };
-        order.holds() && of_key && judged
+        // Only a deferred version has a gap.
+        let is_kind = order.parks().is_none() || due.is_zero();
+        order.holds() && is_kind && of_key && judged
     }
 
     fn apply(&mut self, key: &[u8], applied: Option<Applied<'_>>) {

@@ -66,7 +66,7 @@ impl Asker {
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
         let State { positions: notes, mut keys } = if self.pipeline.policy.order.keeps_state()
-            || mark.is_some_and(|mark| mark.going == Going::Holding)
+            || mark.is_none_or(|mark| mark.going == Going::Holding)
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
             let clients = (&self.kafka, &self.pipeline);

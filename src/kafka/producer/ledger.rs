@@ -43,7 +43,7 @@ struct Told {
     refused: Vec<DeliveryFailure>,
     /// The topics that the coordinator does not take into the transaction.
     not_added: Vec<String>,
-    /// Where held records were written, by their places in the transaction.
+    /// Where held records were written, by their places in the transaction, and any record whose offset is none.
     stored: Vec<(usize, Offset)>,
     authentication: Option<String>,
 }
@@ -85,7 +85,9 @@ impl Ledger {
     }
 
     pub(super) fn take_stored(&self) -> Vec<(usize, Offset)> {
-        std::mem::take(&mut self.lock().stored)
+        let stored = std::mem::take(&mut self.lock().stored);
+        // A batch that the broker knew already may be acknowledged at -1, and the client counts on from there.
+        if stored.iter().all(|(_, offset)| offset.0 >= 0) { stored } else { Vec::new() }
     }
 
     pub(super) fn authentication_failure(&self) -> Option<String> {
@@ -199,11 +201,8 @@ impl ProducerContext for Ledger {
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, index: usize) {
-        // A batch that the broker knew already may be acknowledged without offsets.
         if let Ok(record) = result
-            && record.key().is_some_and(is_held_key)
-            && record.payload_len() > 0
-            && record.offset() >= 0
+            && (record.offset() < 0 || record.key().is_some_and(is_held_key) && record.payload_len() > 0)
         {
             self.lock().stored.push((index, Offset(record.offset())));
         }

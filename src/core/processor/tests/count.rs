@@ -1,10 +1,10 @@
 //! `guard = "contiguous"`: versions are handled one after another, and what comes too early is held.
 
-use super::guarding::{Guarding, Lives, cases, contiguous, echo, play, versioned, word};
+use super::guarding::{Guarding, Lives, cases, contiguous, echo, parking, play, versioned, word};
 use super::*;
 use crate::core::event::{Dropped, FateKind};
 use crate::core::guard::Version;
-use crate::core::policy::{First, Guard};
+use crate::core::policy::{First, Guard, OnExhausted};
 use crate::core::position::TopicName;
 
 const GAP: u64 = 60;
@@ -407,4 +407,13 @@ fn a_gap_timeout_that_was_shortened_holds_for_what_is_held_already() {
     guarding.worker.wait(6_000);
     guarding.run(echo);
     assert_eq!(guarding.dead(), [("version-gap".to_owned(), 1)]);
+}
+
+#[test]
+fn deferred_versions_do_not_fit_an_order_that_parks() {
+    let mut guarding = from_ten();
+    arrive(&mut guarding, [12]);
+    assert_eq!(guarding.keys().misfits(), 0);
+    guarding.policy = parking(OnExhausted::Continue);
+    assert_eq!(guarding.keys().misfits(), 1);
 }

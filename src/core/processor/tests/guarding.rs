@@ -112,12 +112,17 @@ impl Guarding {
         self.worker = Worker::new(self.policy.clone());
         self.worker.millis = millis;
         self.worker.notes_by_themselves = Answers::Committed;
-        let keys = self.policy.order.keeps_state().then(|| Box::new(self.keys()));
-        let lanes = self.policy.lanes().map(|lane| LaneStart::Committed(self.offsets[&lane])).collect();
         self.worker.tell(Event::Assigned(vec![P]));
-        let found = Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys };
+        let found = self.restored();
         let epoch = self.worker.epoch();
         self.worker.tell(Event::Restored { partition: P, epoch, found });
+    }
+
+    /// What Kafka knows of the task.
+    pub(super) fn restored(&self) -> Restored {
+        let keys = self.policy.order.keeps_state().then(|| Box::new(self.keys()));
+        let lanes = self.policy.lanes().map(|lane| LaneStart::Committed(self.offsets[&lane])).collect();
+        Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys }
     }
 
     /// What a new owner of the task reads.

@@ -282,3 +282,18 @@ fn parked_records_fit_no_order_that_would_not_release_them_in_turn() {
     guarding.policy = parking(OnExhausted::Follow);
     assert_eq!(guarding.keys().misfits(), 0);
 }
+
+#[test]
+fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
+    for leaves in [Event::Revoked, Event::Lost] {
+        let mut guarding = parked(OnExhausted::Continue);
+        guarding.policy.order.held.per_worker = 3;
+        guarding.take_over();
+        let (partition, found) = (Partition(1), Guarding::new(guarding.policy.clone()).restored());
+        guarding.worker.tell(Event::Assigned(vec![partition]));
+        guarding.worker.tell(Event::Restored { partition, epoch: Epoch(2), found });
+        guarding.worker.tell(leaves(vec![P]));
+        guarding.run(whence);
+        assert_eq!(guarding.reports.last(), Some(&Report::Room { partition }));
+    }
+}

@@ -70,3 +70,14 @@ fn where_an_entry_is_missing_or_another_one_nothing_is_released_and_the_task_beg
         assert_eq!(guarding.effects(), [0]);
     }
 }
+
+#[test]
+fn an_offset_that_is_told_twice_confuses_no_records() {
+    let mut guarding = with_room_for(10);
+    arrive(&mut guarding, 1, whence);
+    guarding.state.pop();
+    arrive(&mut guarding, 1, whence);
+    guarding.comes_back(0);
+    guarding.run(whence);
+    assert_eq!(guarding.effects(), [0, 1, 2]);
+}

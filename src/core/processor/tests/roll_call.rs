@@ -76,11 +76,8 @@ fn a_gap_ends_where_the_version_that_was_put_aside_is_gone() {
 fn no_roll_is_called_by_a_worker_that_does_not_read_every_tier() {
     for has_unread_tier in [false, true] {
         let guarding = parked(OnExhausted::Continue);
-        let mut keys = Box::new(guarding.keys());
-        keys.has_unread_tier = has_unread_tier;
-        let lanes = guarding.offsets.values().copied().map(LaneStart::Committed).collect();
-        let found =
-            Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys: Some(keys) };
+        let mut found = guarding.restored();
+        found.keys.as_mut().unwrap().has_unread_tier = has_unread_tier;
         let mut worker = Worker::new(guarding.policy);
         worker.tell(Event::Assigned(vec![P]));
         worker.tell(Event::Restored { partition: P, epoch: worker.epoch(), found });
@@ -89,4 +86,17 @@ fn no_roll_is_called_by_a_worker_that_does_not_read_every_tier() {
             has_unread_tier
         );
     }
+}
+
+#[test]
+fn a_version_that_is_put_aside_again_as_the_roll_call_ends_is_waited_for() {
+    let mut guarding = count::with_room_for_one();
+    count::arrive(&mut guarding, [13, 12]);
+    roll_is_called(&mut guarding);
+    guarding.commit_all();
+    copy_is_deleted(&mut guarding);
+    guarding.arrives(12, Some("again"));
+    guarding.commit_all();
+    count::arrive(&mut guarding, [11]);
+    assert_eq!((guarding.dead(), guarding.held()), (vec![], vec![13]));
 }
