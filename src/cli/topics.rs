@@ -1,4 +1,4 @@
-//! `redrive topics plan|apply`: the topics of a topology in Kafka.
+//! `redrive topics plan|apply|grow`: the topics of a topology in Kafka.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -12,6 +12,8 @@ use crate::kafka::admin::plan::{
     Change, HOLD_HINT, Plan, Step, Verdict, Warning, drained_in_words, held_in_words,
 };
 use crate::topology::model::Topology;
+
+mod grow;
 
 /// Show or make the topics that redrive needs.
 #[derive(Debug, Args)]
@@ -35,6 +37,8 @@ enum TopicsCommand {
         #[command(flatten)]
         view: View,
     },
+    /// Move the state of a guarded or parking pipeline after its source has got more partitions. Workers must be stopped.
+    Grow(grow::GrowArgs),
 }
 
 #[derive(Debug, Args)]
@@ -52,13 +56,15 @@ enum Output {
 
 /// Runs the subcommand on the pipelines of `topology` and prints to `out`.
 pub(crate) fn run(args: &TopicsArgs, topology: &Topology, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
-    let plan = admin::plan(topology)?;
     match &args.command {
+        TopicsCommand::Grow(args) => grow::run(args, topology, out),
         TopicsCommand::Plan { view } | TopicsCommand::Apply { dry_run: true, view } => {
+            let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
             Ok(planned(plan.verdict()))
         }
         TopicsCommand::Apply { dry_run: false, view } => {
+            let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
             match plan.verdict() {
                 Verdict::Nothing => Ok(ExitCode::SUCCESS),

@@ -12,6 +12,7 @@ pub mod control;
 pub mod decoded;
 pub mod envelope;
 pub mod event;
+pub mod growth;
 pub mod guard;
 pub mod headers;
 mod held;

@@ -17,6 +17,7 @@ pub(crate) mod error;
 #[cfg(test)]
 pub(crate) mod fixture;
 pub(crate) mod group;
+pub(crate) mod grow;
 pub(crate) mod lookup;
 mod producer;
 mod raw;

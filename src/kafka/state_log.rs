@@ -12,7 +12,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::core::position::{Offset, Partition};
+use crate::core::position::{Offset, Partition, TopicName};
 use crate::core::record::Header;
 use crate::core::time::Timestamp;
 use crate::kafka::admin::{AdminError, Refusals, unreachable};
@@ -53,6 +53,7 @@ impl fmt::Debug for Logged<'_> {
 /// The state topic of one pipeline.
 pub(crate) struct StateLog<'a> {
     pipeline: &'a Pipeline,
+    topic: &'a TopicName,
     consumer: BaseConsumer<Refusals>,
 }
 
@@ -65,21 +66,46 @@ impl fmt::Debug for StateLog<'_> {
 impl<'a> StateLog<'a> {
     /// Makes the client; nothing is asked of the brokers yet.
     pub(crate) fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, DeskError> {
+        Self::of(kafka, pipeline, &pipeline.state.name)
+    }
+
+    /// The same for another topic of the pipeline.
+    pub(crate) fn of(kafka: &Kafka, pipeline: &'a Pipeline, topic: &'a TopicName) -> Result<Self, DeskError> {
         let config = settings::state_consumer(kafka, pipeline);
         let consumer = settings::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
-        Ok(Self { pipeline, consumer })
+        Ok(Self { pipeline, topic, consumer })
     }
 
     /// Hands over everything that is committed when this is called, each partition in its order. May be called again.
     ///
     /// # Errors
     /// Where a partition cannot be read to its end.
-    pub(crate) fn read(&self, mut each: impl FnMut(&Logged<'_>)) -> Result<(), DeskError> {
-        let topic = self.pipeline.state.name.as_str();
+    pub(crate) fn read(&self, each: impl FnMut(&Logged<'_>)) -> Result<(), DeskError> {
+        self.read_from(|_| None, each)
+    }
+
+    /// Fails while an open transaction hides the end of a partition.
+    pub(crate) fn check_settled(&self, kafka: &Kafka) -> Result<(), DeskError> {
+        let config = settings::impatient_consumer(kafka, self.pipeline);
+        let consumer = settings::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
+        let is_settled = Self { consumer, ..*self }.ends()? == self.ends()?;
+        is_settled.then_some(()).ok_or_else(|| self.cannot("a transaction that writes it is open".to_owned()))
+    }
+
+    /// As [`Self::read`], each partition from an offset where its log has that.
+    pub(crate) fn read_from(
+        &self,
+        from: impl Fn(Partition) -> Option<Offset>,
+        mut each: impl FnMut(&Logged<'_>),
+    ) -> Result<(), DeskError> {
+        let topic = self.topic.as_str();
         let mut ends = self.ends()?;
         let mut list = TopicPartitionList::with_capacity(ends.len());
-        for partition in ends.keys() {
-            let added = list.add_partition_offset(topic, partition.0, ClientOffset::Beginning);
+        ends.retain(|partition, (_, end)| from(*partition) != Some(*end));
+        for (partition, (start, end)) in &ends {
+            let from = from(*partition).filter(|from| start < from && from < end);
+            let from = from.map_or(ClientOffset::Beginning, |from| ClientOffset::Offset(from.0));
+            let added = list.add_partition_offset(topic, partition.0, from);
             added.map_err(|error| self.unreachable(&error))?;
         }
         self.consumer.assign(&list).map_err(|error| self.unreachable(&error))?;
@@ -93,7 +119,7 @@ impl<'a> StateLog<'a> {
                 Some(Ok(found)) => {
                     waited = Stopwatch::start();
                     let (partition, offset) = (Partition(found.partition()), Offset(found.offset()));
-                    let Some(end) = ends.get(&partition).copied() else { continue };
+                    let Some((_, end)) = ends.get(&partition).copied() else { continue };
                     if offset < end {
                         hand_over(&found, &mut each);
                     }
@@ -117,9 +143,9 @@ impl<'a> StateLog<'a> {
         Ok(())
     }
 
-    /// Behind what is committed, of each partition that holds anything.
-    fn ends(&self) -> Result<BTreeMap<Partition, Offset>, DeskError> {
-        let topic = self.pipeline.state.name.as_str();
+    /// Where what is committed starts and ends, of each partition that holds anything.
+    fn ends(&self) -> Result<BTreeMap<Partition, (Offset, Offset)>, DeskError> {
+        let topic = self.topic.as_str();
         let metadata = self.consumer.fetch_metadata(Some(topic), ANSWER_WITHIN);
         let metadata = metadata.map_err(|error| self.unreachable(&error))?;
         let found = metadata.topics().iter().find(|found| found.name() == topic);
@@ -132,14 +158,14 @@ impl<'a> StateLog<'a> {
             let range = self.consumer.fetch_watermarks(topic, partition.id(), ANSWER_WITHIN);
             let (start, end) = range.map_err(|error| self.unreachable(&error))?;
             if start < end {
-                ends.insert(Partition(partition.id()), Offset(end));
+                ends.insert(Partition(partition.id()), (Offset(start), Offset(end)));
             }
         }
         Ok(ends)
     }
 
     fn cannot(&self, detail: String) -> DeskError {
-        DeskError::Topic { topic: self.pipeline.state.name.clone(), detail }
+        DeskError::Topic { topic: self.topic.clone(), detail }
     }
 
     fn unreachable(&self, error: &KafkaError) -> DeskError {

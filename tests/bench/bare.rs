@@ -110,6 +110,7 @@ impl Bare {
         let (key, value) = (record.key().unwrap_or_default(), record.payload().unwrap_or_default());
         self.send(BaseRecord::to(&self.output).key(key).payload(value).headers(headers))?;
         let applied = Applied {
+            record_key: None,
             version: Version(version),
             first: None,
             fingerprint: fingerprint(record.payload()),

@@ -80,6 +80,7 @@ mod refused_records;
 mod remade;
 mod source_grows;
 mod stale;
+mod state_moves;
 mod tasks_move;
 mod tiers_change;
 mod trouble;

@@ -49,6 +49,7 @@ impl Log {
 
     pub(super) fn applied(self, partition: i32, key: &str, version: i64, first: i64) -> Self {
         let applied = Applied {
+            record_key: None,
             version: Version(version),
             first: Some(Version(first)),
             fingerprint: 0,

@@ -15,8 +15,8 @@ use crate::core::event::{Target, Write};
 use crate::core::guard::{Entry, KeyHash, Version, fingerprint};
 use crate::core::invariant::InvariantId;
 use crate::core::lane::{Disposition, Effect, Pending, Settled};
-use crate::core::policy::{Guard, OnExhausted, OrderPolicy};
-use crate::core::position::{Offset, Partition};
+use crate::core::policy::{Guard, OnExhausted, OrderKey, OrderPolicy};
+use crate::core::position::{Lane, Offset, Partition};
 use crate::core::state::{
     Applied, DeadPredecessor, TaskClock, applied_key, blockers_key, clock_key, held_key,
 };
@@ -213,7 +213,10 @@ pub(super) fn effect_write(settled: &Settled, effect: &Effect, order: &OrderPoli
         }
         Guard::None | Guard::Latest(_) => (None, effect.newest.tag),
     };
+    // The key of a request to skip versions is no key of the source.
+    let is_keyed = matches!(order.key, OrderKey::Json(_)) && settled.id.lane != Lane::Control;
     let applied = Applied {
+        record_key: envelope.key.as_deref().filter(|_| is_keyed),
         version: effect.newest.version,
         first,
         fingerprint,

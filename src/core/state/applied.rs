@@ -9,8 +9,10 @@ use crate::core::time::Timestamp;
 
 /// The kind of what is applied of a key.
 pub(super) const APPLIED: &[u8] = b"v";
-/// The only format of it so far.
+/// Its format without a record key.
 const APPLIED_FORMAT: u8 = 1;
+/// The same, followed by the record key.
+const KEYED_FORMAT: u8 = 2;
 
 /// What of a key is applied. Borrows from the entry: a restore reads millions and keeps little of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -30,6 +32,8 @@ pub struct Applied<'a> {
     pub partition: Partition,
     /// Its offset there.
     pub offset: Offset,
+    /// Its key, where that is not the order key: a growth places the entry by it.
+    pub record_key: Option<&'a [u8]>,
 }
 
 /// The key of the entry of an order key.
@@ -52,7 +56,7 @@ impl<'a> Applied<'a> {
         /// Everything but the name of the topic.
         const FIXED: usize = 50;
         let mut value = BytesMut::with_capacity(self.topic.len().saturating_add(FIXED));
-        value.put_u8(APPLIED_FORMAT);
+        value.put_u8(if self.record_key.is_some() { KEYED_FORMAT } else { APPLIED_FORMAT });
         value.put_i64(self.version.0);
         match self.first {
             None => value.put_u8(0),
@@ -66,12 +70,15 @@ impl<'a> Applied<'a> {
         put_part(&mut value, self.topic.as_bytes());
         value.put_i32(self.partition.0);
         value.put_i64(self.offset.0);
+        if let Some(key) = self.record_key {
+            put_part(&mut value, key);
+        }
         value.freeze()
     }
 
-    pub(super) fn read(value: &'a [u8]) -> Option<Self> {
+    pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [APPLIED_FORMAT] = rest.array()? else { return None };
+        let [format @ (APPLIED_FORMAT | KEYED_FORMAT)] = rest.array()? else { return None };
         let version = Version(i64::from_be_bytes(rest.array()?));
         let first = match rest.array()? {
             [0] => None,
@@ -83,6 +90,16 @@ impl<'a> Applied<'a> {
         let topic = str::from_utf8(rest.part()?).ok()?;
         let partition = Partition(i32::from_be_bytes(rest.array()?));
         let offset = Offset(i64::from_be_bytes(rest.array()?));
-        rest.0.is_empty().then_some(Self { version, first, fingerprint, at, topic, partition, offset })
+        let record_key = if format == KEYED_FORMAT { Some(rest.part()?) } else { None };
+        rest.0.is_empty().then_some(Self {
+            version,
+            first,
+            fingerprint,
+            at,
+            topic,
+            partition,
+            offset,
+            record_key,
+        })
     }
 }

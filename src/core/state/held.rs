@@ -82,7 +82,7 @@ impl<'a> Held<'a> {
         to.freeze()
     }
 
-    pub(super) fn read(value: &'a [u8]) -> Option<Self> {
+    pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
         let mut rest = Rest(value);
         let [HELD_FORMAT] = rest.array()? else { return None };
         let due = millis(&mut rest)?;

@@ -21,6 +21,7 @@ const APPLIED_KEY: &[u8] = b"\0\0\0\x01v\0\0\0\x03a\0\xff";
 
 fn counted() -> Applied<'static> {
     Applied {
+        record_key: None,
         version: Version(12),
         first: Some(Version(10)),
         fingerprint: fingerprint(Some(b"paid")),
@@ -33,6 +34,7 @@ fn counted() -> Applied<'static> {
 
 fn latest() -> Applied<'static> {
     Applied {
+        record_key: None,
         version: Version(-5),
         first: None,
         fingerprint: fingerprint(None),

@@ -1,6 +1,7 @@
 //! What is to be done so that the brokers' topics are as a topology needs them.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU32;
 
 use serde::Serialize;
 
@@ -193,6 +194,23 @@ impl Plan {
         plan
     }
 
+    /// The same for whoever moves the state: what is held is grown.
+    pub(crate) fn released(mut self) -> Self {
+        for step in &mut self.steps {
+            if let Change::Hold { from, to } = step.change {
+                step.change = Change::Grow { from, to };
+            }
+        }
+        self
+    }
+
+    /// The partitions of a topic that is as it must be.
+    pub(crate) fn kept(&self, topic: &TopicName) -> Option<NonZeroU32> {
+        let step = self.steps.iter().find(|step| step.topic == topic.as_str())?;
+        let Change::Keep { partitions } = step.change else { return None };
+        NonZeroU32::new(partitions.try_into().ok()?)
+    }
+
     /// Every topic, in the topology's order.
     pub(crate) fn steps(&self) -> &[Step] {
         &self.steps
@@ -296,8 +314,8 @@ impl New {
 }
 
 /// What to do about a topic that is held.
-pub(crate) const HOLD_HINT: &str = "its other tasks go on; let it drain, and read the source in a pipeline of another name, \
-     whose guard begins anew";
+pub(crate) const HOLD_HINT: &str =
+    "stop the workers, then `redrive topics grow --partitioner java|librdkafka`";
 
 /// What is to be said of a topic of a guarded pipeline that does not follow its source.
 pub(crate) fn held_in_words(from: usize, to: usize) -> String {

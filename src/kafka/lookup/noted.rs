@@ -5,10 +5,12 @@ use std::collections::BTreeMap;
 use rdkafka::error::KafkaError;
 use rdkafka::message::{BorrowedMessage, Message};
 
+use crate::core::growth::Gate;
 use crate::core::guard::KeyHasher;
 use crate::core::policy::OrderPolicy;
 use crate::core::position::Offset;
 use crate::core::state::{BadStateEntry, Keys, LanePosition, StateEntry};
+use crate::kafka::admin::plan::HOLD_HINT;
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
 
@@ -21,6 +23,7 @@ pub(super) struct State {
     pub(super) positions: Positions,
     /// What is known of keys; only where the pipeline has a guard or parks.
     pub(super) keys: Option<Box<Keys>>,
+    pub(super) gate: Gate,
 }
 
 /// Why the positions are not known yet.
@@ -50,16 +53,20 @@ impl From<KafkaError> for NotRead {
 pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
     keys: Box<Keys>,
+    gate: Gate,
 }
 
 impl Entries {
     /// Nothing.
     pub(super) fn new((hasher, order): &(KeyHasher, OrderPolicy)) -> Self {
-        Self { positions: BTreeMap::new(), keys: Box::new(Keys::new(*hasher, order)) }
+        Self { positions: BTreeMap::new(), keys: Box::new(Keys::new(*hasher, order)), gate: Gate::default() }
     }
 
     /// Why no task can go by them, and what to do.
     pub(super) fn unusable(&self) -> Option<String> {
+        if self.gate.is_closed {
+            return Some(format!("a growth is not finished; unless it still runs, {HOLD_HINT}"));
+        }
         let mut positions = self.positions.values().filter_map(|position| position.as_ref().err());
         // Without its position a lane would begin somewhere without a word, and without its version a key with anything.
         if let Some(bad) = positions.next().or(self.keys.unreadable()) {
@@ -77,6 +84,7 @@ impl Entries {
     /// Takes in one record.
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
         let (key, value) = (found.key(), found.payload());
+        self.gate.take(key, value);
         let entry =
             self.keys.take(Offset(found.offset()), key, value, || Converter::default().record(found).headers);
         match entry {
@@ -98,6 +106,6 @@ impl Entries {
     pub(super) fn into_state(self, order: &OrderPolicy) -> State {
         let positions = self.positions.into_iter();
         let positions = positions.filter_map(|(lane, position)| Some((lane, position.ok()?))).collect();
-        State { positions, keys: order.keeps_state().then_some(self.keys) }
+        State { positions, keys: order.keeps_state().then_some(self.keys), gate: self.gate }
     }
 }

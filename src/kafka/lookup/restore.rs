@@ -7,9 +7,10 @@ use rdkafka::error::KafkaError;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::event::{LaneStart, Restored};
-use crate::core::position::{CommitMark, Epoch, Going, Lane, LaneMark, Offset, Partition, TopicId};
+use crate::core::position::{CommitMark, Epoch, Founding, Going, Lane, LaneMark, Offset, Partition, TopicId};
 use crate::core::state::{LanePosition, Standing};
 use crate::fail_point::fail_point;
+use crate::kafka::admin::plan::HOLD_HINT;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::noted::{NotRead, State};
 use crate::kafka::lookup::{Asker, Found, Loss, TRY, Tried, not_yet};
@@ -63,9 +64,12 @@ impl Asker {
         let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
         let (topics, short) = self.topics_for(partition, &lanes)?;
         if let Some(detail) = short {
+            if self.pipeline.policy.order.keeps_state() {
+                return Err(NotRead::Unusable(format!("the source has grown, and {detail}; {HOLD_HINT}")));
+            }
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
-        let State { positions: notes, mut keys } = if self.pipeline.policy.order.keeps_state()
+        let State { positions: notes, mut keys, gate } = if self.pipeline.policy.order.keeps_state()
             || mark.is_none_or(|mark| mark.going == Going::Holding)
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
@@ -83,6 +87,14 @@ impl Asker {
             (None, None) => self.founding().map_err(NotRead::Never)?,
         };
         let policy = &self.pipeline.policy;
+        // A group whose offsets a tool has set is founded on nothing: it has the partitions that it was given offsets for.
+        let is_given = founding == Founding::default() && committed.stood.contains_key(&Lane::Source);
+        let is_new = mark.is_none() && notes.is_empty() && !founding.includes(partition) && !is_given;
+        if is_new && policy.order.keeps_state() && !gate.is_placed {
+            return Err(NotRead::Unusable(format!(
+                "partition `{partition}` is new, and other tasks have its keys; {HOLD_HINT}"
+            )));
+        }
         if let Some((lane, _)) =
             topics.iter().find(|(lane, topic)| **topic == Topic::Missing && policy.needs(**lane))
         {

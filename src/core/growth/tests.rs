@@ -1,0 +1,99 @@
+use super::*;
+use crate::core::guard::Version;
+use crate::core::record::HeaderName;
+use crate::core::state::{Blockers, TaskClock, clock_key};
+use crate::core::time::Timestamp;
+
+/// Its CRC-32 is `0xcbf43926`: partition 0 of two, 2 of three.
+const KEY: &[u8] = b"123456789";
+const THREE: NonZeroU32 = NonZeroU32::new(3).unwrap();
+const LAYOUT: Layout = Layout { partitioner: Partitioner::Librdkafka, partitions: THREE, source: THREE };
+
+fn put(on: i32, key: Bytes, value: Option<Bytes>) -> Put {
+    Put { partition: Partition(on), key, value, headers: Vec::new() }
+}
+
+fn applied(version: i64) -> Applied<'static> {
+    let (at, partition, offset) = (Timestamp::from_millis(3), Partition(4), Offset(5));
+    Applied {
+        version: Version(version),
+        first: None,
+        fingerprint: 2,
+        at,
+        topic: "t",
+        partition,
+        offset,
+        record_key: None,
+    }
+}
+
+fn version(on: i32, version: Option<i64>) -> Put {
+    put(on, applied_key(KEY), version.map(|version| applied(version).to_bytes()))
+}
+
+fn held(on: i32, place: i64, due: u64) -> Put {
+    let held = Held { due: Duration::from_secs(due), record_key: Some(KEY), value: None };
+    let headers = vec![Header { name: HeaderName::new("h"), value: None }];
+    Put { headers, ..put(on, held_key(KEY, place), Some(held.to_bytes())) }
+}
+
+/// What is written for the one key; `None` where that is refused.
+fn moved(key: OrderKey, entries: &[Put]) -> Option<Vec<Put>> {
+    let mut census = Census::default();
+    for put in entries {
+        census.take(put.partition, &put.key, put.value.as_deref(), || put.headers.clone());
+    }
+    let order = OrderPolicy { key, ..OrderPolicy::default() };
+    let made = census.moves(&order, LAYOUT).next().unwrap();
+    (!made.is_in_conflict).then_some(made.puts)
+}
+
+#[test]
+fn of_two_versions_the_higher_counts_wherever_it_is() {
+    let merged = |old, new| moved(OrderKey::Record, &[version(0, Some(old)), version(2, Some(new))]).unwrap();
+    assert_eq!(merged(9, 7), [version(2, Some(9)), version(0, None)]);
+    assert_eq!(merged(7, 9), [version(0, None)]);
+}
+
+#[test]
+fn a_held_record_keeps_its_headers_its_blockers_and_the_time_that_is_left() {
+    let clock = |on, time| put(on, clock_key(), Some(TaskClock(Duration::from_secs(time)).to_bytes()));
+    let blockers = |on| put(on, blockers_key(KEY), Some(Blockers::default().to_bytes()));
+    let puts = moved(OrderKey::Record, &[clock(0, 100), clock(2, 500), held(0, 1, 130), blockers(0)]);
+    let gone = |key| put(0, key, None);
+    assert_eq!(
+        puts.unwrap(),
+        [held(2, 1, 530), gone(held_key(KEY, 1)), blockers(2), gone(blockers_key(KEY))]
+    );
+}
+
+#[test]
+fn records_that_two_tasks_have_parked_are_not_merged() {
+    assert_eq!(moved(OrderKey::Record, &[held(0, 1, 0), held(2, 2, 0)]), None);
+}
+
+#[test]
+fn nothing_moves_where_the_partition_is_the_key() {
+    assert_eq!(moved(OrderKey::Partition, &[version(0, Some(1)), held(1, 1, 0)]), Some(Vec::new()));
+}
+
+#[test]
+fn a_version_without_a_record_key_is_given_to_every_task() {
+    let puts = moved(OrderKey::Json("/id".parse().unwrap()), &[version(0, Some(9)), version(1, Some(3))]);
+    assert_eq!(puts.unwrap(), [version(1, Some(9)), version(2, Some(9))]);
+}
+
+#[test]
+fn the_formats_of_a_growth_stay_readable() {
+    const KEYED: &[u8] = b"\x02\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\
+        \0\0\0\x01t\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\x02k\xff";
+    let keyed = Applied { record_key: Some(b"k\xff"), ..applied(1) };
+    assert_eq!((Applied::read(KEYED), &*keyed.to_bytes()), (Some(keyed), KEYED));
+    for (stage, bytes) in [
+        (Stage::Closed, [1, 0, 0, 0, 0, 0]),
+        (Stage::Moving(Partitioner::Java, THREE), [1, 1, 0, 0, 0, 3]),
+        (Stage::Moving(Partitioner::Librdkafka, THREE), [1, 2, 0, 0, 0, 3]),
+    ] {
+        assert_eq!((Stage::read(&bytes), stage.to_bytes()), (Some(stage), bytes.to_vec()));
+    }
+}

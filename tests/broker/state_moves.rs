@@ -1,0 +1,134 @@
+//! `redrive topics grow` on a real Kafka. The real client places the records, so a key that is moved elsewhere shows.
+
+use std::process::Command;
+use std::time::Duration;
+
+use rdkafka::message::{Header, OwnedHeaders};
+use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
+use redrive::topology::model::Topology;
+
+use crate::binary::Binary;
+use crate::guard::{output, pipeline};
+use crate::process::eventually;
+use crate::source_grows::grow;
+use crate::support::Kafka;
+use crate::topology::Draft;
+
+struct Growing {
+    text: String,
+    topology: Topology,
+    /// Its names to redrive and to the client.
+    partitioner: [&'static str; 2],
+    keys: usize,
+}
+
+impl Growing {
+    fn new(draft: &Draft, partitioner: [&'static str; 2], keys: usize) -> Self {
+        Self { topology: draft.made(Kafka::shared()), text: draft.text(Kafka::shared()), partitioner, keys }
+    }
+
+    fn send(&self, versions: &[&str]) {
+        let producer: BaseProducer =
+            Kafka::shared().config().set("partitioner", self.partitioner[1]).create().unwrap();
+        for version in versions {
+            for id in 0..self.keys {
+                let (key, value) = (format!("ké{id}"), format!(r#"{{"id":"{id}","rev":{version}}}"#));
+                let headers = OwnedHeaders::new().insert(Header { key: "rev", value: Some(*version) });
+                let record = BaseRecord::to(pipeline(&self.topology).source.as_str());
+                producer.send(record.key(&key).payload(&value).headers(headers)).unwrap();
+            }
+        }
+        producer.flush(Duration::from_secs(60)).unwrap();
+    }
+
+    fn outputs(&self, version: &str) -> usize {
+        let (all, end) = (output(Kafka::shared(), &self.topology), format!(":{version}}}"));
+        all.iter().filter(|found| found.value.as_ref().unwrap().ends_with(end.as_bytes())).count()
+    }
+
+    fn work_to(&self, version: &str) {
+        let process = Binary::run(&self.text, 0);
+        eventually("every key has the version", || self.outputs(version) == self.keys);
+        self.tells(&[], 2, "has members");
+        assert_eq!(process.end().code(), Some(0));
+    }
+
+    fn worker_says(&self, what: &str, times: usize) {
+        let (process, words) = Binary::heard(&self.text, 0);
+        eventually(what, || words.said().matches(what).count() >= times);
+        assert_eq!(process.end().code(), Some(0));
+    }
+
+    fn grow_source(&self, to: usize) {
+        grow(Kafka::shared(), pipeline(&self.topology).source.as_str(), to);
+        let seen = format!("\"source_partitions\": {to}");
+        eventually("it has grown", || self.run(&["--dry-run", "--output", "json"], None).1.contains(&seen));
+    }
+
+    fn run(&self, args: &[&str], fail: Option<&str>) -> (Option<i32>, String) {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        std::fs::write(&file, &self.text).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
+        command.args(["topics", "grow", "--partitioner", self.partitioner[0], "-f"]).arg(file.path());
+        let ran = command.args(args).envs(fail.map(|fail| ("REDRIVE_FAIL_POINT", fail))).output().unwrap();
+        (ran.status.code(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
+    }
+
+    #[track_caller]
+    fn tells(&self, args: &[&str], code: i32, what: &str) {
+        let (ended, said) = self.run(args, None);
+        assert!(ended == Some(code) && said.contains(what), "{ended:?}: {said}");
+    }
+}
+
+fn draft(order: &str) -> Draft {
+    Draft::new(Kafka::shared(), 2)
+        .tiers(&["1s"])
+        .order(&format!("version = {{ header = \"rev\" }}\n{order}\n"))
+}
+
+#[test]
+fn a_killed_growth_starts_no_task_and_once_it_is_finished_held_records_are_released() {
+    let draft = draft("guard = \"contiguous\"\nfirst = 1\ngap-timeout = \"30m\"");
+    let scene = Growing::new(&draft, ["java", "murmur2_random"], 2_500);
+    scene.send(&["3", "1"]);
+    scene.work_to("1");
+    scene.grow_source(3);
+    // The first transaction closes the tasks, the second moves some of the keys.
+    assert_eq!(scene.run(&[], Some("before-commit:3=kill")).0, None);
+    assert_eq!(scene.run(&[], Some("after-begin=kill")).0, None);
+    scene.worker_says("a growth is not finished", 3);
+    scene.grow_source(5);
+    scene.tells(&[], 1, "yet more partitions");
+    scene.tells(&[], 0, "5 partitions");
+    scene.tells(&["--dry-run"], 0, ": 0 of 2500 keys move");
+    scene.send(&["1", "2"]);
+    scene.work_to("3");
+    assert_eq!([scene.outputs("1"), scene.outputs("2")], [2_500; 2]);
+}
+
+#[test]
+fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values_are_stale() {
+    let draft = draft("guard = \"latest\"\nkey = { json = \"/id\" }\nco-partitioned = true");
+    let draft = draft.protocol("consumer");
+    let mut scene = Growing::new(&draft.key("decode", "\"json\""), ["librdkafka", "consistent_random"], 200);
+    scene.send(&["4"]);
+    scene.work_to("4");
+    scene.send(&["6"]);
+    scene.grow_source(3);
+    scene.tells(&[], 2, "records of keys that move are unread");
+    scene.work_to("6");
+    let own = pipeline(&scene.topology);
+    for topic in [&own.tiers[0].topic, &own.dead_letter, &own.state, &own.control, &own.cases] {
+        grow(Kafka::shared(), topic.name.as_str(), 3);
+    }
+    scene.worker_says("is new, and other tasks have its keys", 1);
+    scene.send(&["5", "7"]);
+    scene.tells(&[], 0, " 0 copied");
+    scene.work_to("7");
+    assert_eq!(scene.outputs("5"), 0);
+    Kafka::shared().produce(own.tiers[0].topic.name.as_str(), Some(1), &[(None, None)]);
+    scene.tells(&[], 2, "records wait: `1` in");
+    scene.partitioner[0] = "java";
+    scene.tells(&[], 2, "cannot have put them");
+}
