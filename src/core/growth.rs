@@ -238,7 +238,9 @@ impl Census {
         );
         let clock = |of| self.clocks.get(&of).copied().unwrap_or_default();
         for (on, place, held, headers) in of.held.iter().filter(|(on, ..)| *on != to) {
-            let due = clock(to).saturating_add(held.due.saturating_sub(clock(*on)));
+            // A parked record has no gap, and is known by that.
+            let left = held.due.saturating_sub(clock(*on)).max(Duration::from_millis(1));
+            let due = if held.due.is_zero() { held.due } else { clock(to).saturating_add(left) };
             let value = Some(Held { due, ..*held }.to_bytes());
             made.puts.push(Put { headers: headers.to_vec(), ..put(to, held_key(key, *place), value) });
             made.puts.push(put(*on, held_key(key, *place), None));

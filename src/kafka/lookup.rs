@@ -41,6 +41,8 @@ use topic::Watched;
 pub(super) const TRY: Duration = Duration::from_millis(500);
 /// Between two rounds of tries that gave nothing.
 const PAUSE: Duration = Duration::from_millis(100);
+/// Between two readings of a state that no task can go by: each reads all of it.
+const READ_ANEW_AFTER: Duration = Duration::from_secs(5);
 /// People are told of a question that is open for so long: a take-over waits for one pending transaction at most, 10 s
 /// where the topology says nothing else, and for the broker's own check of it.
 pub(super) const LONG: Duration = Duration::from_secs(30);
@@ -289,6 +291,8 @@ type Open = BTreeMap<About, Asked>;
 struct Asked {
     question: Question,
     since: Stopwatch,
+    /// Since when its state was found unusable.
+    rests: Option<Stopwatch>,
     /// What people were told last of why there is no answer yet.
     told: Option<Discriminant<Found>>,
 }
@@ -364,12 +368,15 @@ impl Asker {
         };
         // The same question again is as old, and has been told already.
         if open.get(&about).is_none_or(|asked| asked.question != question) {
-            open.insert(about, Asked { question, since: Stopwatch::start(), told: None });
+            open.insert(about, Asked { question, since: Stopwatch::start(), rests: None, told: None });
         }
     }
 
     /// Tries once; gives the question back where it stays open.
     fn ask(&self, about: About, mut asked: Asked, answer: &impl Fn(Found)) -> Option<Asked> {
+        if asked.rests.is_some_and(|since| since.elapsed() < READ_ANEW_AFTER) {
+            return Some(asked);
+        }
         let why = match self.attempt(&asked.question) {
             Ok(Tried::Answered(found)) => {
                 answer(found);
@@ -385,6 +392,7 @@ impl Asker {
                 return None;
             }
         };
+        asked.rests = matches!(why, Some(Found::Unusable { .. })).then(Stopwatch::start);
         if let Some(why) = why.filter(|why| asked.told != Some(discriminant(why))) {
             asked.told = Some(discriminant(&why));
             answer(why);

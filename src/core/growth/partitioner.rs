@@ -19,7 +19,7 @@ impl Partitioner {
         let hash = match self {
             Self::Java => murmur2(key) & 0x7fff_ffff,
             Self::Librdkafka if key.is_empty() => return None,
-            Self::Librdkafka => crc32(key),
+            Self::Librdkafka => crc32fast::hash(key),
         };
         i32::try_from(hash % partitions).ok().map(Partition)
     }
@@ -39,10 +39,4 @@ fn murmur2(key: &[u8]) -> u32 {
     }
     hash = mix(hash ^ (hash >> 13));
     hash ^ (hash >> 15)
-}
-
-/// With the reflected polynomial of IEEE 802.3.
-fn crc32(key: &[u8]) -> u32 {
-    let shift = |crc: u32, _| if crc & 1 == 1 { (crc >> 1) ^ 0xedb8_8320 } else { crc >> 1 };
-    !key.iter().fold(u32::MAX, |crc, byte| (0..8).fold(crc ^ u32::from(*byte), shift))
 }

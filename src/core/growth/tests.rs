@@ -1,5 +1,6 @@
 use super::*;
 use crate::core::guard::Version;
+use crate::core::policy::{Contiguous, First};
 use crate::core::record::HeaderName;
 use crate::core::state::{Blockers, TaskClock, clock_key};
 use crate::core::time::Timestamp;
@@ -37,14 +38,21 @@ fn held(on: i32, place: i64, due: u64) -> Put {
     Put { headers, ..put(on, held_key(KEY, place), Some(held.to_bytes())) }
 }
 
+fn clock(on: i32, time: u64) -> Put {
+    put(on, clock_key(), Some(TaskClock(Duration::from_secs(time)).to_bytes()))
+}
+
 /// What is written for the one key; `None` where that is refused.
 fn moved(key: OrderKey, entries: &[Put]) -> Option<Vec<Put>> {
+    moved_under(&OrderPolicy { key, ..OrderPolicy::default() }, entries)
+}
+
+fn moved_under(order: &OrderPolicy, entries: &[Put]) -> Option<Vec<Put>> {
     let mut census = Census::default();
     for put in entries {
         census.take(put.partition, &put.key, put.value.as_deref(), || put.headers.clone());
     }
-    let order = OrderPolicy { key, ..OrderPolicy::default() };
-    let made = census.moves(&order, LAYOUT).next().unwrap();
+    let made = census.moves(order, LAYOUT).next().unwrap();
     (!made.is_in_conflict).then_some(made.puts)
 }
 
@@ -57,7 +65,6 @@ fn of_two_versions_the_higher_counts_wherever_it_is() {
 
 #[test]
 fn a_held_record_keeps_its_headers_its_blockers_and_the_time_that_is_left() {
-    let clock = |on, time| put(on, clock_key(), Some(TaskClock(Duration::from_secs(time)).to_bytes()));
     let blockers = |on| put(on, blockers_key(KEY), Some(Blockers::default().to_bytes()));
     let puts = moved(OrderKey::Record, &[clock(0, 100), clock(2, 500), held(0, 1, 130), blockers(0)]);
     let gone = |key| put(0, key, None);
@@ -96,4 +103,21 @@ fn the_formats_of_a_growth_stay_readable() {
     ] {
         assert_eq!((Stage::read(&bytes), stage.to_bytes()), (Some(stage), bytes.to_vec()));
     }
+}
+
+#[test]
+fn a_parked_record_gets_no_gap_by_moving() {
+    let puts = moved(OrderKey::Record, &[clock(2, 500), held(0, 1, 0)]).unwrap();
+    assert_eq!(puts[0], held(2, 1, 0));
+}
+
+#[test]
+fn versions_that_two_tasks_hold_are_merged_unless_one_would_be_lost() {
+    let rules =
+        Contiguous { version: Vec::new(), gap_timeout: Duration::MAX, first: First::Any, stale_output: None };
+    let order = OrderPolicy { guard: Guard::Contiguous(rules), ..OrderPolicy::default() };
+    let merged = moved_under(&order, &[held(0, 3, 9), held(2, 4, 9)]);
+    assert_eq!(merged.unwrap(), [held(2, 3, 9), put(0, held_key(KEY, 3), None)]);
+    assert_eq!(moved_under(&order, &[held(0, 3, 9), held(2, 3, 9)]), None);
+    assert_eq!(moved_under(&order, &[held(0, 3, 9), version(2, Some(4))]), None);
 }

@@ -27,8 +27,6 @@ use crate::topology::model::{Kafka, Pipeline};
 
 /// A pending transaction ends sooner.
 const LONGEST_END: Duration = Duration::from_secs(60);
-/// Between two readings of a state that no task can go by.
-const READ_ANEW_AFTER: Duration = Duration::from_secs(5);
 /// People are told of a task whose state is being read this often.
 pub(super) const TELL_EVERY: Duration = Duration::from_secs(5);
 
@@ -80,8 +78,6 @@ enum Stage {
     Waits,
     Reads,
     Ended,
-    /// No task can go by it; it is read anew in a while, since somebody may mend it.
-    Unusable,
 }
 
 impl States {
@@ -94,11 +90,7 @@ impl States {
     ) -> Result<State, NotRead> {
         let order = (hasher, pipeline.policy.order.clone());
         let topic = pipeline.state.name.as_str();
-        if self
-            .readings
-            .get(&partition)
-            .is_none_or(|reading| reading.epoch != epoch || reading.stage == Stage::Unusable)
-        {
+        if self.readings.get(&partition).is_none_or(|reading| reading.epoch != epoch) {
             self.forget(partition, topic);
             let end = self.clients(kafka, pipeline)?.impatient.end(topic, partition)?;
             self.readings.insert(partition, Reading::new(epoch, end, order));
@@ -108,7 +100,7 @@ impl States {
         };
         match reading.stage {
             Stage::Waits => self.begin((kafka, pipeline), partition),
-            Stage::Reads | Stage::Unusable => Err(NotRead::Yet(reading.goes_on(topic, partition))),
+            Stage::Reads => Err(NotRead::Yet(reading.goes_on(topic, partition))),
             Stage::Ended => self.take(pipeline, partition),
         }
     }
@@ -116,8 +108,7 @@ impl States {
     /// Why a task that has asked before still waits, where it does for nothing but its state.
     pub(super) fn goes_on(&self, topic: &str, (partition, epoch): (Partition, Epoch)) -> Option<String> {
         let reading = self.readings.get(&partition).filter(|reading| reading.epoch == epoch)?;
-        let rests = reading.stage == Stage::Unusable && reading.begun.elapsed() < READ_ANEW_AFTER;
-        (reading.stage == Stage::Reads || rests).then(|| reading.goes_on(topic, partition))
+        (reading.stage == Stage::Reads).then(|| reading.goes_on(topic, partition))
     }
 
     /// Whether anything is being read now.
@@ -248,19 +239,14 @@ impl States {
 
     /// Gives away what is read.
     fn take(&mut self, pipeline: &Pipeline, partition: Partition) -> Result<State, NotRead> {
-        let Some(mut reading) = self.readings.remove(&partition) else {
+        let Some(Reading { entries, order: (_, order), .. }) = self.readings.remove(&partition) else {
             return Err(NotRead::Yet(String::new()));
         };
-        let entries = std::mem::replace(&mut reading.entries, Entries::new(&reading.order));
-        if let Some(why) = entries.unusable() {
-            let detail = format!("`{}/{partition}`: {why}", pipeline.state.name);
-            reading.stage = Stage::Unusable;
-            reading.begun = Stopwatch::start();
-            self.readings.insert(partition, reading);
-            return Err(NotRead::Unusable(detail));
-        }
         self.rest();
-        Ok(entries.into_state(&reading.order.1))
+        match entries.unusable() {
+            Some(why) => Err(NotRead::Unusable(format!("`{}/{partition}`: {why}", pipeline.state.name))),
+            None => Ok(entries.into_state(&order)),
+        }
     }
 
     /// Forgets what was read of partitions that are not read to their ends.
