@@ -8,7 +8,7 @@ use serde::Serialize;
 use crate::core::position::TopicName;
 use crate::kafka::admin::drained::Drained;
 use crate::kafka::admin::wanted::{self, Kind, Wanted};
-use crate::topology::model::Topology;
+use crate::topology::model::{Cleanup, Topology};
 
 mod existing;
 
@@ -251,6 +251,11 @@ impl Plan {
     }
 
     fn warn(&mut self, wanted: &Wanted, here: &Found, change: &Change) {
+        if let (Kind::Own { cleanup: Cleanup::Compact, .. }, Found::Present { config, .. }) =
+            (&wanted.kind, here)
+        {
+            existing::slow_compaction(config).for_each(|text| self.add_warning(wanted.topic.as_str(), text));
+        }
         let replicas = match (change, here) {
             (Change::Create(new), _) => new.replication.map(usize::from),
             (

@@ -60,6 +60,20 @@ pub(super) fn own(
     }
 }
 
+/// A segment of the state topic is closed, and so can be compacted, at this size or after an hour.
+const SEGMENT_BYTES: i128 = 64 << 20;
+const HOUR_MS: i128 = 60 * 60 * 1000;
+
+/// The settings of a state topic made by somebody else that let history pile up, each in words.
+pub(super) fn slow_compaction(config: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    let bounds =
+        [("segment.bytes", SEGMENT_BYTES), ("segment.ms", HOUR_MS), ("min.compaction.lag.ms", HOUR_MS)];
+    bounds.into_iter().filter_map(|(name, most)| {
+let found = number(config, name).filter(|found| *found > most)?;
+Some(format!("`{name}` is `{found}`: every take-over reads what is not compacted yet; set it to `{most}` or less"))
+})
+}
+
 struct Needed {
     partitions: usize,
     bytes: i128,
@@ -83,8 +97,8 @@ impl Needed {
                 config.insert("cleanup.policy", "compact".to_owned());
                 // It is read whole at every take-over, and only closed segments are compacted: what a take-over reads stays in
                 // proportion to the keys, not to what was written since Kafka's own day of 1 GiB and a week.
-                config.insert("segment.bytes", (64 << 20).to_string());
-                config.insert("segment.ms", (60 * 60 * 1000).to_string());
+                config.insert("segment.bytes", SEGMENT_BYTES.to_string());
+                config.insert("segment.ms", HOUR_MS.to_string());
                 config.insert("min.cleanable.dirty.ratio", "0.2".to_owned());
             }
             Cleanup::CompactDelete(retention) => {

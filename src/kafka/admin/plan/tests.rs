@@ -176,3 +176,17 @@ fn a_topic_that_may_not_be_seen_is_refused() {
     let Change::Refuse(problems) = change_of("t.p.dlq", &found) else { panic!() };
     assert!(problems[0].text.contains("not allowed"));
 }
+
+#[test]
+fn a_state_topic_that_is_compacted_late_is_warned_of() {
+    let mut found = as_planned();
+    assert_eq!(plan(&found).warnings, []);
+    for topic in ["t.p.state", "t.p.dlq"] {
+        let Some(Found::Present { config, .. }) = found.get_mut(&TopicName::new(topic)) else { panic!() };
+        config.insert("segment.ms".to_owned(), "604800000".to_owned());
+    }
+    let warnings = plan(&found).warnings;
+    assert!(
+        matches!(&warnings[..], [only] if only.topic == "t.p.state" && only.text.contains("`segment.ms`"))
+    );
+}
