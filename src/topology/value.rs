@@ -200,11 +200,12 @@ impl<'a> Field<'a> {
 
     /// A size within bounds, in bytes.
     pub(crate) fn size(&self, reading: &Reading<'_>, bounds: &RangeInclusive<u64>) -> Read<u64> {
-        let Some(text) = self.value.as_str() else {
+        if !self.value.is_str() && !self.is_reference() {
             return Err(self.wrong_type(reading, "a size like `\"64MiB\"`"));
-        };
-        let size = size::parse(text).map_err(|_| {
-            let message = format!("`{}`: `{text}` is not a size", self.path);
+        }
+        let told = self.told(reading)?;
+        let size = size::parse(&told.text).map_err(|_| {
+            let message = format!("`{}`: {told} is not a size", self.path);
             let hint = "a whole number with B, KiB, MiB or GiB: `\"512KiB\"`, `\"64MiB\"`";
             reading.report_with_hint(Code::BadSize, &self.at, message, hint)
         })?;
@@ -212,7 +213,7 @@ impl<'a> Field<'a> {
             return Ok(size);
         }
         let (least, most) = (size::in_words(*bounds.start()), size::in_words(*bounds.end()));
-        let message = format!("`{}`: `{text}` is out of range, from `{least}` to `{most}`", self.path);
+        let message = format!("`{}`: {told} is out of range, from `{least}` to `{most}`", self.path);
         Err(reading.report(Code::OutOfRange, &self.at, message))
     }
 
