@@ -10,6 +10,7 @@ use crate::core::outcome::Outcome;
 use crate::core::position::{CommitMark, Epoch, Founding, Lane, Offset, Partition, TierIndex, TopicId};
 use crate::core::record::{Header, Record};
 use crate::core::state::Keys;
+use crate::core::sweep::{Sweep, Swept};
 use crate::core::time::Timestamp;
 
 pub use report::{Dropped, Fate, FateKind, Report, StopReason};
@@ -94,6 +95,15 @@ pub enum Event {
         transaction: TransactionId,
         /// Places in [`Transaction::writes`], with their offsets where the broker told them.
         offsets: Vec<(usize, Offset)>,
+    },
+    /// Answer to [`Action::Sweep`].
+    Swept {
+        /// The task.
+        partition: Partition,
+        /// The epoch of the action.
+        epoch: Epoch,
+        /// The old keys.
+        found: Swept,
     },
     /// Answer to [`Action::Handle`].
     Handled {
@@ -343,6 +353,8 @@ pub enum Action {
         /// Where the entry stood.
         missing: Offset,
     },
+    /// Look for keys to forget; runs beside the worker's loop. At most one is open per task.
+    Sweep(Box<Sweep>),
     /// Run the handler once.
     Handle(Box<Delivery>),
     /// Carry out one transaction, whole. At most one is open per worker.

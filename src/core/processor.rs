@@ -25,6 +25,7 @@ mod check;
 mod commit;
 mod deliver;
 mod effects;
+mod forget;
 mod give_back;
 mod hold;
 mod look;
@@ -109,6 +110,8 @@ enum Timer {
     Clock(Partition, Epoch),
     /// What keys wait for is looked for in the tiers.
     RollCall(Partition, Epoch),
+    /// Keys to forget are looked for.
+    Sweep(Partition, Epoch),
 }
 
 impl Timer {
@@ -120,6 +123,7 @@ impl Timer {
             | Self::Recommit(partition, epoch)
             | Self::Note(partition, epoch)
             | Self::RollCall(partition, epoch)
+            | Self::Sweep(partition, epoch)
             | Self::Gap(partition, epoch)
             | Self::Clock(partition, epoch) => (*partition, *epoch),
             Self::Execution(DeliveryId { partition, epoch, .. }) => (*partition, *epoch),
@@ -176,6 +180,7 @@ impl Processor {
             Event::End { partition, epoch, lane, end } => self.found_end((partition, epoch, lane), end),
             Event::Recalled { partition, epoch, entries } => self.recalled(partition, epoch, entries),
             Event::Stored { transaction, offsets } => self.stored(transaction, offsets),
+            Event::Swept { partition, epoch, found } => self.swept(partition, epoch, found, now),
             Event::Handled { delivery, outcome } => self.handled(delivery, outcome, now),
             Event::Transacted { transaction, result } => self.transacted(transaction, result, now),
             Event::ReadBack { transaction, marks } => self.read_back(transaction, &marks, now),
@@ -285,7 +290,9 @@ impl Processor {
         task.notes.begun = task.stale.is_none();
         let read = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
         let lanes = read.map(|(lane, state)| (lane, state.committed)).collect();
-        self.actions.push_back(Action::Open { partition, epoch: task.epoch, lanes });
+        let epoch = task.epoch;
+        self.actions.push_back(Action::Open { partition, epoch, lanes });
+        self.time_first_sweep(partition, epoch, now);
         self.touched.insert(partition);
         self.set_clock(partition, now);
         self.call_the_roll(partition);
@@ -320,6 +327,7 @@ impl Processor {
                 Timer::Gap(..) => self.gap_may_be_over(partition),
                 Timer::Clock(..) => self.note_clock(partition, now),
                 Timer::RollCall(..) => self.call_the_roll(partition),
+                Timer::Sweep(..) => self.sweep_by_time(partition, epoch, now),
                 Timer::GiveBack(..) => {}
             }
         }

@@ -8,6 +8,7 @@ use hashbrown::HashMap;
 use crate::core::clock::Clock;
 use crate::core::closed::{self, Place};
 use crate::core::event::{Part, Target};
+use crate::core::forgetting::Forgetting;
 use crate::core::guard::{Entry, KeyHash, KeyHasher, VersionTable};
 use crate::core::held::Held;
 use crate::core::lane::{Effect, LaneState, Presence, Settled};
@@ -86,6 +87,8 @@ pub(crate) struct Guarded {
     pub(crate) roll_call_timed: bool,
     /// Copies may wait where no roll call finds them.
     pub(crate) has_unread_tier: bool,
+    /// The search for old keys, while one is under way.
+    pub(crate) forgetting: Option<Forgetting>,
     /// When the timer of gaps wakes.
     pub(crate) wakes_at: Option<Monotonic>,
 }
@@ -152,6 +155,7 @@ impl Guarded {
             told_full: false,
             roll_call_timed: false,
             has_unread_tier,
+            forgetting: None,
             wakes_at: None,
         }
     }
@@ -189,6 +193,11 @@ impl Guarded {
     /// What the committed record at a place changes of its key; what was applied before.
     pub(crate) fn apply(&mut self, at: Place, Effect { key, newest }: Effect) -> Option<Entry> {
         let before = self.applied.set(key, newest);
+        if let Some(pass) = &mut self.forgetting
+            && before.is_some_and(|before| before.version == newest.version)
+        {
+            pass.renew(key);
+        }
         self.forget_staged(key, at);
         before
     }

@@ -19,6 +19,7 @@ use crate::core::event::Restored;
 use crate::core::guard::KeyHasher;
 use crate::core::position::{Epoch, Founding, Lane, Offset, Partition, TopicName};
 use crate::core::record::Record;
+use crate::core::sweep::Swept;
 use crate::kafka::context::Context;
 use crate::kafka::error::ClientError;
 use crate::kafka::reader::LaneId;
@@ -50,6 +51,15 @@ pub(super) const LONG: Duration = Duration::from_secs(30);
 /// What a lookup found.
 #[derive(Debug)]
 pub(crate) enum Found {
+    /// A pass of a sweep has ended.
+    Swept {
+        /// The task.
+        partition: Partition,
+        /// The epoch of the question.
+        epoch: Epoch,
+        /// The old keys, or why they are not known.
+        found: Result<Swept, String>,
+    },
     /// Answer to [`Lookup::restore`].
     Task {
         /// The task.

@@ -28,6 +28,7 @@ pub(crate) mod source;
 pub(crate) mod start;
 pub(crate) mod state_log;
 mod stopwatch;
+pub(crate) mod sweep;
 pub(crate) mod transaction;
 
 pub(crate) use context::GroupChange;

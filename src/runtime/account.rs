@@ -18,9 +18,9 @@ use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{
     APPLY, AccessRefused, BrokerFound, BrokerLost, FatalError, HeldMissing, LaneBack, LaneBehindEnd,
     LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance, RebalanceSeen,
-    RecordsFetched, RecordsLost, Reported, StateUnusable, StateUsable, TaskLeft, TaskRestored, TaskRestores,
-    TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded, TransactionLate,
-    VersionsUnknown, WorkerStarted, WorkerStopped,
+    RecordsFetched, RecordsLost, Reported, StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored,
+    TaskRestores, TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded,
+    TransactionLate, VersionsUnknown, WorkerStarted, WorkerStopped,
 };
 
 /// Time that tasks were blocked is counted this often.
@@ -251,6 +251,11 @@ impl Account {
         self.go_on(Stop::State, &[partition]);
     }
 
+    /// A search for keys to forget was given up.
+    pub(super) fn sweep_failed(&self, partition: Partition, detail: &str) {
+        self.telemetry.emit(SweepFailed { partition, detail });
+    }
+
     /// A held record is not where it was written.
     pub(super) fn held_missing(&self, partition: Partition, offset: Offset) {
         self.telemetry.emit(HeldMissing { partition, offset });
@@ -324,7 +329,11 @@ impl Account {
             Report::Unblocked { part, partitions, .. } => self.go_on(Stop::Part(*part), partitions),
             Report::Full { partition } => self.stop(Stop::Source, BlockedBy::Held, &[*partition]),
             Report::Room { partition } => self.go_on(Stop::Source, &[*partition]),
-            Report::CopiesGone { .. } | Report::Answered { .. } | Report::Settled(_) | Report::Broken(_) => {}
+            Report::CopiesGone { .. }
+            | Report::Answered { .. }
+            | Report::Forgotten { .. }
+            | Report::Settled(_)
+            | Report::Broken(_) => {}
         }
     }
 

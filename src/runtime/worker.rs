@@ -19,6 +19,7 @@ use crate::kafka::error::ClientError;
 use crate::kafka::lookup::{Found, Lookup};
 use crate::kafka::reader::LaneId;
 use crate::kafka::recall::Recaller;
+use crate::kafka::sweep::Sweeper;
 use crate::kafka::transaction::{Answer, Transactor, TransactorError, TransactorSettings};
 use crate::runtime::account::Account;
 use crate::runtime::clock::Clock;
@@ -86,6 +87,8 @@ pub(crate) struct Worker {
     lookup: Lookup,
     /// Where the pipeline holds records.
     recaller: Option<Recaller>,
+    /// Where it forgets keys.
+    sweeper: Option<Sweeper>,
     transactor: Transactor,
     reading: Reading,
     epochs: Arc<Epochs>,
@@ -274,6 +277,10 @@ impl Worker {
             }
             Found::Entries { partition, epoch, entries } => {
                 self.due.push_back(Event::Recalled { partition, epoch, entries });
+            }
+            Found::Swept { partition, epoch, found } => {
+                let found = found.inspect_err(|detail| self.account.sweep_failed(partition, detail));
+                self.due.push_back(Event::Swept { partition, epoch, found: found.unwrap_or_default() });
             }
             Found::TooFewPartitions { partition, detail } => {
                 self.account.too_few_partitions(partition, &detail);

@@ -21,7 +21,7 @@ pub use delivery::{ExecutionEnded, ExecutionStarted};
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
 pub use report::Reported;
-pub use state::{HeldMissing, StateUnusable, StateUsable};
+pub use state::{HeldMissing, StateUnusable, StateUsable, SweepFailed};
 pub use task::{
     LaneBehindEnd, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, TaskLeft, TaskRestored,
     TaskRestores, TaskState, TaskWaits, TasksCounted, VersionsUnknown,

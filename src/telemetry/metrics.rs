@@ -63,6 +63,7 @@ pub(super) struct Families {
     pub(super) tasks: IntGaugeVec,
     pub(super) blocked: CounterVec,
     pub(super) lost: IntCounterVec,
+    pub(super) forgotten: IntCounterVec,
     pub(super) restore: HistogramVec,
     pub(super) breaches: IntCounterVec,
 }
@@ -159,6 +160,11 @@ impl Families {
                 "dead_letters_total",
                 "Dead letters by class and reason, counted when their transaction is committed.",
                 &["pipeline", "class", "reason"],
+            ),
+            forgotten: count(
+                "keys_forgotten_total",
+                "Keys forgotten by `forget-after`, counted when their transaction is committed.",
+                &["pipeline"],
             ),
             transactions: count("transactions_total", "Transactions by result.", &["pipeline", "result"]),
             transaction_seconds: spread(

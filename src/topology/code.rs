@@ -106,6 +106,8 @@ codes! {
     NeedsHolding = "needs-holding",
     /// Versions that must follow each other, and no tier for one that fails.
     ContiguousNeedsTiers = "contiguous-needs-tiers",
+    /// Keys that would be forgotten while a retry or a replay of theirs may still come.
+    ForgetsTooSoon = "forgets-too-soon",
     /// A place in JSON where values are not said to be JSON.
     NeedsJson = "needs-json",
     /// A key of the order that may be on several partitions, or the promise that none is without such a key.

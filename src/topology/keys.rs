@@ -68,6 +68,7 @@ pub(crate) const ORDER: Keys = Keys {
         "on-exhausted",
         "held-per-key",
         "held-bytes",
+        "forget-after",
     ],
 };
 pub(crate) const ORDER_KEY: Keys = Keys { table: "pipeline.NAME.order", names: &["json"] };

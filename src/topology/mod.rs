@@ -12,6 +12,7 @@ pub mod model;
 
 mod address;
 mod compile;
+mod forgetting;
 mod handler;
 mod holding;
 mod kafka;

@@ -7,6 +7,7 @@ use crate::core::policy::{
     WhileRetrying,
 };
 use crate::topology::code::Code;
+use crate::topology::forgetting::ForgetAfter;
 use crate::topology::holding::{self, Count};
 use crate::topology::keys;
 use crate::topology::model::Format;
@@ -18,7 +19,8 @@ use crate::topology::topics::Named;
 use crate::topology::value::or;
 
 /// The keys that a guard alone looks at.
-const OF_GUARDS: [&str; 4] = ["version", "equal", "stale-output", "tombstone-without-version"];
+const OF_GUARDS: [&str; 5] =
+    ["version", "forget-after", "equal", "stale-output", "tombstone-without-version"];
 
 /// More places where a version could stand nobody has; a codec looks for all of them at once.
 const MOST_VERSIONS: usize = 32;
@@ -28,6 +30,8 @@ pub(crate) struct Order {
     pub(crate) policy: OrderPolicy,
     /// Where stale records go, with its place.
     pub(crate) stale_output: Option<Named>,
+    /// When keys are forgotten, with its place.
+    pub(crate) forget: Option<ForgetAfter>,
 }
 
 /// The modes of the guard by their words.
@@ -86,7 +90,9 @@ impl Order {
             Ok(_) => holding::read(reading, &section, &guard),
             Err(_) => (WhileRetrying::default(), HeldBounds::default()),
         };
-        Self { policy: OrderPolicy { key, guard, retrying, held }, stale_output }
+        let forget = ForgetAfter::read(reading, &section).filter(|_| guard != Guard::None);
+        let forget_after = forget.as_ref().map(|forget| forget.time);
+        Self { policy: OrderPolicy { key, guard, retrying, held, forget_after }, stale_output, forget }
     }
 }
 

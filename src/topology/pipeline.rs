@@ -124,6 +124,9 @@ pub(crate) fn read(
             workers,
         })
     })();
+    if let (Some(forget), Ok(pipeline)) = (&order.forget, &pipeline) {
+        forget.check(reading, pipeline);
+    }
     let outputs = output.into_iter().chain(named_outputs.into_iter().map(|(_, topic)| topic)).collect();
     Ok(Draft { name, source, outputs, stale_output: order.stale_output, own, pipeline })
 }

@@ -23,7 +23,7 @@ const AUDIT_RETENTION: Duration = Duration::from_secs(90 * 86_400);
 /// How much longer than a dead letter itself it is known what happened to it.
 const CASES_OUTLIVE: u32 = 3;
 /// Longer than anybody keeps anything in Kafka.
-const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
+pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// The topics that a pipeline owns.
 pub(crate) struct Topics {

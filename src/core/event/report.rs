@@ -57,6 +57,13 @@ pub enum Report {
         /// The task.
         partition: Partition,
     },
+    /// Keys were forgotten, committed.
+    Forgotten {
+        /// The task.
+        partition: Partition,
+        /// How many.
+        keys: usize,
+    },
     /// A request got its answer, committed.
     Answered {
         /// The task.

@@ -6,6 +6,7 @@ use super::abort::{FIRST_BACKOFF, LONGEST_BACKOFF, doubled};
 use super::blocks::{Carries, Purpose};
 use super::check::{self, Ended};
 use super::effects::{NewestEffects, apply, commit_keys, effect_write, notes_clock, release_write};
+use super::forget::forgets;
 use super::pace::{Budget, MOST_BYTES, MOST_RECORDS};
 use super::positions::{Note, noted, notes_of};
 use super::roll_call::corrections;
@@ -137,6 +138,9 @@ impl Processor {
         for partition in &partitions {
             let Some(task) = self.tasks.get_mut(partition) else { continue };
             task.sequence = task.sequence.next();
+            if matches!(purpose, Purpose::Everything) {
+                self.choose_tombstones(*partition, now);
+            }
         }
         for partition in partitions {
             let Some(task) = self.tasks.get(&partition) else { continue };
@@ -173,7 +177,7 @@ impl Processor {
             let clock = task.guarded.as_deref().is_some_and(|guarded| notes_clock(guarded, takes));
             let corrects = corrections(task);
             let hinted = self.pace.hinted.remove(&partition) && !self.pace.wanted.contains(&partition);
-            let writes = takes || clock || corrects > 0 || !notes.is_empty();
+            let writes = takes || clock || forgets(task) || corrects > 0 || !notes.is_empty();
             if hinted && !writes && probe.is_none() && !task.has_passed() {
                 continue;
             }
@@ -228,6 +232,7 @@ impl Processor {
         self.write_blockers(&open.tasks, &taken, now, &mut writes);
         for OpenTask { partition, notes, clock, counts, .. } in &open.tasks {
             writes.extend(clock.then(|| self.clock_write(*partition, now)).flatten());
+            self.write_tombstones(*partition, now, &mut writes);
             self.write_notes(*partition, notes, counts, now, &mut writes);
         }
         let written = writes.iter().skip(before);
@@ -357,6 +362,7 @@ impl Processor {
         for of_task in open.tasks {
             let (partition, epoch) = (of_task.partition, of_task.epoch);
             let ended = if committed(partition) { Ended::Committed } else { Ended::Aborted };
+            self.end_tombstones(partition, epoch, ended, now);
             let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else {
                 breaches.extend(check::ownership(&of_task));
                 continue;

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use hashbrown::hash_map::Entry as KeyEntry;
 
+use super::forget::forgets;
 use super::look::{Look, note_failure};
 use super::order::Turn;
 use super::{Processor, Timer};
@@ -78,7 +79,7 @@ impl Processor {
     fn next_due(&mut self, partition: Partition, lane: Lane, now: Now) -> Option<(Unread, Epoch)> {
         let window = self.policy.flow.window;
         let task = self.tasks.get_mut(&partition).filter(|task| task.processes(lane))?;
-        if task.room(lane, window) == 0 {
+        if task.room(lane, window) == 0 || forgets(task) {
             return None;
         }
         let epoch = task.epoch;

@@ -22,6 +22,7 @@ mod commit;
 mod count;
 mod decoded;
 mod deliver;
+mod forget;
 mod give_back;
 mod guard;
 mod guarding;
@@ -96,7 +97,9 @@ impl Worker {
                 Action::Transact(mut transaction) => {
                     let notes = transaction.writes.extract_if(.., |write| is_note(write));
                     let notes: Vec<Write> = notes.collect();
-                    let only_notes = transaction.records == 0 && !notes.is_empty();
+                    let only_notes = transaction.records == 0
+                        && !notes.is_empty()
+                        && !transaction.writes.iter().any(forgets);
                     self.notes.extend(notes.iter().map(position_in));
                     if only_notes && self.notes_by_themselves == Answers::Committed {
                         let transaction = transaction.id;
@@ -152,6 +155,13 @@ enum Answers {
 fn is_note(write: &Write) -> bool {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
     write.target == Target::State && matches!(read, Ok(StateEntry::Position { .. }))
+}
+
+fn forgets(write: &Write) -> bool {
+    matches!(
+        StateEntry::read(write.key.as_deref(), write.value.as_deref()),
+        Ok(StateEntry::Applied { applied: None, .. })
+    )
 }
 
 fn position_in(write: &Write) -> (String, Offset, Standing) {

@@ -44,6 +44,11 @@ impl Worker {
                     self.misplaced.insert(LaneId { partition, lane: Lane::Held });
                 }
             }
+            Action::Sweep(sweep) => {
+                if let Some(sweeper) = &self.sweeper {
+                    sweeper.sweep(*sweep);
+                }
+            }
             Action::Handle(delivery) => {
                 if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
                     self.due.extend(self.deliveries.begin(*delivery));

@@ -14,6 +14,7 @@ use crate::kafka::lookup::Lookup;
 use crate::kafka::reader::{Reader, Wake};
 use crate::kafka::recall::Recaller;
 use crate::kafka::source::Source;
+use crate::kafka::sweep::Sweeper;
 use crate::kafka::transaction::Transactor;
 use crate::runtime::account::Account;
 use crate::runtime::clock::Clock;
@@ -71,6 +72,8 @@ impl Worker {
         let lookup = Lookup::start(kafka, pipeline, KeyHasher::new(settings.seed), looked())?;
         let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), looked());
         let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
+        let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), looked());
+        let sweeper = pipeline.policy.order.forget_after.map(sweeper).transpose()?;
         let wakes = Wakes::new(notes.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
         let tiers = Reader::of_tiers(kafka, pipeline, wake())?;
@@ -84,6 +87,7 @@ impl Worker {
             deliveries: Deliveries::new(handler, runtime, notes, account.telemetry(), clock),
             lookup,
             recaller,
+            sweeper,
             transactor,
             reading: Reading::new(source, tiers, Codec::new(pipeline)),
             epochs,

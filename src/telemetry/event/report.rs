@@ -108,6 +108,11 @@ impl Happening for Reported<'_> {
                 t.pass(self.now);
                 t.blocked_clock().unblock(Part::Records, BlockedBy::Held, &[*partition]);
             }
+            Report::Forgotten { partition, keys } => {
+                let count = u64::try_from(*keys).unwrap_or(u64::MAX);
+                t.metrics.families().forgotten.with_label_values(&[&t.pipeline]).inc_by(count);
+                debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
+            }
             Report::Answered { partition, reply } => answered(t, *partition, reply),
             Report::Settled(fates) => {
                 for fate in fates {

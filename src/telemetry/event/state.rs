@@ -1,6 +1,6 @@
 //! What goes wrong with the state of a task.
 
-use tracing::error;
+use tracing::{error, warn};
 
 use crate::core::event::Part;
 use crate::core::position::{Offset, Partition};
@@ -8,6 +8,22 @@ use crate::core::time::Monotonic;
 use crate::telemetry::Telemetry;
 use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::Happening;
+
+/// A search for keys to forget was given up.
+#[derive(Clone, Copy, Debug)]
+pub struct SweepFailed<'a> {
+    /// The task.
+    pub partition: Partition,
+    /// Why.
+    pub detail: &'a str,
+}
+
+impl Happening for SweepFailed<'_> {
+    fn tell(self, t: &Telemetry) {
+        let Self { partition, detail } = self;
+        warn!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a sweep failed: old keys stay until the next");
+    }
+}
 
 /// A held record is not where it was written in the state topic.
 #[derive(Clone, Copy, Debug)]

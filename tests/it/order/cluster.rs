@@ -303,6 +303,7 @@ impl Cluster {
                 let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
                 self.processor.handle(Event::End { partition, epoch, lane, end }, self.time());
             }
+            Action::Sweep(_) => unreachable!("no order here forgets keys"),
             Action::Recall { partition, epoch, offsets } => {
                 let entries = self
                     .entries(partition)

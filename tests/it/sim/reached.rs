@@ -88,7 +88,8 @@ fn of_report(report: &Report) -> Vec<Situation> {
             })
             .collect(),
         Report::Full { .. } => vec![Situation::Full],
-        Report::Room { .. }
+        Report::Forgotten { .. }
+        | Report::Room { .. }
         | Report::CopiesGone { .. }
         | Report::Stale { .. }
         | Report::RepeatsAccepted { .. }

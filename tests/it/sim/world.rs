@@ -379,6 +379,7 @@ impl World {
                 self.ask_records(slot, partition, epoch, lane, most);
             }
             Action::FindEnd { partition, epoch, lane } => self.find_end(slot, partition, epoch, lane),
+            Action::Sweep(_) => unreachable!("no order here forgets keys"),
             Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, *delivery),

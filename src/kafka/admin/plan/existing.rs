@@ -69,9 +69,9 @@ pub(super) fn slow_compaction(config: &BTreeMap<String, String>) -> impl Iterato
     let bounds =
         [("segment.bytes", SEGMENT_BYTES), ("segment.ms", HOUR_MS), ("min.compaction.lag.ms", HOUR_MS)];
     bounds.into_iter().filter_map(|(name, most)| {
-let found = number(config, name).filter(|found| *found > most)?;
-Some(format!("`{name}` is `{found}`: every take-over reads what is not compacted yet; set it to `{most}` or less"))
-})
+        let found = number(config, name).filter(|found| *found > most)?;
+        Some(format!("`{name}` is `{found}`: every take-over reads what is not compacted yet; set it to `{most}` or less"))
+    })
 }
 
 struct Needed {

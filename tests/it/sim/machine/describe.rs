@@ -58,6 +58,7 @@ fn write_event(f: &mut Formatter<'_>, event: &Event) -> fmt::Result {
             write!(f, "Recalled p{partition} e{}: {}", epoch.0, entries.len())
         }
         Event::Assigned(_)
+        | Event::Swept { .. }
         | Event::Restored { .. }
         | Event::Revoked(_)
         | Event::Lost(_)
@@ -82,6 +83,7 @@ fn write_action(f: &mut Formatter<'_>, action: &Action) -> fmt::Result {
         Action::Restore { .. }
         | Action::Open { .. }
         | Action::FindEnd { .. }
+        | Action::Sweep(_)
         | Action::Recall { .. }
         | Action::BeginAnew { .. }
         | Action::Fetch { .. }

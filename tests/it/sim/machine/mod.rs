@@ -176,6 +176,7 @@ impl Machine {
             | Event::Fetched { .. }
             | Event::Passed { .. }
             | Event::End { .. }
+            | Event::Swept { .. }
             | Event::Recalled { .. }
             | Event::Stored { .. }
             | Event::Handled { .. }
@@ -232,6 +233,7 @@ impl Machine {
                 self.followers.opened(*partition, *epoch, lanes);
             }
             Action::FindEnd { .. }
+            | Action::Sweep(_)
             | Action::Recall { .. }
             | Action::BeginAnew { .. }
             | Action::Fetch { .. }
