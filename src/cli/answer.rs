@@ -8,6 +8,7 @@ use anyhow::Result;
 use serde::Serialize;
 
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use crate::core::control::{Answer, Compliance, RequestId};
 use crate::core::position::Partition;
@@ -32,11 +33,16 @@ pub(crate) struct AnswerArgs {
 }
 
 /// Prints the answers: exit code 0 where all were obeyed.
-pub(crate) fn run(args: &AnswerArgs, topology: &Topology, out: &mut dyn Write) -> Result<ExitCode> {
+pub(crate) fn run(
+    args: &AnswerArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let ids = args.ids.iter().map(|text| id(text)).collect::<Result<Vec<_>, _>>()?;
     let answers = Desk::open(&topology.kafka, pipeline)?.ask_again(&ids, PATIENCE)?;
-    print(args.output, pipeline, &ids, answers, out)
+    print(args.output, pipeline, file, &ids, answers, out)
 }
 
 fn id(text: &str) -> Result<RequestId, BadInput> {
@@ -82,13 +88,14 @@ impl Line {
 pub(super) fn print(
     output: Output,
     pipeline: &Pipeline,
+    file: FileFlag<'_>,
     ids: &[RequestId],
     mut answers: Answers,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let lines: Vec<Line> = ids.iter().map(|id| Line::of(id, &mut answers)).collect();
     match output {
-        Output::Text => in_text(pipeline, &lines, out)?,
+        Output::Text => in_text(pipeline, file, &lines, out)?,
         Output::Json => {
             let listed = serde_json::json!({ "pipeline": pipeline.name, "answers": lines });
             writeln!(out, "{listed:#}")?;
@@ -98,7 +105,7 @@ pub(super) fn print(
     Ok(if obeyed { ExitCode::SUCCESS } else { ExitCode::from(1) })
 }
 
-fn in_text(pipeline: &Pipeline, lines: &[Line], out: &mut dyn Write) -> io::Result<()> {
+fn in_text(pipeline: &Pipeline, file: FileFlag<'_>, lines: &[Line], out: &mut dyn Write) -> io::Result<()> {
     for Line { partition, request, result, words, .. } in lines {
         let task = partition.map(|partition| format!("task {partition}  ")).unwrap_or_default();
         writeln!(out, "{task}{result}: {words}  ({request})")?;
@@ -108,6 +115,6 @@ fn in_text(pipeline: &Pipeline, lines: &[Line], out: &mut dyn Write) -> io::Resu
     if queued.is_empty() {
         writeln!(out, "next: every request and its answer is in the audit topic of the app")
     } else {
-        writeln!(out, "next: redrive answer {} --pipeline {}", queued.join(" "), pipeline.name)
+        writeln!(out, "next: redrive answer {} --pipeline {}{file}", queued.join(" "), pipeline.name)
     }
 }

@@ -7,6 +7,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, answer};
 use crate::core::control::{Command, LONGEST_NAME, Request, RequestId};
 use crate::core::position::Partition;
@@ -59,6 +60,7 @@ impl Asking {
     pub(super) fn ask(
         self,
         (topology, pipeline): (&Topology, &Pipeline),
+        file: FileFlag<'_>,
         commands: impl IntoIterator<Item = (Partition, Command)>,
         output: Output,
         out: &mut dyn Write,
@@ -74,7 +76,7 @@ impl Asking {
             .collect();
         let answers = Desk::open(&topology.kafka, pipeline)?.ask(&requests, answer::PATIENCE)?;
         let ids: Vec<RequestId> = requests.into_iter().map(|(_, request)| request.id).collect();
-        answer::print(output, pipeline, &ids, answers, out)
+        answer::print(output, pipeline, file, &ids, answers, out)
     }
 }
 

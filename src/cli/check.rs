@@ -167,6 +167,12 @@ fn pipeline_in_words(pipeline: &Pipeline) -> String {
     if let Some(order) = order::in_words(&pipeline.policy.order) {
         line("order", order);
     }
+    if let Some(forgetting) = order::forgetting(&pipeline.policy.order) {
+        line("forgets", forgetting);
+    }
+    if let Some(warning) = order::warning(&pipeline.policy.order) {
+        line("warning", warning);
+    }
     let timeline = Timeline::of(pipeline);
     let steps = if timeline.waits.is_empty() { "no tier".to_owned() } else { timeline.steps() };
     line("ladder", format!("{steps}, then dead letter ({})", timeline.ended_by));

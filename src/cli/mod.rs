@@ -9,6 +9,7 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 
+use crate::cli::file_flag::FileFlag;
 use crate::core::control::LONGEST_NAME;
 use crate::kafka::admin::AdminError;
 use crate::kafka::desk::DeskError;
@@ -19,6 +20,7 @@ use crate::topology::model::{Pipeline, Topology};
 mod answer;
 mod asker;
 mod check;
+mod file_flag;
 mod resume;
 mod run;
 mod topics;
@@ -154,15 +156,15 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
         Command::Topics(args) => {
             compiled(named()?, |topology| topics::run(args, topology, &mut io::stdout().lock()))
         }
-        Command::Resume(args) => {
-            compiled(named()?, |topology| resume::run(args, topology, &mut io::stdout().lock()))
-        }
-        Command::Answer(args) => {
-            compiled(named()?, |topology| answer::run(args, topology, &mut io::stdout().lock()))
-        }
-        Command::Versions(args) => {
-            compiled(named()?, |topology| versions::run(args, topology, &mut io::stdout().lock()))
-        }
+        Command::Resume(args) => compiled(named()?, |topology| {
+            resume::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
+        Command::Answer(args) => compiled(named()?, |topology| {
+            answer::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
+        Command::Versions(args) => compiled(named()?, |topology| {
+            versions::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
         Command::Run(args) => compiled(named()?, |topology| run::run(args, topology)),
     }
 }

@@ -8,6 +8,7 @@ use anyhow::Result;
 
 use crate::cli::asker::Asker;
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use crate::core::control::Command;
 use crate::core::position::{OffsetRange, Partition};
@@ -30,7 +31,12 @@ pub(crate) struct ResumeArgs {
 }
 
 /// Asks the owners of the tasks to go on: exit code 0 where all obeyed.
-pub(crate) fn run(args: &ResumeArgs, topology: &Topology, out: &mut dyn Write) -> Result<ExitCode> {
+pub(crate) fn run(
+    args: &ResumeArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let commands = commands(pipeline, &args.accept_repeats)?;
     let asking = args.asker.asking()?;
@@ -38,7 +44,7 @@ pub(crate) fn run(args: &ResumeArgs, topology: &Topology, out: &mut dyn Write) -
         would_ask(args, pipeline, asking.by(), &commands, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask((topology, pipeline), commands, args.output, out)
+    asking.ask((topology, pipeline), file, commands, args.output, out)
 }
 
 /// One command for each task that a range is of.

@@ -9,6 +9,7 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use crate::topology::model::{Pipeline, Topology};
 
@@ -73,12 +74,17 @@ impl Common {
 }
 
 /// Does what the arguments ask for.
-pub(crate) fn run(args: &VersionsArgs, topology: &Topology, out: &mut dyn Write) -> Result<ExitCode> {
+pub(crate) fn run(
+    args: &VersionsArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let VersionsArgs { keys, common, command } = args;
     match command {
-        None => show::run(keys, common, topology, out),
-        Some(VersionsCommand::Ls(args)) => list::run(args, common, topology, out),
+        None => show::run(keys, common, topology, file, out),
+        Some(VersionsCommand::Ls(args)) => list::run(args, common, topology, file, out),
         Some(VersionsCommand::Verify(args)) => verify::run(args, common, topology, out),
-        Some(VersionsCommand::Skip(args)) => skip::run(args, common, topology, out),
+        Some(VersionsCommand::Skip(args)) => skip::run(args, common, topology, file, out),
     }
 }

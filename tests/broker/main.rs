@@ -60,6 +60,7 @@ mod end_to_end;
 mod exhausted;
 mod expired;
 mod fail_points;
+mod forget;
 mod guard;
 mod hangs;
 mod held;

@@ -17,7 +17,7 @@ fn pipeline(topology: &Topology) -> &Pipeline {
     &topology.pipelines[0]
 }
 
-fn send(kafka: &Kafka, topology: &Topology, key: &str, versions: &[i64]) {
+pub(crate) fn send(kafka: &Kafka, topology: &Topology, key: &str, versions: &[i64]) {
     let versions = versions.iter().map(ToString::to_string).collect::<Vec<_>>();
     let records = versions.iter().map(|version| {
         let headers = OwnedHeaders::new().insert(Header { key: "rev", value: Some(version) });

@@ -47,6 +47,30 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
     }
 }
 
+/// When keys are forgotten, and what becomes of one that comes back.
+pub(super) fn forgetting(order: &OrderPolicy) -> Option<String> {
+    let after = in_words_of_time(order.forget_after?);
+    Some(format!(
+        "a key {after} after its last effect; from then on it is a new key, and old versions count as new"
+    ))
+}
+
+/// What is allowed, and right for few.
+pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
+    let after = in_words_of_time(order.forget_after?);
+    let Guard::Contiguous(rules) = &order.guard else { return None };
+    let then = match rules.first {
+        First::Any => {
+            "starts a new count with whichever version comes first, and a gap before that is not seen"
+                .to_owned()
+        }
+        First::At(first) => {
+            format!("waits for version {first} again, and its records become dead letters `version-gap`")
+        }
+    };
+    Some(format!("a key that goes on after {after} {then}: keep `forget-after` only where keys end for good"))
+}
+
 pub(super) fn source_in_words(source: &Source) -> String {
     match source {
         Source::Header(name) => format!("header {}", name.as_str()),
@@ -72,6 +96,10 @@ pub(super) fn in_json(order: &OrderPolicy) -> Value {
         if let Some(on_exhausted) = on_exhausted {
             table.insert("on_exhausted".to_owned(), json!(on_exhausted));
         }
+        if let Some(after) = order.forget_after {
+            table.insert("forget_after".to_owned(), json!(in_words_of_time(after)));
+        }
+        table.extend(warning(order).map(|warning| ("warning".to_owned(), json!(warning))));
         if order.holds() {
             table.insert("held_per_key".to_owned(), json!(order.held.per_key));
             table.insert("held_bytes".to_owned(), json!(order.held.bytes));

@@ -152,3 +152,25 @@ fn times_are_spoken_in_all_their_units() {
     let spoken = [0, 5, 1_000, 90_061_001, 86_400_000].map(|millis| spoken(Duration::from_millis(millis)));
     assert_eq!(spoken, ["0ms", "5ms", "1s", "1d 1h 1m 1s 1ms", "1d"]);
 }
+
+#[test]
+fn forgetting_is_told_with_a_warning_where_versions_are_counted() {
+    const FORGETS: &str = r#"
+app = "shop"
+kafka.bootstrap = ["a:9092"]
+[pipeline.orders]
+source = "orders"
+start = "latest"
+handler.passthrough = {}
+retry.tiers = ["5s"]
+order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m", first = 1, forget-after = "30d" }
+"#;
+    for (output, words) in
+        [(Output::Text, "forgets      a key 30d after"), (Output::Json, r#""forget_after": "30d""#)]
+    {
+        let mut told = Vec::new();
+        check(Path::new("shop.toml"), output, &Given(FORGETS), &mut told, &mut io::stderr()).unwrap();
+        let told = String::from_utf8(told).unwrap();
+        assert!(told.contains(words) && told.contains("waits for version 1 again"), "{told}");
+    }
+}

@@ -12,6 +12,7 @@ use super::show::{clock_of, millis};
 use super::{Common, words};
 use crate::cli::BadInput;
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::Partition;
 use crate::core::time::Timestamp;
@@ -34,6 +35,7 @@ pub(super) fn run(
     args: &ListArgs,
     common: &Common,
     topology: &Topology,
+    file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if !args.held {
@@ -44,7 +46,7 @@ pub(super) fn run(
     StateLog::open(&topology.kafka, pipeline)?.read(|logged| gathered.take(logged))?;
     let list = List::of(&pipeline.name, &pipeline.policy.order, &gathered, args.limit);
     match common.output {
-        Output::Text => list.in_text(out)?,
+        Output::Text => list.in_text(file, out)?,
         Output::Json => {
             serde_json::to_writer_pretty(&mut *out, &list)?;
             writeln!(out)?;
@@ -106,7 +108,7 @@ impl List {
         }
     }
 
-    fn in_text(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn in_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_empty() && self.left_off == 0 {
             return writeln!(
                 out,
@@ -122,7 +124,7 @@ impl List {
         if self.left_off > 0 {
             writeln!(out, "{} more are left off: --limit", self.left_off)?;
         }
-        writeln!(out, "next: redrive versions KEY --pipeline {} says why", self.pipeline)
+        writeln!(out, "next: redrive versions KEY --pipeline {}{file} says why", self.pipeline)
     }
 }
 

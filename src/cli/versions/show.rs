@@ -11,11 +11,12 @@ use serde::Serialize;
 use super::gather::{AppliedVersion, Gathered, HeldAt, OfKey, Wanted};
 use super::{Common, why, words};
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::core::guard::Version;
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::Partition;
 use crate::core::state::{Blocker, DeadPredecessor};
-use crate::core::time::Timestamp;
+use crate::core::time::{Timestamp, in_words};
 use crate::kafka::state_log::StateLog;
 use crate::topology::model::Topology;
 
@@ -27,6 +28,7 @@ pub(super) fn run(
     keys: &[String],
     common: &Common,
     topology: &Topology,
+    file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = common.pipeline(topology)?;
@@ -35,7 +37,7 @@ pub(super) fn run(
     StateLog::open(&topology.kafka, pipeline)?.read(|logged| gathered.take(logged))?;
     let shown = Shown::of(&pipeline.name, &pipeline.policy.order, &wanted, &gathered);
     match common.output {
-        Output::Text => shown.in_text(out)?,
+        Output::Text => shown.in_text(file, out)?,
         Output::Json => {
             serde_json::to_writer_pretty(&mut *out, &shown)?;
             writeln!(out)?;
@@ -50,6 +52,8 @@ struct Shown {
     pipeline: String,
     keys: Vec<ShownKey>,
     unknown: Vec<UnknownKey>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    forget_after: Option<String>,
 }
 
 /// A key of which nothing is known.
@@ -66,6 +70,9 @@ struct ShownKey {
     key_base64: String,
     partition: i32,
     applied: Option<ShownApplied>,
+    /// From when on it may be forgotten.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    kept_until: Option<i64>,
     waiting: Vec<ShownOrigin>,
     /// Runs of versions, first and last, that wait in a tier for want of room.
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -119,21 +126,27 @@ impl Shown {
             let clock = clock_of(&gathered.clocks, *partition);
             ShownKey::of(order, (key, *partition), of_key, clock)
         });
-        Self { pipeline: pipeline.to_owned(), keys: keys.collect(), unknown: unknown.collect() }
+        Self {
+            pipeline: pipeline.to_owned(),
+            keys: keys.collect(),
+            unknown: unknown.collect(),
+            forget_after: order.forget_after.map(in_words),
+        }
     }
 
-    fn in_text(&self, out: &mut dyn Write) -> io::Result<()> {
+    fn in_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
         for key in &self.keys {
-            key.in_text(&self.pipeline, out)?;
+            key.in_text(&self.pipeline, file, out)?;
         }
+        let forgets = self.forget_after.as_ref().map(|after| format!("; keys are forgotten after {after}"));
         for UnknownKey { key, .. } in &self.unknown {
-            writeln!(out, "`{key}`  nothing is known of it")?;
+            writeln!(out, "`{key}`  nothing is known of it{}", forgets.as_deref().unwrap_or_default())?;
         }
         if !self.unknown.is_empty() {
             writeln!(
                 out,
                 "next: look at the spelling; --base64 takes keys that are not text, and `redrive versions ls --held \
-                 --pipeline {}` lists keys that wait",
+                 --pipeline {}{file}` lists keys that wait",
                 self.pipeline
             )?;
         }
@@ -164,6 +177,10 @@ impl ShownKey {
             key_base64: words::base64(key),
             partition: partition.0,
             applied: of_key.applied.as_ref().map(ShownApplied::of),
+            kept_until: of_key
+                .applied
+                .as_ref()
+                .and_then(|applied| Some(applied.at.plus(order.forget_after?).as_millis())),
             waiting: waiting.map(|Blocker { origin: of, version }| origin(of, *version)).collect(),
             aside: of_key.blockers.aside.iter().map(|run| (*run.start(), *run.end())).collect(),
             dead: dead.map(|DeadPredecessor { origin: of, version, .. }| origin(of, *version)),
@@ -178,7 +195,7 @@ impl ShownKey {
         }
     }
 
-    fn in_text(&self, pipeline: &str, out: &mut dyn Write) -> io::Result<()> {
+    fn in_text(&self, pipeline: &str, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
         writeln!(out, "`{}`  task {}", self.key, self.partition)?;
         match &self.applied {
             None => writeln!(out, "  applied  nothing")?,
@@ -191,6 +208,9 @@ impl ShownKey {
                 let first = first.unwrap_or_default();
                 writeln!(out, "  applied  nothing; its count began with {first} at {when} by {origin}")?;
             }
+        }
+        if let Some(until) = self.kept_until.map(Timestamp::from_millis) {
+            writeln!(out, "  kept     until {} at least (`forget-after`)", until.to_rfc3339())?;
         }
         let version =
             |version: Option<i64>| version.map(|version| format!("version {version}, ")).unwrap_or_default();
@@ -228,14 +248,14 @@ impl ShownKey {
         if let Some(skip) = &self.skip {
             writeln!(
                 out,
-                "  next: `{skip} --pipeline {pipeline}` would let it go on without what is missing"
+                "  next: `{skip} --pipeline {pipeline}{file}` would let it go on without what is missing"
             )?;
         }
         for problem in &self.unreadable {
             writeln!(out, "  unreadable  {problem}")?;
         }
         if !self.unreadable.is_empty() {
-            writeln!(out, "  next: redrive versions verify --pipeline {pipeline}")?;
+            writeln!(out, "  next: redrive versions verify --pipeline {pipeline}{file}")?;
         }
         Ok(())
     }

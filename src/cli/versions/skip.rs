@@ -13,6 +13,7 @@ use super::{Common, words};
 use crate::cli::BadInput;
 use crate::cli::asker::Asker;
 use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
 use crate::core::control::Command;
 use crate::core::guard::Version;
 use crate::core::policy::Guard;
@@ -42,6 +43,7 @@ pub(super) fn run(
     args: &SkipArgs,
     common: &Common,
     topology: &Topology,
+    file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = common.pipeline(topology)?;
@@ -57,7 +59,7 @@ pub(super) fn run(
     let command = Command::SkipVersions { key: Bytes::from(key.clone()), to };
     if !args.asker.yes() {
         let next = format!(
-            "redrive versions skip {} --to {to} --pipeline {}{} --yes",
+            "redrive versions skip {} --to {to} --pipeline {}{}{file} --yes",
             words::argument(&key),
             pipeline.name,
             args.partition.map(|partition| format!(" --partition {partition}")).unwrap_or_default()
@@ -66,7 +68,7 @@ pub(super) fn run(
         asked.print(common.output, &pipeline.name, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask((topology, pipeline), [(partition, command)], common.output, out)
+    asking.ask((topology, pipeline), file, [(partition, command)], common.output, out)
 }
 
 /// The task that has a key.

@@ -12,7 +12,7 @@ fn list(log: &Log, limit: usize) -> List {
 
 fn text(list: &List) -> String {
     let mut out = Vec::new();
-    list.in_text(&mut out).unwrap();
+    list.in_text(FileFlag::default(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 

@@ -13,7 +13,7 @@ fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> Shown {
 
 fn text(shown: &Shown) -> String {
     let mut out = Vec::new();
-    shown.in_text(&mut out).unwrap();
+    shown.in_text(FileFlag::default(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 
