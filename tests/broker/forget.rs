@@ -8,14 +8,14 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 use crate::versions::send;
 
-const ORDER: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\nforget-after = \"30m\"\n";
+const ORDER: &str = "guard = \"latest\"\nversion = { header = \"rev\" }\nforget-after = \"70m\"\n";
 const MINUTE: i64 = 60_000;
 
 #[test]
 fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered() {
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
     let draft = Draft::new(kafka, 1).tiers(&["1s"]).order(ORDER).listen(probes.address());
-    let draft = draft.retry("deadline", "\"1m\"").key("dead-letter.retention", "\"1m\"");
+    let draft = draft.key("dead-letter.retention", "\"1m\"");
     let (topology, text) = (draft.made(kafka), draft.text(kafka));
     let effects = || -> Vec<i64> {
         let values = kafka.read(&draft.output_topic()).into_iter().filter_map(|found| found.value);
@@ -27,8 +27,8 @@ fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered(
         eventually("the last is applied", || effects().last() == records.last().map(|(_, version)| version));
         assert_eq!(process.end().code(), Some(0));
     };
-    life(0, &[("old", 10), ("live", 20)]);
-    life(20, &[("old", 9), ("live", 21), ("young", 30)]);
+    life(-50, &[("old", 10), ("live", 20)]);
+    life(0, &[("old", 9), ("live", 21), ("young", 30)]);
 
     let process = Binary::run_ahead(&text, 0, 40 * MINUTE);
     eventually("one key is forgotten", || {
@@ -37,7 +37,7 @@ fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered(
     });
     assert_eq!(process.end().code(), Some(0));
     let (_, told, _) = redrive(&text, &["versions", "old", "live"]);
-    for words in ["`old`  nothing is known of it; keys are forgotten after 30m", "kept     until 2", " -f "] {
+    for words in ["`old`  nothing is known of it; keys are forgotten after 70m", "kept     until 2", " -f "] {
         assert!(told.contains(words), "{told}");
     }
 
