@@ -41,6 +41,8 @@ pub(super) struct Holds {
     pub(super) aside: BTreeSet<Root>,
     /// What has left the state topic with this transaction.
     left: BTreeSet<(KeyOf, i64)>,
+    /// What this transaction applies.
+    applies: BTreeMap<KeyOf, i64>,
     /// What this transaction consumes.
     pub(super) consumed: BTreeSet<Root>,
     /// What this transaction has follow a dead record.
@@ -108,7 +110,11 @@ impl Checker {
     ) -> Result<Vec<Consumed>, Breach> {
         let mut consumed = Vec::new();
         self.holds.left.clear();
+        self.holds.applies.clear();
         for (place, _, stored) in cluster.written(serial, Topic::State) {
+            if let Some((key, Some(applied))) = applied_in(&stored.record) {
+                self.holds.applies.insert((place.partition, key), applied.version.0);
+            }
             let Some((key, at, None)) = held_in(&stored.record) else { continue };
             let at = ((place.partition, key), at);
             self.holds.left.insert(at.clone());
@@ -322,6 +328,8 @@ impl Checker {
     ) -> bool {
         let Some((key, version)) = self.counted_of(cluster, consumed) else { return false };
         let applied = self.holds.counted.get(&key).map(|(applied, _)| *applied);
+        // What waits fills nothing where another record of its version is applied just now.
+        let newest = self.holds.applies.get(&key).copied().or(applied);
         let filler = self.tales.iter().any(|(root, tale)| {
             let State::Waiting(place, _) = tale.state else { return false };
             let attempted =
@@ -330,9 +338,8 @@ impl Checker {
             let known = self.counted_of(cluster, &waits).filter(|(of, _)| *of == key);
             attempted
                 && !self.holds.consumed.contains(root)
-                && known.is_some_and(|(_, found)| {
-                    found < version && applied.is_none_or(|applied| found > applied)
-                })
+                && known
+                    .is_some_and(|(_, found)| found < version && newest.is_none_or(|newest| found > newest))
         });
         let since = self.holds.since.get(&consumed.source).copied();
         let open = self.holds.open_time(consumed.place.partition, now);

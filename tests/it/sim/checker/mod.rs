@@ -176,7 +176,8 @@ impl Checker {
         if has_another {
             return broken(InvariantId::R8, format!("{process:?} forms a transaction while one is open"));
         }
-        let mut changes = !transaction.writes.is_empty();
+        // A probe whose record is being judged anew has nothing to write, and ends the block.
+        let mut changes = !transaction.writes.is_empty() || transaction.probe.is_some();
         for task in &transaction.tasks {
             let holding = (process, task.partition.0, task.epoch);
             if task.offsets.iter().all(|(lane, _)| *lane != Lane::Source) {
