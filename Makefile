@@ -26,9 +26,9 @@ test: ## the whole gate, with the tests on a real Kafka
 verify: ## the gate without a broker
 	@scripts/gate no-broker
 
-soak: setup ## the simulation with 20,000 seeds, the broker tests at full size, and a million records under chaos; SOAK_MINUTES bounds that
+soak: setup ## the simulation with 34,000 seeds, the broker tests at full size, and a million records under chaos; SOAK_MINUTES bounds that
 	$(cargo_soak)
-	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-20000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
+	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
 	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
 
 bench: setup ## records per second through an HTTP handler that never fails; what a guard costs, and a restore; optimised build

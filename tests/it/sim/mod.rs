@@ -47,8 +47,8 @@ use self::run::{Kind, run, run_many};
 
 /// Every seed has at least so many faults that struck.
 const FAULTS: u64 = 20;
-/// Seeds of an ordinary test run.
-const SEEDS: u64 = 500;
+/// Seeds of an ordinary test run: three of five have a guard.
+const SEEDS: u64 = 900;
 
 #[expect(clippy::disallowed_methods, reason = "the test's own switches")]
 fn number_from(name: &str) -> Option<u64> {
@@ -90,6 +90,14 @@ fn every_invariant_holds_under_every_seed() {
     assert!(failure.is_some() || fewest_faults >= FAULTS, "a seed has only {fewest_faults} faults");
     if let Some(failure) = failure {
         panic!("{failure}");
+    }
+}
+
+#[test]
+fn five_hundred_seeds_of_a_test_run_have_a_guard_and_twenty_thousand_of_a_soak() {
+    for (seeds, least) in [(SEEDS, 500), (34_000, 20_000)] {
+        let guarded = (1..=seeds).filter(|seed| plan::Plan::new(*seed).policy.order.is_guarded()).count();
+        assert!(guarded >= least, "{guarded} of {seeds}");
     }
 }
 

@@ -11,5 +11,6 @@ pub(super) const SEEDS: &[u64] = &[
     // A success behind a refused output is taken back, and there is no room to hold its record.
     3048, // A gap ends in the transaction that applies a twin of the version that was waited for.
     6920, // The probe of a blocked task has nothing to write.
-    10696,
+    10696, // A worker opens a task that it has lost, while a gap lasts in its owner.
+    12269,
 ];

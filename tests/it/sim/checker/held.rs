@@ -52,18 +52,18 @@ pub(super) struct Holds {
     /// The last output of each key.
     emitted: BTreeMap<KeyOf, Root>,
     /// Who has each task open, since when, and how long it was open before.
-    open: BTreeMap<i32, (Process, Duration)>,
+    open: BTreeMap<i32, (BTreeSet<Process>, Duration)>,
     was_open: BTreeMap<i32, Duration>,
 }
 
 impl Holds {
     pub(super) fn opened(&mut self, partition: i32, process: Process, now: Duration) {
-        self.close(partition, now);
-        self.open.insert(partition, (process, now));
+        // One that has lost the task may open it after its owner has.
+        self.open.entry(partition).or_insert((BTreeSet::new(), now)).0.insert(process);
     }
 
     pub(super) fn closed(&mut self, partition: i32, process: Process, now: Duration) {
-        if self.open.get(&partition).is_some_and(|(by, _)| *by == process) {
+        if self.open.get_mut(&partition).is_some_and(|(by, _)| by.remove(&process) && by.is_empty()) {
             self.close(partition, now);
         }
     }
