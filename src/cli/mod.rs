@@ -96,6 +96,14 @@ enum BadInput {
         /// The text.
         text: String,
     },
+    /// A pipeline is to grow that keeps nothing of keys.
+    #[error(
+        "pipeline `{name}` has no state of keys to move\nhint: `redrive topics apply` lets its topics follow the source"
+    )]
+    NothingToMove {
+        /// The pipeline.
+        name: String,
+    },
     /// What is known of keys is asked of a pipeline that keeps nothing of them.
     #[error(
         "pipeline `{name}` keeps nothing of keys\nhint: `guard` or `while-retrying = \"park\"` under [pipeline.{name}.order]"

@@ -15,10 +15,13 @@ pub use partitioner::Partitioner;
 mod gate;
 mod partitioner;
 
-use crate::core::policy::{Guard, OrderKey, OrderPolicy};
-use crate::core::position::{Offset, Partition, TopicName};
+use crate::core::policy::{Guard, OrderKey, OrderPolicy, Policy};
+use crate::core::position::{Lane, Offset, Partition, TopicName};
 use crate::core::record::Header;
-use crate::core::state::{Applied, BadStateEntry, Held, StateEntry, applied_key, blockers_key, held_key};
+use crate::core::state::{
+    Applied, BadStateEntry, Blockers, Held, LanePosition, Standing, StateEntry, applied_key, blockers_key,
+    held_key, position_key,
+};
 
 /// What keys are placed by.
 #[derive(Clone, Copy, Debug)]
@@ -89,7 +92,7 @@ pub struct Census {
     /// Those to which one has given their keys.
     pub placed: BTreeSet<Partition>,
     /// Where lanes were noted last.
-    pub positions: BTreeMap<(TopicName, Partition), Offset>,
+    pub positions: BTreeMap<(TopicName, Partition), LanePosition>,
     /// The keys of entries that cannot be read.
     pub unreadable: BTreeSet<(Partition, Vec<u8>)>,
     clocks: BTreeMap<Partition, Duration>,
@@ -153,7 +156,7 @@ impl Census {
                 return;
             }
             Ok(StateEntry::Position { position, .. }) => {
-                return self.positions.extend(position.map(|noted| ((noted.topic, on), noted.offset)));
+                return self.positions.extend(position.map(|noted| ((noted.topic.clone(), on), noted)));
             }
             Ok(StateEntry::Unknown) | Err(BadStateEntry::Key) => return,
             Err(_) => {
@@ -174,6 +177,22 @@ impl Census {
             Stage::Closed => None,
             Stage::Moving(by, to) => Some((by, to)),
         })
+    }
+
+    /// Notes for the partitions that have appeared since the pipeline first started: they are read from their beginning, also where
+    /// the group's offsets are gone by then and `start` would count.
+    pub fn beginnings(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
+        let Some(old) = self.positions.values().find(|noted| noted.topic == policy.source) else {
+            return Vec::new();
+        };
+        let value = LanePosition { offset: Offset(0), standing: Standing::Exact, ..old.clone() }.to_bytes();
+        let key = position_key(&policy.word(Lane::Source));
+        let is_new = |on: &Partition| {
+            !old.founding.includes(*on) && !self.positions.contains_key(&(old.topic.clone(), *on))
+        };
+        let note =
+            |partition| Put { partition, key: key.clone(), value: Some(value.clone()), headers: Vec::new() };
+        layout.all().filter(is_new).map(note).collect()
     }
 
     /// What becomes of each key.
@@ -225,10 +244,19 @@ impl Census {
         // The places of parked records are counted by each task for itself.
         let collides =
             neighbours.any(|((on, place, ..), (other, next, ..))| on != other && (!counts || place == next));
+        // It would be stale, though it was never applied. One within the count is a duplicate.
         let is_passed = newest.is_some_and(|(at, applied)| {
-            counts && of.held.iter().any(|(on, place, ..)| on != at && *place <= applied.version.0)
+            counts
+                && of
+                    .held
+                    .iter()
+                    .any(|(on, place, ..)| on != at && *place < applied.first.unwrap_or(applied.version).0)
         });
-        if collides || is_passed {
+        let retrying = of.blockers.iter().find(|(on, value)| {
+            *on == to && Blockers::read(value).is_some_and(|blockers| blockers.in_tiers())
+        });
+        let is_overtaken = !counts && retrying.is_some() && of.held.iter().any(|(on, ..)| *on != to);
+        if collides || is_passed || is_overtaken {
             return Move { is_in_conflict: true, ..made };
         }
         made.is_merged = of.applied.len() > 1;
@@ -246,9 +274,10 @@ impl Census {
             made.puts.push(put(*on, held_key(key, *place), None));
             made.held = made.held.saturating_add(1);
         }
-        // With the tiers drained, blockers matter only to the records that are held beside them.
+        // Nothing waits in the tiers that the key leaves: there blockers matter only to the records that are held beside them.
         let beside = of.held.first().map(|(on, ..)| *on);
         let kept = of.blockers.iter().find(|(on, _)| beside.is_none_or(|beside| beside == *on));
+        let kept = retrying.or(kept);
         let moved = kept.filter(|(on, _)| *on != to);
         made.puts
             .extend(moved.map(|(_, value)| put(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))));

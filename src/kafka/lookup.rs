@@ -15,11 +15,8 @@ use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 
-use crate::core::event::Restored;
 use crate::core::guard::KeyHasher;
-use crate::core::position::{Epoch, Founding, Lane, Offset, Partition, TopicName};
-use crate::core::record::Record;
-use crate::core::sweep::Swept;
+use crate::core::position::{Epoch, Founding, Offset, Partition, TopicName};
 use crate::kafka::context::Context;
 use crate::kafka::error::ClientError;
 use crate::kafka::reader::LaneId;
@@ -28,11 +25,13 @@ use crate::kafka::start::{self, LogRange, Resolver};
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
 
+mod found;
 mod noted;
 mod restore;
 mod states;
 mod topic;
 
+pub(crate) use found::{Found, Loss};
 pub(crate) use states::Progress;
 pub(super) use states::{Client, ends_reading};
 use states::{States, TELL_EVERY};
@@ -47,122 +46,6 @@ const READ_ANEW_AFTER: Duration = Duration::from_secs(5);
 /// People are told of a question that is open for so long: a take-over waits for one pending transaction at most, 10 s
 /// where the topology says nothing else, and for the broker's own check of it.
 pub(super) const LONG: Duration = Duration::from_secs(30);
-
-/// What a lookup found.
-#[derive(Debug)]
-pub(crate) enum Found {
-    /// A pass of a sweep has ended.
-    Swept {
-        /// The task.
-        partition: Partition,
-        /// The epoch of the question.
-        epoch: Epoch,
-        /// The old keys, or why they are not known.
-        found: Result<Swept, String>,
-    },
-    /// Answer to [`Lookup::restore`].
-    Task {
-        /// The task.
-        partition: Partition,
-        /// The epoch of the question.
-        epoch: Epoch,
-        /// Where its lanes go on.
-        found: Restored,
-        /// What retention deleted before it was read.
-        losses: Vec<Loss>,
-        /// Lanes whose topics were made anew, with the offset at which the old one was left.
-        remade: Vec<(LaneId, Offset)>,
-    },
-    /// Answer to [`Lookup::lost_position`]: the lane goes on at `loss.to`.
-    Position {
-        /// The epoch of the question.
-        epoch: Epoch,
-        /// What is missing; nothing where `from` and `to` are the same.
-        loss: Loss,
-    },
-    /// Answer to [`Lookup::find_end`].
-    End {
-        /// The lane.
-        id: LaneId,
-        /// The epoch of the question.
-        epoch: Epoch,
-        /// Its end.
-        end: Offset,
-    },
-    /// Answer to [`super::recall::Recaller::recall`].
-    Entries {
-        /// The task.
-        partition: Partition,
-        /// The epoch of the question.
-        epoch: Epoch,
-        /// Up to the first that is not there.
-        entries: Vec<Record>,
-    },
-    /// The source has grown, and topics of redrive's own have not followed: the task cannot begin. Told once, while the
-    /// question stays open.
-    TooFewPartitions {
-        /// The task.
-        partition: Partition,
-        /// Which topics, with the partitions that they have.
-        detail: String,
-    },
-    /// A task cannot go by its state. Told once, while the question stays open.
-    Unusable {
-        /// The task.
-        partition: Partition,
-        /// Why, and what to do.
-        detail: String,
-    },
-    /// A lane stands behind the end of its log: the topic was made anew, or has lost its end. Going on at the start would
-    /// repeat, going on at the end would lose; a person knows. Told once, while the question stays open.
-    BehindEnd {
-        /// The lane.
-        id: LaneId,
-        /// Where it stands.
-        next: Offset,
-        /// The end of the log.
-        end: Offset,
-    },
-    /// The topic of a lane is not there any more.
-    Vanished {
-        /// The lane.
-        lane: Lane,
-    },
-    /// It is there again.
-    Back {
-        /// The lane.
-        lane: Lane,
-    },
-    /// The topic of a lane was made anew: every offset of it is of the one before.
-    Remade {
-        /// The lane.
-        lane: Lane,
-    },
-    /// The state of a task is being read for long, so far to here. Told every few seconds.
-    Restores(Progress),
-    /// What a task must know to go on has been asked for long. Told once, while the question stays open.
-    Waits {
-        /// The task.
-        partition: Partition,
-        /// The client's words.
-        detail: String,
-    },
-    /// Answer to [`Lookup::reach`]: a broker answers.
-    Broker,
-    /// The lookup thread cannot go on.
-    Failed(ClientError),
-}
-
-/// Offsets that were deleted before they were read.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Loss {
-    /// The lane.
-    pub(crate) id: LaneId,
-    /// The first that is missing.
-    pub(crate) from: Offset,
-    /// Where it goes on.
-    pub(crate) to: Offset,
-}
 
 /// The thread that asks.
 #[derive(Debug)]
@@ -304,7 +187,7 @@ struct Asked {
     /// Since when its state was found unusable.
     rests: Option<Stopwatch>,
     /// What people were told last of why there is no answer yet.
-    told: Option<Discriminant<Found>>,
+    told: Option<(Discriminant<Found>, Option<String>)>,
 }
 
 enum Tried {
@@ -403,8 +286,8 @@ impl Asker {
             }
         };
         asked.rests = matches!(why, Some(Found::Unusable { .. })).then(Stopwatch::start);
-        if let Some(why) = why.filter(|why| asked.told != Some(discriminant(why))) {
-            asked.told = Some(discriminant(&why));
+        if let Some(why) = why.filter(|why| asked.told != Some(gist(why))) {
+            asked.told = Some(gist(&why));
             answer(why);
         }
         Some(asked)
@@ -468,6 +351,12 @@ impl Asker {
         let (start, end) = self.consumer.fetch_watermarks(topic.as_str(), partition.0, TRY)?;
         Ok(LogRange { start: Offset(start), end: Offset(end) })
     }
+}
+
+/// What must change for people to be told again why a question is open.
+fn gist(why: &Found) -> (Discriminant<Found>, Option<String>) {
+    let detail = if let Found::Unusable { detail, .. } = why { Some(detail.clone()) } else { None };
+    (discriminant(why), detail)
 }
 
 fn not_yet(error: &KafkaError) -> Tried {

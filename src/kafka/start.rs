@@ -34,10 +34,14 @@ pub(super) struct Resolver<'a> {
 impl Resolver<'_> {
     /// The offset to start at; may lie outside of `log` where another group's offset does.
     pub(super) fn resolve(&self, partition: Partition, log: LogRange) -> Result<Offset, ClientError> {
+        // It has appeared since the pipeline first started: everything in it is new.
+        if self.founding != Founding::default() && !self.founding.includes(partition) {
+            return Ok(log.start);
+        }
         match &self.pipeline.start {
             Start::Earliest => Ok(log.start),
             Start::Latest if self.founding.includes(partition) => Ok(log.end),
-            // It has appeared since the pipeline first started: everything in it is new.
+            // A tool has given the group its offsets, and none for this one.
             Start::Latest => Ok(log.start),
             Start::At(time) => self.at(partition, *time, log),
             Start::Group(group) => self.of_group(group, partition, log),

@@ -47,6 +47,11 @@ pub(crate) fn forget_offsets(kafka: &Kafka, pipeline: &Pipeline) {
             committed(kafka, pipeline).iter().all(Option::is_none)
         });
     }
+    delete_group(kafka, pipeline);
+}
+
+/// The same at once.
+pub(crate) fn delete_group(kafka: &Kafka, pipeline: &Pipeline) {
     let admin: AdminClient<DefaultClientContext> = kafka.config().create().expect("make an admin client");
     let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
     eventually("the group has no members and is forgotten", || {

@@ -244,7 +244,7 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
     let guests = || {
         commit(1);
         let (begun, mut visits) = (Instant::now(), 0);
-        while begun.elapsed() < lasts {
+        while begun.elapsed() < lasts || visits < 3 {
             let guest = Binary::run(text, 1);
             commit(2);
             // The tasks of one that is killed lie idle for a session.

@@ -8,6 +8,7 @@ use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use redrive::topology::model::Topology;
 
 use crate::binary::Binary;
+use crate::expired::delete_group;
 use crate::guard::{output, pipeline};
 use crate::process::eventually;
 use crate::source_grows::grow;
@@ -90,6 +91,7 @@ fn draft(order: &str) -> Draft {
 #[test]
 fn a_killed_growth_starts_no_task_and_once_it_is_finished_held_records_are_released() {
     let draft = draft("guard = \"contiguous\"\nfirst = 1\ngap-timeout = \"30m\"");
+    let draft = draft.workers("session-timeout", "\"30s\"");
     let scene = Growing::new(&draft, ["java", "murmur2_random"], 2_500);
     scene.send(&["3", "1"]);
     scene.work_to("1");
@@ -131,4 +133,33 @@ fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values
     scene.tells(&[], 2, "records wait: `1` in");
     scene.partitioner[0] = "java";
     scene.tells(&[], 2, "cannot have put them");
+}
+
+#[test]
+fn a_new_partition_is_read_from_its_beginning_though_the_offsets_of_the_group_are_gone() {
+    let (kafka, draft) = (Kafka::shared(), draft("guard = \"latest\""));
+    let mut scene = Growing::new(&draft, ["java", "murmur2_random"], 50);
+    scene.send(&["1"]);
+    scene.work_to("1");
+    scene.grow_source(4);
+    scene.tells(&[], 0, "4 partitions");
+    scene.send(&["2"]);
+    delete_group(kafka, pipeline(&scene.topology));
+    scene.text = draft.start("\"latest\"").text(kafka);
+    scene.work_to("2");
+}
+
+#[test]
+fn retries_of_keys_that_stay_are_in_the_way_of_no_growth() {
+    let (kafka, scene) =
+        (Kafka::shared(), Growing::new(&draft("guard = \"latest\""), ["librdkafka", "consistent_random"], 0));
+    let waits = |key: &[u8]| {
+        kafka.produce(pipeline(&scene.topology).tiers[0].topic.name.as_str(), Some(0), &[(Some(key), None)])
+    };
+    scene.grow_source(4);
+    // By their CRC-32 on partitions 0 and 2 of four.
+    waits(b"d");
+    scene.tells(&["--dry-run"], 1, "nothing is written");
+    waits(b"e");
+    scene.tells(&["--dry-run"], 2, "records wait: `1` in");
 }

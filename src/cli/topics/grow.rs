@@ -83,7 +83,7 @@ pub(super) fn run(args: &GrowArgs, topology: &Topology, out: &mut dyn Write) -> 
     #[cfg(feature = "fail-points")]
     crate::fail_point::arm().map_err(BadInput::from)?;
     let (kafka, pipeline) = (&topology.kafka, pipeline_of(topology, args.pipeline.as_deref())?);
-    ensure!(pipeline.policy.order.keeps_state(), BadInput::NoVersions { name: pipeline.name.clone() });
+    ensure!(pipeline.policy.order.keeps_state(), BadInput::NothingToMove { name: pipeline.name.clone() });
     let topology = Topology { pipelines: vec![pipeline.clone()], ..topology.clone() };
     let plan = admin::plan(&topology)?.released();
     let source = plan.kept(&pipeline.source).filter(|_| plan.verdict() != Verdict::Refused);
@@ -114,7 +114,7 @@ pub(super) fn run(args: &GrowArgs, topology: &Topology, out: &mut dyn Write) -> 
     } else if partitions < source {
         (Verdict::Changes, "done, but the source has yet more partitions: run `redrive topics grow` again")
     } else {
-        (Verdict::Nothing, "done")
+        (Verdict::Nothing, "done: redrive's own topics and the state fit the source; start the workers")
     };
     told(args.view.output, words, out)?;
     Ok(planned(verdict))
@@ -173,6 +173,7 @@ impl Growth<'_> {
                 bytes = 0;
             }
         }
+        puts.extend(census.beginnings(&pipeline.policy, layout));
         puts.extend(mark(layout.partitions, PLACED_KEY, Some(Bytes::from_static(PLACED))).chain(stage(None)));
         mover.write(puts)?;
         Ok(report)
@@ -244,10 +245,18 @@ impl Growth<'_> {
             return Ok(None);
         }
         let offsets = self.group.offsets(topic, self.layout.source.get().try_into()?)?;
-        let from = |on| offsets.get(&on).or_else(|| census.positions.get(&(topic.clone(), on))).copied();
+        let from = |on| {
+            offsets.get(&on).copied().or_else(|| Some(census.positions.get(&(topic.clone(), on))?.offset))
+        };
         let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
         StateLog::of(self.kafka, self.pipeline, topic)?.read_from(from, |it| {
-            if !is_source || it.key.is_some_and(|key| self.layout.strands(key, it.partition)) {
+            let is_in_the_way = if *topic == self.pipeline.policy.control {
+                // A task that has never started answers after the growth.
+                from(it.partition).is_some()
+            } else {
+                it.key.map_or(!is_source, |key| self.layout.strands(key, it.partition))
+            };
+            if is_in_the_way {
                 *counts.entry(it.partition).or_default() += 1;
             }
         })?;
@@ -256,7 +265,7 @@ impl Growth<'_> {
         let (what, more) = if is_source {
             (
                 "records of keys that move are unread",
-                "; if the source grew twice, follow the first growth with `--partitions`",
+                "; if the source grew twice, follow the first growth with `--partitions`; if `start` passes them over, `--accept-misplaced`",
             )
         } else {
             ("records wait", "")

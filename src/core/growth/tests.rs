@@ -2,7 +2,7 @@ use super::*;
 use crate::core::guard::Version;
 use crate::core::policy::{Contiguous, First};
 use crate::core::record::HeaderName;
-use crate::core::state::{Blockers, TaskClock, clock_key};
+use crate::core::state::{Blocker, TaskClock, clock_key};
 use crate::core::time::Timestamp;
 
 /// Its CRC-32 is `0xcbf43926`: partition 0 of two, 2 of three.
@@ -120,4 +120,16 @@ fn versions_that_two_tasks_hold_are_merged_unless_one_would_be_lost() {
     assert_eq!(merged.unwrap(), [held(2, 3, 9), put(0, held_key(KEY, 3), None)]);
     assert_eq!(moved_under(&order, &[held(0, 3, 9), held(2, 3, 9)]), None);
     assert_eq!(moved_under(&order, &[held(0, 3, 9), version(2, Some(4))]), None);
+    let counted =
+        put(0, applied_key(KEY), Some(Applied { first: Some(Version(1)), ..applied(4) }.to_bytes()));
+    assert!(moved_under(&order, &[counted, held(2, 3, 9)]).is_some(), "a duplicate is in nobody's way");
+}
+
+#[test]
+fn what_waits_in_a_tier_where_the_key_goes_is_still_waited_for() {
+    let waiting = vec![Blocker { origin: applied(1).origin(), version: None }];
+    let retrying = put(2, blockers_key(KEY), Some(Blockers { waiting, ..Blockers::default() }.to_bytes()));
+    let old = put(0, blockers_key(KEY), Some(Blockers::default().to_bytes()));
+    assert_eq!(moved(OrderKey::Record, &[old, retrying.clone()]).unwrap(), [put(0, blockers_key(KEY), None)]);
+    assert_eq!(moved(OrderKey::Record, &[held(0, 1, 0), retrying]), None);
 }

@@ -94,7 +94,7 @@ impl Blockers {
         to.freeze()
     }
 
-    pub(super) fn read(value: &[u8]) -> Option<Self> {
+    pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = Rest(value);
         let [format @ (PLAIN | WITH_ASIDE)] = rest.array()? else { return None };
         let count = u32::from_be_bytes(rest.array()?);

@@ -320,7 +320,7 @@ impl New {
 
 /// What to do about a topic that is held.
 pub(crate) const HOLD_HINT: &str =
-    "stop the workers, then `redrive topics grow --partitioner java|librdkafka`";
+    "stop the workers, then `redrive topics grow` with the `--partitioner` of the producers";
 
 /// What is to be said of a topic of a guarded pipeline that does not follow its source.
 pub(crate) fn held_in_words(from: usize, to: usize) -> String {
