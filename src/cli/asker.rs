@@ -7,7 +7,7 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::check::Output;
-use crate::cli::file_flag::FileFlag;
+use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::{BadInput, answer};
 use crate::core::control::{Command, LONGEST_NAME, Request, RequestId};
 use crate::core::position::Partition;
@@ -51,6 +51,12 @@ impl Asker {
 }
 
 impl Asking {
+    /// As part of a command that is printed to be pasted.
+    pub(super) fn flags(&self) -> String {
+        let ticket = self.ticket.as_deref().map(|ticket| format!(" --ticket={}", quoted(ticket)));
+        format!(" --by={}{}", quoted(&self.by), ticket.unwrap_or_default())
+    }
+
     /// Who asks.
     pub(super) fn by(&self) -> &str {
         &self.by

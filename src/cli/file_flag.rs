@@ -11,11 +11,16 @@ impl fmt::Display for FileFlag<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Some(path) = self.0.map(Path::to_string_lossy) else { return Ok(()) };
         let here = if path.starts_with('-') { "./" } else { "" };
-        if path.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c)) {
-            write!(f, " -f {here}{path}")
-        } else {
-            write!(f, " -f '{here}{}'", path.replace('\'', r"'\''"))
-        }
+        write!(f, " -f {}", quoted(&format!("{here}{path}")))
+    }
+}
+
+/// A text as one word of a shell.
+pub(super) fn quoted(text: &str) -> String {
+    if text.chars().all(|c| c.is_ascii_alphanumeric() || "-_./".contains(c)) {
+        text.to_owned()
+    } else {
+        format!("'{}'", text.replace('\'', r"'\''"))
     }
 }
 

@@ -125,14 +125,21 @@ impl From<Target> for BlockedBy {
     }
 }
 
+/// What may hold a task or its keys up anew with every commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Repeated {
+    Full,
+    Gap,
+}
+
 /// Measures how long tasks are blocked, by what. Whoever asks for the time gets what has passed since the last time.
 #[derive(Debug, Default)]
 pub(super) struct BlockedClock {
     tasks: BTreeMap<(Part, BlockedBy), BTreeSet<Partition>>,
     whole: BTreeSet<BlockedBy>,
     at: Monotonic,
-    /// When it was last told of a task that it is full.
-    told_full: BTreeMap<Partition, Monotonic>,
+    /// When each was last warned of.
+    told: BTreeMap<(Partition, Repeated), Monotonic>,
 }
 
 impl BlockedClock {
@@ -163,10 +170,10 @@ impl BlockedClock {
         }
     }
 
-    /// Whether to tell that a task is full: once a minute, since at the bound it is so again after every commit.
-    pub(super) fn tells_full(&mut self, task: Partition, now: Monotonic) -> bool {
-        let tells = self.told_full.get(&task).is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
-        self.told_full.extend(tells.then_some((task, now)));
+    /// Whether to warn of it now: once a minute.
+    pub(super) fn may_repeat(&mut self, task: Partition, what: Repeated, now: Monotonic) -> bool {
+        let tells = self.told.get(&(task, what)).is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
+        self.told.extend(tells.then_some(((task, what), now)));
         tells
     }
 

@@ -123,6 +123,8 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
     assert_eq!((code, stderr.as_str()), (Some(0), ""));
     assert!(stdout.contains("would be asked: skip-versions `order 7` to 11  (by grace)"), "{stdout}");
     assert!(stdout.contains("held behind it: 3\nnext: redrive versions skip --base64 "), "{stdout}");
+    assert!(stdout.contains(" --by=grace"), "{stdout}");
+    assert!(skip(&[KEY, "--to", "9"]).1.contains("it would be refused"));
     assert_eq!(effects(), ["10"], "nothing is asked until it is told yes");
 
     let (code, stdout, _) = skip(&[KEY, "--to", "9", "--yes"]);

@@ -71,7 +71,7 @@ impl Log {
             unnamed_headers: 0,
             decoded: None,
         };
-        let envelope: Envelope = headers::lenient(record, origin(place));
+        let envelope = Envelope { version: Some(Version(place)), ..headers::lenient(record, origin(place)) };
         let held = Held::of(&envelope, Duration::from_secs(due_seconds));
         self.0.push(Entry {
             partition,

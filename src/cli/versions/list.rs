@@ -10,9 +10,9 @@ use serde::Serialize;
 use super::gather::{Gathered, OfKey, Wanted};
 use super::show::{clock_of, millis};
 use super::{Common, words};
-use crate::cli::BadInput;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::{BadInput, pipeline_of};
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::Partition;
 use crate::core::time::Timestamp;
@@ -41,7 +41,8 @@ pub(super) fn run(
     if !args.held {
         return Err(BadInput::WhichKeys.into());
     }
-    let pipeline = common.pipeline(topology)?;
+    // Whatever its order is now, a former one may have held records.
+    let pipeline = pipeline_of(topology, common.pipeline.as_deref())?;
     let mut gathered = Gathered::new(Wanted::Held);
     StateLog::open(&topology.kafka, pipeline)?.read(|logged| gathered.take(logged))?;
     let list = List::of(&pipeline.name, &pipeline.policy.order, &gathered, args.limit);

@@ -206,7 +206,7 @@ impl ShownKey {
             // With a record that has no effect yet, or with a skip.
             Some(ShownApplied { version: None, first, origin, when, .. }) => {
                 let first = first.unwrap_or_default();
-                writeln!(out, "  applied  nothing; its count began with {first} at {when} by {origin}")?;
+                writeln!(out, "  applied  nothing since its count began with {first} at {when} by {origin}")?;
             }
         }
         if let Some(until) = self.kept_until.map(Timestamp::from_millis) {

@@ -59,10 +59,11 @@ pub(super) fn run(
     let command = Command::SkipVersions { key: Bytes::from(key.clone()), to };
     if !args.asker.yes() {
         let next = format!(
-            "redrive versions skip {} --to {to} --pipeline {}{}{file} --yes",
+            "redrive versions skip {} --to {to} --pipeline {}{}{}{file} --yes",
             words::argument(&key),
             pipeline.name,
-            args.partition.map(|partition| format!(" --partition {partition}")).unwrap_or_default()
+            args.partition.map(|partition| format!(" --partition {partition}")).unwrap_or_default(),
+            asking.flags()
         );
         let asked = Asked { partition, command, by: asking.by(), known, to, next };
         asked.print(common.output, &pipeline.name, out)?;
@@ -122,6 +123,12 @@ impl Asked<'_> {
                     out,
                     "applied so far: {applied}; held up to {to}, which end without effect: {dropped}; held behind it: {behind}"
                 )?;
+                if known
+                    .and_then(|of_key| of_key.applied.as_ref())
+                    .is_some_and(|applied| applied.version > *to)
+                {
+                    return writeln!(out, "next: it would be refused: `--to` is before what is applied");
+                }
                 writeln!(out, "next: {next}")
             }
             Output::Json => {

@@ -102,6 +102,10 @@ fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
         }
         Flaw::Unreadable { place, problem } => format!("{}: {problem}", at(place)),
         Flaw::Foreign { place } => format!("{}: the key is none of redrive's", at(place)),
+        Flaw::Misfit { key: of, place } => {
+            format!("{}: a record of `{}` is held by another `order`", at(place), key(of))
+        }
+        Flaw::Growing { place } => format!("{}: a growth is not finished", at(place)),
         Flaw::Passed { key: of, place, version, applied } => {
             format!("{}: version {version} of `{}` is held, and {applied} is applied", at(place), key(of))
         }
@@ -119,7 +123,9 @@ fn in_json(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> serde_json::Value
         }
         Flaw::Unreadable { place, .. } | Flaw::Foreign { place } => vec![(place, None)],
         Flaw::Passed { place, applied, .. } => vec![(place, Some(applied.0))],
-        Flaw::Uncounted { place, .. } => vec![(place, None)],
+        Flaw::Uncounted { place, .. } | Flaw::Misfit { place, .. } | Flaw::Growing { place } => {
+            vec![(place, None)]
+        }
     };
     let places: Vec<_> = places
         .iter()

@@ -13,6 +13,11 @@ const TOLD: usize = 3;
 /// Why the record at a place is held; places are versions where the guard counts.
 pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
     match &order.guard {
+        Guard::None | Guard::Latest(_)
+            if !order.holds() || of_key.held.get(&place).is_some_and(|held| !held.due.is_zero()) =>
+        {
+            "another `order` has held it: its task begins only with that one".to_owned()
+        }
         Guard::Contiguous(rules) => by_count(rules, of_key, place),
         Guard::None | Guard::Latest(_) => parked(of_key, place),
     }
@@ -200,6 +205,7 @@ mod tests {
             OrderPolicy { retrying: WhileRetrying::Park(OnExhausted::Follow), ..OrderPolicy::default() };
         let mut of_key = key(None, &[0, 1]);
         assert!(held(&parks, &of_key, 0).starts_with("its turn has come"));
+        assert!(held(&OrderPolicy::default(), &of_key, 0).starts_with("another `order`"));
         of_key.blockers.waiting = vec![Blocker { origin: origin(4), version: None }];
         assert_eq!(held(&parks, &of_key, 0), "orders/0/4 of its key waits in a tier");
         assert_eq!(held(&parks, &of_key, 1), "the record held at place 0 has its turn first");

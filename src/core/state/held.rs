@@ -9,7 +9,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 use super::{Rest, put_part};
 use crate::core::envelope::Envelope;
+use crate::core::guard::Version;
 use crate::core::headers::{self, BadControlHeader};
+use crate::core::policy::{Guard, OrderKey, OrderPolicy};
 use crate::core::position::Offset;
 use crate::core::record::{Header, Record};
 use crate::core::time::Timestamp;
@@ -89,6 +91,19 @@ impl<'a> Held<'a> {
         let record_key = optional(&mut rest)?;
         let value = optional(&mut rest)?;
         rest.0.is_empty().then_some(Self { due, record_key, value })
+    }
+
+    /// Whether an order can release it from its place behind a key: another one may have held it.
+    pub fn fits(&self, order: &OrderPolicy, (key, place): (&[u8], i64), envelope: &Envelope) -> bool {
+        let of_key = matches!(order.key, OrderKey::Json(_)) || order.key_of(envelope) == Some(key);
+        let judged = match order.guard {
+            Guard::None => true,
+            Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
+            Guard::Contiguous(_) => envelope.version == Some(Version(place)),
+        };
+        // Only a deferred version has a gap.
+        let is_kind = order.parks().is_none() || self.due.is_zero();
+        order.holds() && is_kind && of_key && judged
     }
 
     /// The record, with the headers of its entry.

@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock, is_held_key};
-use crate::core::envelope::Envelope;
-use crate::core::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
-use crate::core::policy::{Guard, OrderKey, OrderPolicy};
+use crate::core::guard::{Entry, KeyHasher, VersionTable, fingerprint};
+use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::Offset;
 use crate::core::record::Header;
 
@@ -94,7 +93,7 @@ impl Keys {
                         offset,
                         weight: envelope.weight(),
                         tag: fingerprint(held.value),
-                        fits: self.fits((of, place), &envelope, held.due),
+                        fits: held.fits(&self.order, (of, place), &envelope),
                         due: held.due,
                     };
                     self.held.insert((of.to_vec(), place), entry);
@@ -124,19 +123,6 @@ impl Keys {
     /// How many records another order has held, which this one would never release, or in no order.
     pub fn misfits(&self) -> usize {
         self.held.values().filter(|entry| !entry.fits).count()
-    }
-
-    fn fits(&self, (key, place): (&[u8], i64), envelope: &Envelope, due: Duration) -> bool {
-        let order = &self.order;
-        let of_key = matches!(order.key, OrderKey::Json(_)) || order.key_of(envelope) == Some(key);
-        let judged = match order.guard {
-            Guard::None => true,
-            Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),
-            Guard::Contiguous(_) => envelope.version == Some(Version(place)),
-        };
-        // Only a deferred version has a gap.
-        let is_kind = order.parks().is_none() || due.is_zero();
-        order.holds() && is_kind && of_key && judged
     }
 
     fn apply(&mut self, key: &[u8], applied: Option<Applied<'_>>) {

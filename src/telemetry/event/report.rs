@@ -9,7 +9,7 @@ use crate::core::outcome::Verdict;
 use crate::core::position::Partition;
 use crate::core::time::Monotonic;
 use crate::telemetry::Telemetry;
-use crate::telemetry::blocked::BlockedBy;
+use crate::telemetry::blocked::{BlockedBy, Repeated};
 use crate::telemetry::event::{Happening, Partitions};
 
 /// So many records are named in one line.
@@ -94,7 +94,7 @@ impl Happening for Reported<'_> {
             Report::Full { partition } => {
                 t.pass(self.now);
                 t.blocked_clock().block(Part::Records, BlockedBy::Held, &[*partition]);
-                if t.blocked_clock().tells_full(*partition, self.now) {
+                if t.blocked_clock().may_repeat(*partition, Repeated::Full, self.now) {
                     warn!(
                         pipeline = t.pipeline,
                         worker = t.worker,
@@ -116,7 +116,7 @@ impl Happening for Reported<'_> {
             Report::Answered { partition, reply } => answered(t, *partition, reply),
             Report::Settled(fates) => {
                 for fate in fates {
-                    settled(t, fate);
+                    settled(t, fate, self.now);
                 }
             }
             Report::Broken(breach) => {
@@ -159,7 +159,7 @@ fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
     );
 }
 
-fn settled(t: &Telemetry, fate: &Fate) {
+fn settled(t: &Telemetry, fate: &Fate, now: Monotonic) {
     let Some(lane) = t.lane(fate.lane) else {
         return;
     };
@@ -181,15 +181,26 @@ fn settled(t: &Telemetry, fate: &Fate) {
             if was_attempted(&verdict.reason) {
                 lane.failed(verdict.class).inc_by(fate.count);
             }
-            dead_letters(t, fate, verdict);
+            dead_letters(t, fate, verdict, now);
         }
     }
 }
 
-fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict) {
+fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
     let reason = t.metrics.reason_label(&verdict.reason);
     let labels = [t.pipeline.as_str(), verdict.class.as_str(), reason.as_str()];
     t.metrics.families().dead_letters.with_label_values(&labels).inc_by(fate.count);
+    if verdict.reason == Reason::VersionGap
+        && t.blocked_clock().may_repeat(fate.partition, Repeated::Gap, now)
+    {
+        warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            partition = %fate.partition,
+            hint = "the dead letters `version-gap` say what is missing: send that, or `redrive versions skip KEY --to N`",
+            "a gap has timed out: later versions of its key are dead letters until it is filled or skipped"
+        );
+    }
     debug!(
         pipeline = t.pipeline,
         worker = t.worker,

@@ -110,7 +110,8 @@ impl Happening for VersionsUnknown {
             worker = t.worker,
             %partition,
             %next,
-            hint = "as it must be where nothing was applied yet; where the guard was turned on just now, records that wait in \
+            hint = "as it must be where nothing was applied yet, or all keys were forgotten or have moved in a growth; \
+                    where the guard was turned on just now, records that wait in \
                     tiers may follow newer ones once; else the state topic was lost",
             "the guard knows no version of any key of this task, whose source goes on behind earlier records"
         );

@@ -68,7 +68,7 @@ fn a_count_of_which_nothing_is_applied_says_with_what_it_begins() {
     let told = text(&shown(&counting(First::Any), &["k"], &log));
     assert_eq!(
         told,
-        "`k`  task 0\n  applied  nothing; its count began with 5 at 2023-11-14T22:13:20.000Z by orders/0/4\n"
+        "`k`  task 0\n  applied  nothing since its count began with 5 at 2023-11-14T22:13:20.000Z by orders/0/4\n"
     );
 }
 

@@ -6,6 +6,7 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::cli::versions::gather::key_of;
+use crate::core::growth::STAGE_KEY;
 use crate::core::guard::{KeyHash, KeyHasher, Version};
 use crate::core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use crate::core::position::{Offset, Partition};
@@ -30,6 +31,10 @@ pub(super) enum Flaw {
     Foreign { place: Place },
     /// A held record whose version is not after what is applied.
     Passed { key: KeyHash, place: Place, version: Version, applied: Version },
+    /// A record that another order has held.
+    Misfit { key: KeyHash, place: Place },
+    /// A growth that is not finished.
+    Growing { place: Place },
     /// A held record of a key whose count has not begun.
     Uncounted { key: KeyHash, place: Place, version: Version },
 }
@@ -41,6 +46,8 @@ impl Flaw {
             Self::Apart { .. } => "two-partitions",
             Self::Unreadable { .. } => "unreadable",
             Self::Foreign { .. } => "foreign",
+            Self::Misfit { .. } => "held-by-another-order",
+            Self::Growing { .. } => "growing",
             Self::Passed { .. } => "held-and-passed",
             Self::Uncounted { .. } => "held-and-uncounted",
         }
@@ -49,8 +56,11 @@ impl Flaw {
     /// The key that it is about.
     pub(super) const fn key(&self) -> Option<KeyHash> {
         match self {
-            Self::Apart { key, .. } | Self::Passed { key, .. } | Self::Uncounted { key, .. } => Some(*key),
-            Self::Unreadable { .. } | Self::Foreign { .. } => None,
+            Self::Apart { key, .. }
+            | Self::Misfit { key, .. }
+            | Self::Passed { key, .. }
+            | Self::Uncounted { key, .. } => Some(*key),
+            Self::Unreadable { .. } | Self::Foreign { .. } | Self::Growing { .. } => None,
         }
     }
 
@@ -66,6 +76,12 @@ impl Flaw {
             }
             Self::Foreign { .. } => {
                 "it is passed over; find out who writes to this topic beside the owners of its tasks"
+            }
+            Self::Misfit { .. } => {
+                "its task does not begin: run with the former `order` until nothing is held"
+            }
+            Self::Growing { .. } => {
+                "its task does not begin: unless `redrive topics grow` still runs, run it again"
             }
             Self::Passed { .. } => {
                 "it ends as stale or as a duplicate where its task runs; look again once a worker has had it"
@@ -85,15 +101,14 @@ pub(super) struct Survey {
     counts: bool,
     /// Whether a count begins with the first version that is admitted.
     begins_anywhere: bool,
-    /// Whether a partition is one key.
-    by_partition: bool,
+    order: OrderPolicy,
     /// Each key on the partition where it was met first.
     keys: HashMap<KeyHash, Known, RandomState>,
     /// The same on further ones.
     apart: BTreeMap<(KeyHash, Partition), Known>,
     held: BTreeMap<(KeyHash, Partition, i64), Offset>,
-    /// Entries that cannot be read, by the hash of their keys: a later one may replace them.
-    unreadable: BTreeMap<(Partition, KeyHash), (Offset, String)>,
+    /// Entries that keep their tasks from beginning, by the hash of their keys: a later one may replace them.
+    unusable: BTreeMap<(Partition, KeyHash), (Place, Flaw)>,
     foreign: Vec<Place>,
 }
 
@@ -140,11 +155,11 @@ impl Survey {
             hasher,
             counts: rules.is_some(),
             begins_anywhere: matches!(rules, Some(Contiguous { first: First::Any, .. })),
-            by_partition: order.key == OrderKey::Partition,
+            order: order.clone(),
             keys: HashMap::default(),
             apart: BTreeMap::new(),
             held: BTreeMap::new(),
-            unreadable: BTreeMap::new(),
+            unusable: BTreeMap::new(),
             foreign: Vec::new(),
         }
     }
@@ -153,9 +168,12 @@ impl Survey {
     pub(super) fn take(&mut self, logged: &Logged<'_>) {
         let Logged { partition, offset, key, value, .. } = *logged;
         let of_entry = (partition, self.hasher.hash(key.unwrap_or_default()));
-        if !self.unreadable.is_empty() {
-            self.unreadable.remove(&of_entry);
+        if !self.unusable.is_empty() {
+            self.unusable.remove(&of_entry);
         }
+        let here = Place { partition, offset };
+        let unreadable = |bad: BadStateEntry| Flaw::Unreadable { place: here, problem: bad.to_string() };
+        let mut flaw = (key == Some(STAGE_KEY) && value.is_some()).then_some(Flaw::Growing { place: here });
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
                 let known = self.known(key, logged, applied.is_some());
@@ -166,7 +184,6 @@ impl Survey {
                 self.known(key, logged, blockers.is_some()).blocked = blockers.is_some();
             }
             Ok(StateEntry::Held { key, place, held }) => {
-                let problem = held.and_then(|held| held.envelope((logged.headers)()).err());
                 let hash = self.hasher.hash(key);
                 let at = (hash, partition, place);
                 let (before, now) = match held {
@@ -175,18 +192,23 @@ impl Survey {
                 };
                 let known = self.known(key, logged, held.is_some());
                 known.held = known.held.saturating_add(now).saturating_sub(u32::from(before.is_some()));
-                if let Some(problem) = problem {
-                    let problem =
-                        BadStateEntry::Held { key: key.to_vec(), place, problem: problem.to_string() };
-                    self.unreadable.insert(of_entry, (offset, problem.to_string()));
-                }
+                flaw = held.and_then(|held| match held.envelope((logged.headers)()) {
+                    Ok(envelope) if held.fits(&self.order, (key, place), &envelope) => None,
+                    Ok(_) => Some(Flaw::Misfit { key: hash, place: here }),
+                    Err(problem) => Some(unreadable(BadStateEntry::Held {
+                        key: key.to_vec(),
+                        place,
+                        problem: problem.to_string(),
+                    })),
+                });
             }
             Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Unknown) => {}
             // Without a value it is nobody's.
             Err(BadStateEntry::Key) if value.is_none() => {}
-            Err(BadStateEntry::Key) => self.foreign.push(Place { partition, offset }),
-            Err(bad) => drop(self.unreadable.insert(of_entry, (offset, bad.to_string()))),
+            Err(BadStateEntry::Key) => self.foreign.push(here),
+            Err(bad) => flaw = Some(unreadable(bad)),
         }
+        self.unusable.extend(flaw.map(|flaw| (of_entry, (here, flaw))));
     }
 
     fn known(&mut self, key: &[u8], logged: &Logged<'_>, says: bool) -> &mut Known {
@@ -224,14 +246,11 @@ impl Survey {
     /// Everything that is wrong, in the order of places.
     pub(super) fn flaws(&self) -> Vec<Flaw> {
         let mut flaws: Vec<(Place, Flaw)> = Vec::new();
-        if !self.by_partition {
+        if self.order.key != OrderKey::Partition {
             let apart: BTreeSet<KeyHash> = self.apart.keys().map(|(key, _)| *key).collect();
             flaws.extend(apart.into_iter().filter_map(|key| self.apart(key)));
         }
-        for ((partition, _), (offset, problem)) in &self.unreadable {
-            let place = Place { partition: *partition, offset: *offset };
-            flaws.push((place, Flaw::Unreadable { place, problem: problem.clone() }));
-        }
+        flaws.extend(self.unusable.values().cloned());
         flaws.extend(self.foreign.iter().map(|place| (*place, Flaw::Foreign { place: *place })));
         for ((key, partition, version), offset) in self.held.iter().filter(|_| self.counts) {
             let (key, version) = (*key, Version(*version));

@@ -4,6 +4,7 @@ use bytes::Bytes;
 
 use super::super::fixture::{Log, counting};
 use super::*;
+use crate::core::growth::{STAGE_KEY, Stage};
 use crate::core::guard::Version;
 use crate::core::policy::{First, OrderKey, OrderPolicy};
 use crate::core::state::{applied_key, clock_key, position_key};
@@ -54,7 +55,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
     assert_eq!(found[0], apart);
     assert_eq!(found[1].word(), "held-and-uncounted", "what is held there has no count of its own");
     let by_partition = OrderPolicy { key: OrderKey::Partition, ..OrderPolicy::default() };
-    assert_eq!(survey(&log, &by_partition).flaws(), []);
+    assert_eq!(survey(&log, &by_partition).flaws(), [Flaw::Misfit { key: hash("a"), place: at(1, 3) }]);
 
     let mut names = Names::of(KeyHasher::new(7), found.iter());
     assert!(!names.is_complete());
@@ -98,7 +99,8 @@ fn a_held_record_that_is_passed_or_has_no_count_is_found() {
     // The first version is known before any is admitted.
     assert_eq!(survey(&log, &counting(First::At(Version(1)))).flaws(), [passed]);
     // Places are no versions where nothing counts.
-    assert_eq!(survey(&log, &OrderPolicy::default()).flaws(), []);
+    let found = survey(&log, &OrderPolicy::default()).flaws();
+    assert_eq!(found.iter().map(Flaw::word).collect::<Vec<_>>(), ["held-by-another-order"; 3]);
     assert_eq!(flaws(&log.released(0, "a", 6).released(1, "b", 3)), []);
 }
 
@@ -106,4 +108,11 @@ fn a_held_record_that_is_passed_or_has_no_count_is_found() {
 #[test]
 fn a_key_takes_as_much_memory_however_long_it_is() {
     assert!(size_of::<KeyHash>() + survey::BYTES_OF_KEY <= 48);
+}
+
+#[test]
+fn a_growth_is_found_until_it_is_finished() {
+    let log = Log::default().raw(0, STAGE_KEY, Some(Stage::Closed.to_bytes().into()));
+    assert_eq!(flaws(&log), [Flaw::Growing { place: at(0, 0) }]);
+    assert_eq!(flaws(&log.raw(0, STAGE_KEY, None)), []);
 }
