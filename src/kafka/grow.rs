@@ -21,6 +21,8 @@ use crate::topology::model::{Kafka, Pipeline};
 
 /// Longer than a transaction of a killed worker stays open by default.
 const WITHIN: Duration = Duration::from_secs(60);
+/// For one transaction: a key moves whole, with all that is held behind it. A third of what brokers allow by default.
+const MOVES_WITHIN: Duration = Duration::from_secs(300);
 /// Between two tries.
 const PAUSE: Duration = Duration::from_millis(100);
 /// Every state topic takes batches of this size: it is its room for headers.
@@ -106,7 +108,9 @@ impl<'a> Mover<'a> {
     /// Fences every other growth of the pipeline, and ends the transaction that one has left open.
     pub(crate) fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let id = format!("{}.grow", pipeline.group);
-        let config = settings::transactional_producer(kafka, pipeline, &id, BATCH_BYTES);
+        let mut patient = pipeline.clone();
+        patient.policy.flow.transaction_timeout = MOVES_WITHIN.max(pipeline.policy.flow.transaction_timeout);
+        let config = settings::transactional_producer(kafka, &patient, &id, BATCH_BYTES);
         let mover = Self { topic: pipeline.state.name.as_str(), producer: Producer::make(&config, kafka)? };
         mover.producer.initialise(WITHIN).map_err(|error| match error {
             InitError::Authentication(detail) => AdminError::Authentication { detail },
@@ -132,7 +136,7 @@ impl<'a> Mover<'a> {
             }
         }
         // The commit tells what was not delivered.
-        let _ = self.producer.wait_for_deliveries(WITHIN);
+        let _ = self.producer.wait_for_deliveries(MOVES_WITHIN);
         fail_point!(BeforeCommit);
         self.producer.commit(WITHIN).map_err(trouble)
     }
