@@ -257,7 +257,12 @@ fn deferred(
             dead(Reason::VersionConflict, format!("version `{version}` is held with another value"))
         };
     }
-    if !guarded.has_room(key, policy.order.held.per_key)
+    // Far versions must not take all the room from those that are soon next: each round through the tier would free but a few.
+    let per_key = policy.order.held.per_key;
+    let is_near = applied.is_some_and(|applied| {
+        usize::try_from(version.0.abs_diff(applied.0)).is_ok_and(|ahead| ahead <= per_key)
+    });
+    if !guarded.has_room(key, if is_near { usize::MAX } else { per_key })
         && let Some(fate) = full(policy, now)
     {
         return ends(fate);

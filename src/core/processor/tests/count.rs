@@ -417,3 +417,13 @@ fn deferred_versions_do_not_fit_an_order_that_parks() {
     guarding.policy = parking(OnExhausted::Continue);
     assert_eq!(guarding.keys().misfits(), 1);
 }
+
+#[test]
+fn far_versions_take_no_room_from_those_that_are_soon_next() {
+    let mut policy = contiguous(GAP);
+    policy.order.held.per_key = 3;
+    let mut guarding = Guarding::new(policy);
+    guarding.apply(10);
+    arrive(&mut guarding, [30, 31, 32, 14, 13, 12]);
+    assert_eq!((guarding.held(), guarding.copies.len()), (vec![12, 13, 30, 31, 32], 1));
+}
