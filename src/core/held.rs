@@ -47,6 +47,8 @@ pub(crate) struct Held {
     per_key: Option<usize>,
     /// How many records are held.
     count: usize,
+    /// How many stand in the state topic.
+    standing: usize,
     pub(crate) bodies: Bodies,
     /// The last entry of a held record in the state topic.
     last_stored: Option<Offset>,
@@ -145,6 +147,7 @@ impl Held {
             full: BTreeSet::new(),
             per_key,
             count: 0,
+            standing: 0,
             bodies: Bodies::default(),
             last_stored: None,
             recall: Recall::default(),
@@ -160,6 +163,7 @@ impl Held {
             self.gaps.open((key, place), due);
         }
         let HeldEntry { offset, weight, tag, .. } = entry;
+        self.standing = self.standing.saturating_add(1);
         self.last_stored = self.last_stored.max(Some(offset));
         let record = HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, tag };
         self.count = self.count.saturating_add(1);
@@ -224,6 +228,7 @@ impl Held {
         settled: &Settled,
         stored: Option<Offset>,
     ) {
+        self.standing = self.standing_after([settled]);
         // Where a later record has settled what this one began, the key may be forgotten already.
         let of_key = self.keys.entry(key).or_default();
         step(&mut of_key.committed, settled);
@@ -286,6 +291,14 @@ impl Held {
     /// How many records are held.
     pub(crate) const fn count(&self) -> usize {
         self.count
+    }
+
+    /// How many stand in the state topic once these records are committed.
+    pub(crate) fn standing_after<'a>(&self, settled: impl IntoIterator<Item = &'a Settled>) -> usize {
+        let change = |settled: &Settled| {
+            isize::from(settled.fate.holds_at().is_some()) - isize::from(settled.held.is_some())
+        };
+        self.standing.saturating_add_signed(settled.into_iter().map(change).sum())
     }
 
     /// Forgets a key that holds nothing up any more, and sees whether there is room behind it.

@@ -207,8 +207,8 @@ pub enum Going {
     /// It does.
     #[default]
     On,
-    /// Records may be held behind its keys: it goes on only once its state is read, whatever its order is by then.
-    Holding,
+    /// Records may be held behind its keys, and so many are: it goes on only once its state is read, whatever its order is by then.
+    Holding(usize),
     /// Its positions may be old: it goes on only when a person has accepted what may be repeated.
     Stale,
 }
@@ -221,7 +221,7 @@ impl fmt::Display for CommitMark {
         }
         match self.going {
             Going::On => Ok(()),
-            Going::Holding => f.write_str(" holding"),
+            Going::Holding(count) => write!(f, " held={count}"),
             Going::Stale => f.write_str(" stale"),
         }
     }
@@ -330,8 +330,8 @@ impl FromStr for CommitMark {
                 founding = partitions.parse().ok().map(Founding);
             } else if let Some(id) = word.strip_prefix("id=") {
                 topic = id.parse().ok();
-            } else if word == "holding" {
-                going = Going::Holding;
+            } else if let Some(count) = word.strip_prefix("held=") {
+                going = Going::Holding(count.parse().map_err(|_| bad())?);
             } else if word == "stale" {
                 going = Going::Stale;
             }

@@ -251,6 +251,12 @@ impl Processor {
         if !task.topics.is_empty() {
             task.topics.insert(Lane::Held.index().min(task.topics.len()), None);
         }
+        let lost = found.keys.as_ref().zip(found.mark).map_or(0, |(keys, mark)| keys.lost(mark.going));
+        if lost > 0 {
+            self.actions.push_back(Action::Report(Report::HeldLost { partition, count: lost }));
+            // Or the next owner would count the same loss again.
+            self.pace.wanted.insert(partition);
+        }
         let order = &self.policy.order;
         task.guarded = found.keys.map(|keys| Box::new(Guarded::new(*keys, order, self.seed)));
         let fresh =

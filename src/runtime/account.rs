@@ -330,6 +330,7 @@ impl Account {
             Report::Full { partition } => self.stop(Stop::Source, BlockedBy::Held, &[*partition]),
             Report::Room { partition } => self.go_on(Stop::Source, &[*partition]),
             Report::CopiesGone { .. }
+            | Report::HeldLost { .. }
             | Report::Answered { .. }
             | Report::Forgotten { .. }
             | Report::Settled(_)

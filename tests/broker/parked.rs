@@ -148,3 +148,18 @@ fn without_its_order_a_task_does_not_go_past_what_is_held_and_with_it_again_noth
     parking.send("k", &["d"]);
     assert_eq!(parking.outputs(5)[4], "d");
 }
+
+#[test]
+fn held_records_that_are_gone_with_the_state_topic_are_counted_as_lost() {
+    let (parking, probes) = (Parking::stopped(), Probes::somewhere());
+    let state = parking.pipeline().state.name.as_str();
+    parking.kafka.delete(state);
+    parking.kafka.create(state, 1, &[("cleanup.policy", "compact"), ("max.message.bytes", "2000000")]);
+    let _process = Binary::run(&parking.draft.clone().listen(probes.address()).text(parking.kafka), 0);
+    let counts = |line: &str| {
+        line.starts_with("redrive_lost_records") && line.contains("\"held\"") && line.ends_with(" 2")
+    };
+    eventually("they are counted", || {
+        probes.ask("/metrics").is_some_and(|said| said.text.lines().any(counts))
+    });
+}

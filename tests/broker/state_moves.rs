@@ -48,8 +48,9 @@ impl Growing {
     }
 
     fn work_to(&self, version: &str) {
-        let process = Binary::run(&self.text, 0);
+        let (process, words) = Binary::heard(&self.text, 0);
         eventually("every key has the version", || self.outputs(version) == self.keys);
+        assert!(!words.said().contains("held records are lost"), "{}", words.said());
         self.tells(&[], 2, "has members");
         assert_eq!(process.end().code(), Some(0));
     }

@@ -47,6 +47,13 @@ pub enum Report {
         /// Their source records.
         origins: Vec<Origin>,
     },
+    /// Records that were held are not in the state topic any more.
+    HeldLost {
+        /// The task.
+        partition: Partition,
+        /// How many.
+        count: usize,
+    },
     /// As much is parked as may be: the source of a task is read no further until some of it is released.
     Full {
         /// The task.

@@ -182,7 +182,7 @@ impl Processor {
                 continue;
             }
             let accepts = accepts(task, &counts);
-            let mark = self.mark_of(task, accepts);
+            let mark = self.mark_of(task, &counts, accepts);
             let topics = task.topics.clone();
             // Those of what was held are no offsets of a topic.
             let of_topics = offsets.iter().copied().filter(|(lane, _)| *lane != Lane::Held).collect();

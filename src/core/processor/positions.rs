@@ -43,7 +43,7 @@ impl Processor {
     }
 
     /// What the next commit of a task says of it.
-    pub(super) fn mark_of(&self, task: &Task, accepts: Accepts) -> CommitMark {
+    pub(super) fn mark_of(&self, task: &Task, counts: &[usize], accepts: Accepts) -> CommitMark {
         CommitMark {
             sequence: task.sequence,
             writer: self.writer,
@@ -51,7 +51,16 @@ impl Processor {
             topic: task.topics.get(Lane::Source.index()).copied().flatten(),
             going: match (&task.stale, accepts) {
                 (Some(Stale::Asked(_) | Stale::Accepted), Accepts::Nothing) => Going::Stale,
-                (Some(_), Accepts::Repeats) | (None, _) if self.policy.order.holds() => Going::Holding,
+                (Some(_), Accepts::Repeats) | (None, _) if self.policy.order.holds() => {
+                    let taken = task
+                        .lanes
+                        .iter()
+                        .zip(counts)
+                        .flat_map(|(lane, count)| lane.ready_records().take(*count));
+                    Going::Holding(
+                        task.guarded.as_ref().map_or(0, |guarded| guarded.held.standing_after(taken)),
+                    )
+                }
                 (Some(_), Accepts::Repeats) | (None, _) => Going::On,
             },
         }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock, is_held_key};
+use crate::core::growth::PLACED_KEY;
 use crate::core::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::core::policy::{Guard, OrderPolicy};
-use crate::core::position::Offset;
+use crate::core::position::{Going, Offset};
 use crate::core::record::Header;
 
 /// What is known of the keys of a task.
@@ -22,6 +23,8 @@ pub struct Keys {
     pub clock: Duration,
     /// Whether an earlier owner had a tier that this one does not read, as while a topology with a further tier is rolled out.
     pub has_unread_tier: bool,
+    /// Whether a growth has moved keys since a task last noted a position.
+    has_grown: bool,
     order: OrderPolicy,
     /// Entries that cannot be read, by key of the entry: a later one may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
@@ -51,6 +54,7 @@ impl Keys {
             blockers: BTreeMap::new(),
             clock: Duration::ZERO,
             has_unread_tier: false,
+            has_grown: false,
             order: order.clone(),
             bad: BTreeMap::new(),
         }
@@ -110,7 +114,10 @@ impl Keys {
             }
             StateEntry::Blockers { key, blockers: None } => drop(self.blockers.remove(key)),
             StateEntry::Clock(clock) => self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock),
-            other @ (StateEntry::Position { .. } | StateEntry::Unknown) => return Ok(Some(other)),
+            other @ (StateEntry::Position { .. } | StateEntry::Unknown) => {
+                self.has_grown = key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
+                return Ok(Some(other));
+            }
         }
         Ok(None)
     }
@@ -118,6 +125,14 @@ impl Keys {
     /// An entry that cannot be read and that none has replaced.
     pub fn unreadable(&self) -> Option<&BadStateEntry> {
         self.bad.values().next()
+    }
+
+    /// How many held records are missing of those that the task's last commit has counted.
+    pub fn lost(&self, going: Going) -> usize {
+        match going {
+            Going::Holding(count) if !self.has_grown => count.saturating_sub(self.held.len()),
+            Going::Holding(_) | Going::On | Going::Stale => 0,
+        }
     }
 
     /// How many records another order has held, which this one would never release, or in no order.

@@ -70,7 +70,7 @@ impl Asker {
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
         let State { positions: notes, mut keys, gate } = if self.pipeline.policy.order.keeps_state()
-            || mark.is_none_or(|mark| mark.going == Going::Holding)
+            || mark.is_none_or(|mark| matches!(mark.going, Going::Holding(_)))
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
             let clients = (&self.kafka, &self.pipeline);

@@ -6,7 +6,7 @@ use crate::core::class::Reason;
 use crate::core::control::{Reply, RequestId};
 use crate::core::event::{Fate, FateKind, Part, Report, Target};
 use crate::core::outcome::Verdict;
-use crate::core::position::Partition;
+use crate::core::position::{Lane, Partition};
 use crate::core::time::Monotonic;
 use crate::telemetry::Telemetry;
 use crate::telemetry::blocked::{BlockedBy, Repeated};
@@ -91,6 +91,17 @@ impl Happening for Reported<'_> {
                     "records that their keys waited for are in no tier: those keys go on without them"
                 );
             }
+            Report::HeldLost { partition, count } => {
+                t.count_lost(Lane::Held, *partition, u64::try_from(*count).unwrap_or(u64::MAX));
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    %partition,
+                    count,
+                    hint = "the state topic was cut or made anew, and versions may be gone too; send the records to the source again",
+                    "held records are lost: the task goes on without them"
+                );
+            }
             Report::Full { partition } => {
                 t.pass(self.now);
                 t.blocked_clock().block(Part::Records, BlockedBy::Held, &[*partition]);
@@ -133,7 +144,7 @@ impl Happening for Reported<'_> {
 fn target_word(t: &Telemetry, target: Target) -> &str {
     match target {
         Target::Output | Target::Named(_) => "output",
-        Target::Tier(tier) => t.lane_label(crate::core::position::Lane::Tier(tier)),
+        Target::Tier(tier) => t.lane_label(Lane::Tier(tier)),
         Target::StaleOutput => "stale-output",
         Target::DeadLetter => "dlq",
         Target::State => "state",

@@ -91,6 +91,7 @@ fn of_report(report: &Report) -> Vec<Situation> {
         Report::Forgotten { .. }
         | Report::Room { .. }
         | Report::CopiesGone { .. }
+        | Report::HeldLost { .. }
         | Report::Stale { .. }
         | Report::RepeatsAccepted { .. }
         | Report::Broken(_) => Vec::new(),
@@ -163,7 +164,7 @@ impl World {
     /// Takes in what the core tells people.
     pub(crate) fn report(&mut self, report: &Report) {
         self.reached.extend(of_report(report));
-        if let Report::CopiesGone { .. } = report {
+        if let Report::CopiesGone { .. } | Report::HeldLost { .. } = report {
             self.nothing_is_lost(report);
         }
         if let Report::Broken(breach) = report {
