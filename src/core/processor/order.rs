@@ -262,7 +262,9 @@ fn deferred(
     let is_near = applied.is_some_and(|applied| {
         usize::try_from(version.0.abs_diff(applied.0)).is_ok_and(|ahead| ahead <= per_key)
     });
-    if !guarded.has_room(key, if is_near { usize::MAX } else { per_key })
+    let has_room = guarded.has_room(key, if is_near { usize::MAX } else { per_key });
+    // A released record keeps its place until its fate is committed: that may be taken back, and then it is held there again.
+    if (!has_room || held(version.0).is_some())
         && let Some(fate) = full(policy, now)
     {
         return ends(fate);
