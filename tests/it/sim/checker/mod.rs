@@ -21,7 +21,7 @@ use redrive::core::event::Transaction;
 use redrive::core::guard::Version;
 use redrive::core::invariant::{Breach, InvariantId};
 use redrive::core::policy::Policy;
-use redrive::core::position::{Epoch, Lane, Offset, Partition};
+use redrive::core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive::core::state::LanePosition;
 
 use self::calls::{Call, CallKey};
@@ -183,6 +183,9 @@ impl Checker {
             if task.offsets.iter().all(|(lane, _)| *lane != Lane::Source) {
                 return broken(InvariantId::R1, format!("task {} without a source offset", task.partition));
             }
+            let source = cluster.committed(Place::lane(Lane::Source, task.partition.0));
+            let mark = source.and_then(|known| known.metadata.parse::<CommitMark>().ok());
+            changes |= mark.is_some_and(|mark| mark.going != task.mark.going);
             for (lane, offset) in &task.offsets {
                 let formed = self.formed.entry((holding, *lane)).or_insert(0);
                 *formed = offset.0.max(*formed);
