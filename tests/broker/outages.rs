@@ -65,7 +65,8 @@ fn an_outage_under_load_is_waited_out_visibly_and_nothing_is_lost_or_doubled() {
     for _ in 0..size::repetitions() {
         scene.send(size::records(2_000), Plan::mixed);
         scene.next_commit();
-        kafka.stop();
+        // Not in order: a node that is alone confirms commits as it stops whose markers it never writes (docs/reliability.md).
+        kafka.kill();
         let away = Instant::now();
         eventually("it says that it reaches no broker", || probes.says("/ready", 503, "reaches no broker"));
         // How long it is away is what is tried here.
@@ -94,7 +95,7 @@ fn told_to_end_in_an_outage_it_ends_in_time_and_says_that_work_was_left() {
     scene.handler.hold();
     scene.send(400, Plan::mixed);
     eventually("calls are in flight", || scene.handler.unanswered() > 0);
-    kafka.stop();
+    kafka.kill();
     scene.handler.release();
     eventually("the calls are answered", || scene.handler.unanswered() == 0);
 
