@@ -70,6 +70,12 @@ pub enum Reason {
     Exhausted,
     /// The next step would end past the deadline.
     Deadline,
+    /// The record is older than `expires-after`.
+    Expired,
+    /// The process dies when the record is handled.
+    Lethal,
+    /// The endpoint has not decided yet whether the work is done.
+    Pending,
     /// `identity.operation-id` is configured and the record has none.
     NoOperationId,
     /// The order of a guarded pipeline goes by the key, and the record has none.
@@ -196,6 +202,9 @@ impl fmt::Display for Reason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let word = match self {
             Self::Exhausted => "exhausted",
+            Self::Expired => "expired",
+            Self::Lethal => "lethal",
+            Self::Pending => "pending",
             Self::Deadline => "deadline",
             Self::NoOperationId => "no-operation-id",
             Self::NoKey => "no-key",
@@ -224,6 +233,9 @@ impl FromStr for Reason {
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
         let reason = match word {
             "exhausted" => Self::Exhausted,
+            "expired" => Self::Expired,
+            "lethal" => Self::Lethal,
+            "pending" => Self::Pending,
             "deadline" => Self::Deadline,
             "no-operation-id" => Self::NoOperationId,
             "no-key" => Self::NoKey,

@@ -83,6 +83,8 @@ pub struct Life {
     pub last_failure: Option<LastFailure>,
     /// All failures, compressed.
     pub history: History,
+    /// Its work may be done: that is verified before it is executed.
+    pub in_doubt: bool,
 }
 
 /// The first failure of a record.

@@ -6,16 +6,19 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::core::envelope::{DeliveryId, Envelope};
-use crate::core::outcome::Outcome;
-use crate::core::position::{CommitMark, Epoch, Founding, Lane, Offset, Partition, TierIndex, TopicId};
+use crate::core::floor::Floor;
+use crate::core::limits::{Limits, Spread};
+use crate::core::outcome::{Finding, Outcome};
+use crate::core::position::{CommitMark, Epoch, Lane, Offset, Partition, TierIndex, TopicId};
 use crate::core::record::{Header, Record};
-use crate::core::state::Keys;
 use crate::core::sweep::{Sweep, Swept};
 use crate::core::time::Timestamp;
 
 pub use report::{Dropped, Fate, FateKind, Report, StopReason};
+pub use restored::{LaneStart, Restored};
 
 mod report;
+mod restored;
 
 /// What happened outside. All events of a worker arrive one after another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,7 +32,7 @@ pub enum Event {
         /// The epoch of the action.
         epoch: Epoch,
         /// What Kafka knows of the task.
-        found: Restored,
+        found: Box<Restored>,
     },
     /// The group takes these partitions back and waits for [`Action::GiveBack`] of each.
     Revoked(Vec<Partition>),
@@ -112,6 +115,19 @@ pub enum Event {
         /// What the handler said.
         outcome: Outcome,
     },
+    /// Answer to [`Action::Verify`].
+    Verified {
+        /// Which delivery.
+        delivery: DeliveryId,
+        /// What the handler said.
+        finding: Finding,
+    },
+    /// These limits hold from now on.
+    Limits(Box<Limits>),
+    /// The limits are spread over so many partitions. Comes before the first task, and when that changes.
+    Spread(Spread),
+    /// Who in this process may call a handler from now on.
+    Floor(Floor),
     /// Answer to [`Action::Transact`].
     Transacted {
         /// Which transaction.
@@ -130,52 +146,6 @@ pub enum Event {
     Tick,
     /// The process was told to stop: finish what runs, commit, give everything back.
     Drain,
-}
-
-/// What Kafka knows of a task when it is taken over.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Restored {
-    /// The mark at the source partition's committed offset.
-    pub mark: Option<CommitMark>,
-    /// What the group was founded on; handed on with every commit.
-    pub founding: Founding,
-    /// Where each lane that is read goes on, in the order of [`crate::core::policy::Policy::lanes`].
-    pub lanes: Vec<LaneStart>,
-    /// The id of each lane's topic, in the same order, where the broker told one.
-    pub topics: Vec<Option<TopicId>>,
-    /// What is known of its keys, where the pipeline has a guard or parks.
-    pub keys: Option<Box<Keys>>,
-}
-
-/// Where a lane goes on after a take-over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum LaneStart {
-    /// At the group's committed offset.
-    Committed(Offset),
-    /// The group has none: at this offset, resolved by the shell from `start` (source), the log start (tiers) or the state
-    /// topic, which says that the lane stood exactly there. Or it has one before the log start, which this is. It is
-    /// committed before anything is read.
-    Fresh(Offset),
-    /// The group has none, and the state topic says that the lane stood at `from` or further on: what lies before `to` may
-    /// have been handled already. Nothing of the task but its control lane is read until a person accepts that.
-    Stale {
-        /// Where it stood when it was last noted.
-        from: Offset,
-        /// The end of the log now.
-        to: Offset,
-    },
-    /// Its topic is gone, and the task goes on without it. The shell takes the task over anew when the topic is back.
-    Absent,
-}
-
-impl LaneStart {
-    /// The offset of the next record to read.
-    pub const fn offset(self) -> Offset {
-        match self {
-            Self::Committed(offset) | Self::Fresh(offset) | Self::Stale { from: offset, .. } => offset,
-            Self::Absent => Offset(0),
-        }
-    }
 }
 
 /// The number of a transaction of this worker.
@@ -357,6 +327,8 @@ pub enum Action {
     Sweep(Box<Sweep>),
     /// Run the handler once.
     Handle(Box<Delivery>),
+    /// Ask the handler whether the work of a record was done.
+    Verify(Box<Delivery>),
     /// Carry out one transaction, whole. At most one is open per worker.
     Transact(Box<Transaction>),
     /// A commit was sent and no verdict came: make a new producer with the same id, **then** fetch the stable

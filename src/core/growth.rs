@@ -19,8 +19,8 @@ use crate::core::policy::{Guard, OrderKey, OrderPolicy, Policy};
 use crate::core::position::{Lane, Offset, Partition, TopicName};
 use crate::core::record::Header;
 use crate::core::state::{
-    Applied, BadStateEntry, Blockers, Held, LanePosition, Standing, StateEntry, applied_key, blockers_key,
-    held_key, position_key,
+    Applied, BadStateEntry, Blockers, Held, LanePosition, PAUSE_KEY, Pause, Standing, StateEntry,
+    applied_key, blockers_key, held_key, position_key,
 };
 
 /// What keys are placed by.
@@ -95,6 +95,7 @@ pub struct Census {
     pub positions: BTreeMap<(TopicName, Partition), LanePosition>,
     /// The keys of entries that cannot be read.
     pub unreadable: BTreeSet<(Partition, Vec<u8>)>,
+    pauses: BTreeMap<Partition, Option<Pause>>,
     clocks: BTreeMap<Partition, Duration>,
     entries: BTreeMap<(Box<[u8]>, Kind, Partition), Stored>,
 }
@@ -158,6 +159,7 @@ impl Census {
             Ok(StateEntry::Position { position, .. }) => {
                 return self.positions.extend(position.map(|noted| ((noted.topic.clone(), on), noted)));
             }
+            Ok(StateEntry::Pause(pause)) => return drop(self.pauses.insert(on, pause)),
             Ok(StateEntry::Unknown) | Err(BadStateEntry::Key) => return,
             Err(_) => {
                 self.unreadable.insert((on, key.to_vec()));
@@ -180,7 +182,7 @@ impl Census {
     }
 
     /// Notes for the partitions that have appeared since the pipeline first started: they are read from their beginning, also where
-    /// the group's offsets are gone by then and `start` would count.
+    /// the group's offsets are gone by then and `start` would count. Those of a paused pipeline are paused.
     pub fn beginnings(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
         let Some(old) = self.positions.values().find(|noted| noted.topic == policy.source) else {
             return Vec::new();
@@ -190,9 +192,22 @@ impl Census {
         let is_new = |on: &Partition| {
             !old.founding.includes(*on) && !self.positions.contains_key(&(old.topic.clone(), *on))
         };
-        let note =
-            |partition| Put { partition, key: key.clone(), value: Some(value.clone()), headers: Vec::new() };
-        layout.all().filter(is_new).map(note).collect()
+        let pause = self
+            .pauses
+            .values()
+            .flatten()
+            .next()
+            .map(|pause| (Bytes::from_static(PAUSE_KEY), pause.to_bytes()));
+        let entries = pause.into_iter().chain([(key, value)]);
+        let puts = |partition| {
+            entries.clone().map(move |(key, value)| Put {
+                partition,
+                key,
+                value: Some(value),
+                headers: Vec::new(),
+            })
+        };
+        layout.all().filter(is_new).flat_map(puts).collect()
     }
 
     /// What becomes of each key.

@@ -16,7 +16,7 @@ use crate::core::record::{Header, HeaderName, Record};
 use crate::core::time::Timestamp;
 
 mod read;
-pub use read::{BadControlHeader, Waiting, lenient, read_held, read_waiting};
+pub use read::{BadControlHeader, Waiting, due_of, lenient, read_held, read_waiting};
 
 /// What every control header begins with.
 pub const PREFIX: &str = "redrive-";
@@ -59,6 +59,7 @@ pub mod name {
         PAYLOAD_REF = "redrive-payload-ref";
         VERSION = "redrive-version";
         GAP_DUE = "redrive-gap-due";
+        IN_DOUBT = "redrive-in-doubt";
     }
 }
 
@@ -235,6 +236,9 @@ impl Headers {
             headers.text(name::GAP_DUE, due.as_millis().to_string());
         }
         let life = &envelope.life;
+        if life.in_doubt {
+            headers.add(name::IN_DOUBT, Bytes::from_static(b"true"));
+        }
         if let Some(at) = life.first_attempt_at {
             headers.number(name::FIRST_ATTEMPT_AT, at.as_millis());
         }

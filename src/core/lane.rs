@@ -4,12 +4,15 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 use std::time::Duration;
 
+use crate::core::breaker::Period;
+use crate::core::classify::Classified;
 use crate::core::closed::Place;
 use crate::core::control::Reply;
 use crate::core::envelope::{DeliveryId, Envelope, Life};
 use crate::core::event::{Dropped, FateKind};
 use crate::core::guard::{Entry as Newest, KeyHash};
 use crate::core::outcome::{Output, Verdict};
+use crate::core::policy::Policy;
 use crate::core::position::{Offset, TierIndex};
 use crate::core::record::Record;
 use crate::core::state::DeadPredecessor;
@@ -105,9 +108,30 @@ pub(crate) struct Pending {
     pub(crate) held: Option<i64>,
     /// A guard that counts has let it through as the next of its key.
     pub(crate) admitted: bool,
+    /// The breaker's when its last call began.
+    pub(crate) period: Period,
+    /// What was asked since its last execution.
+    pub(crate) inquiry: Option<Box<Inquiry>>,
+}
+
+/// How far the question has come whether the work of a record was done.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Inquiry {
+    /// The failure of this delivery that raised it.
+    pub(crate) after: Option<Classified>,
+    /// Verifications that told nothing.
+    pub(crate) unanswered: u32,
+    pub(crate) not_applied: bool,
 }
 
 impl Pending {
+    /// Whether its next call is a verification.
+    pub(crate) fn asks_first(&self, policy: &Policy) -> bool {
+        policy.verifies()
+            && self.envelope.life.in_doubt
+            && self.inquiry.as_ref().is_none_or(|inquiry| !inquiry.not_applied)
+    }
+
     /// A record that nothing has happened to in this delivery.
     pub(crate) fn new(envelope: Arc<Envelope>, key: Option<KeyHash>) -> Self {
         Self {
@@ -121,6 +145,8 @@ impl Pending {
             judged: None,
             held: None,
             admitted: false,
+            period: Period::default(),
+            inquiry: None,
         }
     }
 
@@ -160,11 +186,11 @@ pub(crate) struct Settled {
 /// How far a record has come.
 #[derive(Clone, Debug)]
 pub(crate) enum Stage {
-    /// Waits until the record of its key that is being handled has ended.
+    /// Waits until the record of its key that is being handled has ended, and then at the gate.
     Queued(Pending),
     /// The handler has it.
     Running(Pending),
-    /// Waits for its next execution.
+    /// Waits for its next call.
     Pausing(Pending),
     /// Waits for its transaction, or is in it.
     Settled(Settled),
@@ -173,6 +199,25 @@ pub(crate) enum Stage {
 }
 
 impl Stage {
+    /// The record, where it waits for a call.
+    pub(crate) const fn waiting(&self) -> Option<&Pending> {
+        match self {
+            Self::Queued(pending) | Self::Pausing(pending) => Some(pending),
+            Self::Running(_) | Self::Settled(_) | Self::Moving => None,
+        }
+    }
+
+    /// As [`Self::waiting`], to move it on.
+    pub(crate) fn take_waiting(&mut self) -> Option<Pending> {
+        match std::mem::replace(self, Self::Moving) {
+            Self::Queued(pending) | Self::Pausing(pending) => Some(pending),
+            other @ (Self::Running(_) | Self::Settled(_) | Self::Moving) => {
+                *self = other;
+                None
+            }
+        }
+    }
+
     /// The record, where its fate is decided.
     pub(crate) const fn settled(&self) -> Option<&Settled> {
         match self {
@@ -245,6 +290,12 @@ pub(crate) struct LaneState {
     pub(crate) fetching: bool,
     /// The timer that is set for the record at the front of `unread`.
     pub(crate) wakes_at: Option<Monotonic>,
+    /// How many of its records wait at the gate.
+    pub(crate) at_gate: usize,
+    /// Where it ended when the task was taken over: no earlier owner has read further.
+    pub(crate) inherited_to: Offset,
+    /// How many of its records this owner has committed.
+    pub(crate) done: usize,
 }
 
 impl LaneState {
@@ -262,6 +313,9 @@ impl LaneState {
             in_transaction: 0,
             fetching: false,
             wakes_at: None,
+            at_gate: 0,
+            inherited_to: committed,
+            done: 0,
         }
     }
 
@@ -273,6 +327,16 @@ impl LaneState {
     /// When the record at the front may be handed on, if that is still to come.
     pub(crate) fn held_until(&self, now: Monotonic) -> Option<Monotonic> {
         self.unread.front()?.release.filter(|release| *release > now)
+    }
+
+    /// Whether all is settled that was there when the task was taken over.
+    pub(crate) fn has_caught_up(&self) -> bool {
+        self.presence == Presence::Absent || self.offset_after(self.settled) >= self.inherited_to
+    }
+
+    /// Whether the record at a place of the window, with this offset, is among the `first` of those that were there then.
+    pub(crate) fn is_inherited(&self, place: usize, offset: Offset, first: usize) -> bool {
+        offset < self.inherited_to && self.done.saturating_add(place) < first
     }
 
     /// Records that count against the window: admitted and not in the open transaction.
@@ -354,6 +418,7 @@ impl LaneState {
     pub(crate) fn commit(&mut self, offset: Offset, now: Monotonic) -> impl Iterator<Item = Entry> + '_ {
         let count = self.in_transaction.min(self.window.len());
         self.settled = self.settled.saturating_sub(count);
+        self.done = self.done.saturating_add(count);
         self.in_transaction = 0;
         self.committed = offset;
         self.committed_at = Some(now);

@@ -4,14 +4,18 @@
 //! time; everything it wants done leaves as an [`event::Action`]. So a whole cluster of workers runs in a seeded
 //! simulation.
 
+pub mod breaker;
+mod budget;
 pub mod class;
 pub mod classify;
 mod clock;
 mod closed;
 pub mod control;
+pub mod custody;
 pub mod decoded;
 pub mod envelope;
 pub mod event;
+pub mod floor;
 mod forgetting;
 pub mod growth;
 pub mod guard;
@@ -20,6 +24,7 @@ mod held;
 pub mod history;
 pub mod invariant;
 mod lane;
+pub mod limits;
 pub mod outcome;
 pub mod pointer;
 pub mod policy;
@@ -28,6 +33,7 @@ pub mod processor;
 mod random;
 pub mod record;
 pub mod route;
+pub mod rule;
 pub mod state;
 pub mod sweep;
 mod task;

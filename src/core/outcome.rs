@@ -88,13 +88,51 @@ pub enum Cause {
     TimedOut,
     /// The request went out, and the connection ended before the answer was whole.
     Cut,
-    /// A whole HTTP answer other than 2xx.
+    /// The token was refused, and its file cannot be read. No failure of the record: the worker waits.
+    NoToken,
+    /// A whole HTTP answer other than 2xx, or one that a rule matches.
     Status {
         /// The status code.
         status: u16,
         /// The `Redrive-Reason` that the answer named.
         reason: Option<ReasonName>,
+        /// The business code in its body.
+        code: Option<String>,
+        /// Those of its headers that rules name.
+        headers: Vec<(String, String)>,
     },
+}
+
+impl Cause {
+    /// An answer that says nothing but its status.
+    pub const fn status(status: u16) -> Self {
+        Self::Status { status, reason: None, code: None, headers: Vec::new() }
+    }
+
+    /// Whether the work is done, and only its result cannot be written.
+    pub(crate) fn follows_success(&self) -> bool {
+        matches!(self, Self::Named { reason, .. } if [NO_OUTPUT, ANSWER_TOO_LARGE].contains(reason))
+    }
+}
+
+/// The handler wrote to an output that the topology does not have.
+pub(crate) const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output");
+
+/// The handler's answer is too long to become a record.
+pub(crate) const ANSWER_TOO_LARGE: ReasonName = ReasonName::from_static("answer-too-large");
+
+/// The answer to the question whether the work of a record was done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub enum Finding {
+    /// It was, and this is what its execution would have answered.
+    Applied(Outcome),
+    /// It was not, and will not be by a call that is still under way.
+    NotApplied,
+    /// It is not decided yet.
+    Pending,
+    /// Anything else.
+    NoAnswer(Failure),
 }
 
 /// Class and reason of a failed execution.

@@ -6,11 +6,16 @@ use std::time::Duration;
 use crate::core::envelope::Envelope;
 use crate::core::event::Target;
 use crate::core::guard::Version;
+use crate::core::limits::Limits;
 use crate::core::outcome::OutputName;
 use crate::core::pointer::Pointer;
 use crate::core::position::{Lane, TierIndex, TopicName};
 use crate::core::record::HeaderName;
 use crate::core::time::in_words;
+
+pub use failure::{FailurePolicy, InPlace, Ladder, UnknownOutcome};
+
+mod failure;
 
 /// Everything the core needs to know of one pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -41,11 +46,30 @@ pub struct Policy {
     pub unknown: UnknownOutcome,
     /// The longest that one execution may take; zero where the handler has no time limit.
     pub handler_timeout: Duration,
+    /// The most calls that the handler of one worker has at a time; `None`: as many as the windows hold.
+    pub concurrency: Option<usize>,
+    /// What counts as which failure.
+    pub failure: FailurePolicy,
+    /// The limits that a worker starts with.
+    pub limits: Limits,
+    /// The header of a source record that says when it is first handled.
+    pub due: Option<HeaderName>,
     /// The bounds of what is in flight.
     pub flow: Flow,
 }
 
 impl Policy {
+    /// Whether the handler can be asked if work was done.
+    pub fn verifies(&self) -> bool {
+        self.unknown == UnknownOutcome::Verify
+    }
+
+    /// Where it can: the most records of one lane that are executed and not committed. A window is in flight while the one
+    /// before it is in its transaction.
+    pub(crate) fn most_in_doubt(&self) -> Option<usize> {
+        self.verifies().then(|| self.flow.window.saturating_mul(2))
+    }
+
     /// The topic of a lane; of what was held the source, where it is from.
     pub fn topic(&self, lane: Lane) -> &TopicName {
         match lane {
@@ -366,58 +390,6 @@ pub enum TombstoneVersion {
     DeadLetter,
     /// The version after the applied one.
     Next,
-}
-
-/// The tries inside one delivery.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct InPlace {
-    /// How many executions one delivery may have, at least 1.
-    pub executions: u32,
-    /// The wait after execution *k* is uniform in `[0, min(cap, base·2^k)]`.
-    pub base: Duration,
-    /// The longest wait between two executions.
-    pub cap: Duration,
-    /// From the start of the delivery; no wait is started that would end after it.
-    pub budget: Duration,
-}
-
-/// The ordered tiers of a pipeline.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ladder {
-    /// The delay of each tier, rising. May be empty.
-    pub delays: Vec<Duration>,
-    /// How often the last tier is used before a record is exhausted, at least 1.
-    pub last_tier_repeats: u32,
-}
-
-impl Ladder {
-    /// The delay of a tier of this ladder.
-    pub fn delay(&self, tier: TierIndex) -> Option<Duration> {
-        self.delays.get(tier.index()).copied()
-    }
-
-    /// The tiers with their delays, shortest first.
-    pub fn tiers(&self) -> impl DoubleEndedIterator<Item = (TierIndex, Duration)> + '_ {
-        self.delays.iter().enumerate().map(|(index, delay)| (TierIndex::at(index), *delay))
-    }
-
-    /// The most attempts a record can have in one life.
-    pub fn most_attempts(&self) -> u32 {
-        let tiers = u32::try_from(self.delays.len()).unwrap_or(u32::MAX);
-        match tiers {
-            0 => 1,
-            _ => tiers.saturating_add(self.last_tier_repeats),
-        }
-    }
-}
-
-/// What follows when a request went out and no verdict came back, and nothing can verify it.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum UnknownOutcome {
-    /// A person decides: money is never taken twice because a timeout was read as a failure.
-    DeadLetter,
-    /// The handler is idempotent by operation id: it is treated as transient.
-    Retry,
 }
 
 /// Who tells two living workers with one name apart.

@@ -5,6 +5,8 @@ use std::num::ParseIntError;
 use std::str::FromStr;
 use std::sync::Arc;
 
+use crate::core::custody::Custody;
+
 /// The number of a partition; also the number of the task that owns it in every lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Partition(pub i32);
@@ -199,6 +201,10 @@ pub struct CommitMark {
     pub topic: Option<TopicId>,
     /// Whether the task goes on from there.
     pub going: Going,
+    /// Whether an operator has paused it; the state topic says who.
+    pub paused: bool,
+    /// What its owner may have called the handler for.
+    pub custody: Custody,
 }
 
 /// Whether a task goes on from its committed offset.
@@ -219,6 +225,7 @@ impl fmt::Display for CommitMark {
         if let Some(id) = self.topic {
             write!(f, " id={id}")?;
         }
+        write!(f, "{}{}", self.custody, if self.paused { " paused" } else { "" })?;
         match self.going {
             Going::On => Ok(()),
             Going::Holding(count) => write!(f, " held={count}"),
@@ -321,6 +328,7 @@ impl FromStr for CommitMark {
         }
         let (mut sequence, mut writer, mut founding) = (None, None, None);
         let (mut topic, mut going) = (None, Going::On);
+        let (mut paused, mut custody) = (false, Custody::default());
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
                 sequence = number.parse().ok().map(Sequence);
@@ -334,11 +342,15 @@ impl FromStr for CommitMark {
                 going = Going::Holding(count.parse().map_err(|_| bad())?);
             } else if word == "stale" {
                 going = Going::Stale;
+            } else if word == "paused" {
+                paused = true;
+            } else {
+                custody.read(word);
             }
         }
         match (sequence, writer, founding) {
             (Some(sequence), Some(writer), Some(founding)) => {
-                Ok(Self { sequence, writer, founding, topic, going })
+                Ok(Self { sequence, writer, founding, topic, going, paused, custody })
             }
             (None, ..) | (_, None, _) | (.., None) => Err(bad()),
         }

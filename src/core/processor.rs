@@ -15,23 +15,28 @@ use crate::core::lane::{LaneState, Presence};
 use crate::core::policy::Policy;
 use crate::core::position::{Epoch, Lane, Offset, Partition, WriterId};
 use crate::core::random::Random;
+use crate::core::state::Pause;
 use crate::core::task::{Guarded, Phase, Stale, Task};
 use crate::core::time::{Monotonic, Now};
 
 mod abort;
 mod absent;
 mod blocks;
+mod call;
 mod check;
 mod commit;
+mod custody;
 mod deliver;
 mod effects;
 mod forget;
+mod gate;
 mod give_back;
 mod hold;
 mod look;
 mod obey;
 mod order;
 mod pace;
+mod pause;
 mod positions;
 mod recall;
 mod refused;
@@ -39,14 +44,17 @@ mod roll_call;
 mod stale;
 mod suspect;
 mod take_back;
+mod trial;
 mod twin;
 mod version;
 mod write;
 
 use commit::Open;
+use gate::Gate;
 use pace::Pace;
 pub use stale::NotAccepted;
 use suspect::Search;
+use trial::Trials;
 
 /// The state machine of one worker. It has no clock and no IO: time and answers come in with [`Processor::handle`],
 /// work goes out through [`Processor::poll_action`].
@@ -71,6 +79,8 @@ pub struct Processor {
     open: Option<Open>,
     pace: Pace,
     search: Search,
+    gate: Gate,
+    trials: Trials,
     next_transaction: TransactionId,
     /// Counts everything that was settled, so that writes leave in that order.
     settled: u64,
@@ -137,6 +147,8 @@ impl Processor {
     pub fn new(policy: Arc<Policy>, writer: WriterId, seed: u64) -> Self {
         let words = policy.all_lanes().map(|lane| bytes::Bytes::from(policy.word(lane))).collect();
         Self {
+            gate: Gate::new(policy.limits.clone()),
+            trials: Trials::default(),
             policy,
             writer,
             random: Random::new(seed),
@@ -166,9 +178,18 @@ impl Processor {
         if self.mode == Mode::Stopped {
             return;
         }
+        let changes_part = matches!(
+            event,
+            Event::Assigned(_)
+                | Event::Revoked(_)
+                | Event::Lost(_)
+                | Event::Limits(_)
+                | Event::Spread(_)
+                | Event::Drain
+        );
         match event {
             Event::Assigned(partitions) => self.assigned(partitions),
-            Event::Restored { partition, epoch, found } => self.restored(partition, epoch, found, now),
+            Event::Restored { partition, epoch, found } => self.restored(partition, epoch, *found, now),
             Event::Revoked(partitions) => self.revoked(partitions, now),
             Event::Lost(partitions) => self.lost(&partitions),
             Event::Fetched { partition, epoch, lane, records } => {
@@ -184,22 +205,34 @@ impl Processor {
             Event::Handled { delivery, outcome } => self.handled(delivery, outcome, now),
             Event::Transacted { transaction, result } => self.transacted(transaction, result, now),
             Event::ReadBack { transaction, marks } => self.read_back(transaction, &marks, now),
+            Event::Verified { delivery, finding } => self.verified(delivery, finding, now),
+            Event::Limits(limits) => self.gate.limits = *limits,
+            Event::Spread(spread) => self.gate.spread = spread,
+            Event::Floor(floor) => self.trials.floor = floor,
             Event::Tick => {}
             Event::Drain => self.drain(now),
         }
         if self.mode == Mode::Stopped {
             return;
         }
+        if changes_part {
+            self.apportion(now);
+        }
         self.fire(now);
         self.note_before_giving_back();
-        while let Some(partition) = self.touched.pop_first() {
-            self.admit(partition, now);
+        loop {
+            while let Some(partition) = self.touched.pop_first() {
+                self.admit(partition, now);
+            }
+            self.let_through(now);
             if self.touched.is_empty() {
                 // Forming a transaction makes room in the windows of its tasks.
                 self.transact_if_time(now);
             }
+            if self.touched.is_empty() {
+                break;
+            }
         }
-        self.transact_if_time(now);
         self.give_back_what_is_done(now);
     }
 
@@ -212,7 +245,7 @@ impl Processor {
     pub fn poll_timeout(&self, now: Now) -> Option<Duration> {
         let timer = self.timers.first().map(|(at, _)| *at);
         let commit = self.next_commit_at();
-        let at = [timer, commit, self.cut_off_at].into_iter().flatten().min()?;
+        let at = [timer, commit, self.gate.wakes_at(), self.cut_off_at].into_iter().flatten().min()?;
         Some(at.since(now.mono))
     }
 
@@ -234,7 +267,7 @@ impl Processor {
         }
     }
 
-    fn restored(&mut self, partition: Partition, epoch: Epoch, found: Restored, now: Now) {
+    fn restored(&mut self, partition: Partition, epoch: Epoch, mut found: Restored, now: Now) {
         let repeats = self.repeats(partition, &found.lanes);
         let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
         if task.phase != Phase::Restoring {
@@ -247,7 +280,7 @@ impl Processor {
         }
         task.sequence = found.mark.map(|mark| mark.sequence).unwrap_or_default();
         task.founding = found.founding;
-        task.topics = found.topics;
+        task.topics = std::mem::take(&mut found.topics);
         if !task.topics.is_empty() {
             task.topics.insert(Lane::Held.index().min(task.topics.len()), None);
         }
@@ -258,13 +291,13 @@ impl Processor {
             self.pace.wanted.insert(partition);
         }
         let order = &self.policy.order;
-        task.guarded = found.keys.map(|keys| Box::new(Guarded::new(*keys, order, self.seed)));
+        task.guarded = found.keys.take().map(|keys| Box::new(Guarded::new(*keys, order, self.seed)));
         let fresh =
             found.lanes.iter().any(|lane| !matches!(lane, LaneStart::Committed(_) | LaneStart::Absent));
         task.lanes = found
             .lanes
-            .into_iter()
-            .map(|lane| match lane {
+            .iter()
+            .map(|lane| match *lane {
                 LaneStart::Committed(offset) => LaneState::new(offset, Some(now.mono)),
                 LaneStart::Fresh(offset) | LaneStart::Stale { from: offset, .. } => {
                     LaneState::new(offset, None)
@@ -272,10 +305,18 @@ impl Processor {
                 LaneStart::Absent => LaneState::absent(),
             })
             .collect();
+        task.lanes.iter_mut().zip(&found.ends).for_each(|(lane, end)| lane.inherited_to = *end);
+        task.catches_up = task.lanes.get(Lane::Control.index()).is_some_and(|lane| !lane.has_caught_up());
         task.lanes
             .insert(Lane::Held.index().min(task.lanes.len()), LaneState::new(Offset(0), Some(now.mono)));
         let recommit = now.mono.plus(self.policy.flow.recommit);
         self.timers.insert((recommit, Timer::Recommit(partition, epoch)));
+        // A pause outlives the loss of either the state topic or the group's offsets.
+        let pause = found.pause.take().or(found.mark.filter(|mark| mark.paused).map(|_| Pause::default()));
+        task.pause_is_noted = pause.is_some();
+        self.set_pause(partition, pause, now);
+        self.inherit(partition, &found);
+        let Some(task) = self.tasks.get_mut(&partition) else { return };
         if !repeats.is_empty() {
             task.stale = Some(Stale::Asked(repeats.clone()));
             self.begin(partition, now);
@@ -298,6 +339,7 @@ impl Processor {
         let lanes = read.map(|(lane, state)| (lane, state.committed)).collect();
         let epoch = task.epoch;
         self.actions.push_back(Action::Open { partition, epoch, lanes });
+        self.apportion(now);
         self.time_first_sweep(partition, epoch, now);
         self.touched.insert(partition);
         self.set_clock(partition, now);

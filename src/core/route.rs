@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::core::class::{Class, Reason};
-use crate::core::outcome::Verdict;
+use crate::core::classify::Classified;
 use crate::core::policy::{InPlace, Ladder, Policy, UnknownOutcome};
 use crate::core::position::TierIndex;
 use crate::core::time::Timestamp;
@@ -26,7 +26,7 @@ pub enum Next {
 pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
     let heals_soon = match class {
         Class::Transient => true,
-        Class::Unknown => policy.unknown == UnknownOutcome::Retry,
+        Class::Unknown => policy.unknown != UnknownOutcome::DeadLetter,
         Class::Permanent | Class::Throttled | Class::Poison => false,
     };
     if heals_soon && executions < policy.in_place.executions {
@@ -72,21 +72,49 @@ pub enum Step {
 /// Where a record goes after failed attempt number `attempt` (from 1).
 pub fn after_attempt(
     policy: &Policy,
-    verdict: &Verdict,
-    retry_after: Option<Duration>,
+    failure: &Classified,
     attempt: u32,
     now: Timestamp,
     deadline_at: Option<Timestamp>,
 ) -> Step {
+    let verdict = &failure.verdict;
     let worth_repeating = match verdict.class {
         Class::Transient | Class::Throttled => true,
-        Class::Unknown => policy.unknown == UnknownOutcome::Retry,
+        Class::Unknown => policy.unknown != UnknownOutcome::DeadLetter,
         Class::Permanent | Class::Poison => false,
     };
     if !worth_repeating {
         return Step::DeadLetter(verdict.reason.clone());
     }
-    let Some((tier, wait)) = rung(&policy.ladder, attempt, retry_after) else {
+    schedule(policy, rung(policy, failure, attempt), now, deadline_at)
+}
+
+/// Where a record goes whose endpoint has not decided yet: to the first tier, until the deadline.
+pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timestamp>) -> Step {
+    schedule(policy, policy.ladder.tiers().next(), now, deadline_at)
+}
+
+/// The most attempts of a record that goes on failing like this.
+pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
+    policy.ladder.attempts_with(tiers_for(policy, failure).count())
+}
+
+/// The ladder of the rule that matched.
+fn tiers_for<'a>(
+    policy: &'a Policy,
+    failure: &Classified,
+) -> impl Iterator<Item = (TierIndex, Duration)> + 'a {
+    let own = failure.rule.and_then(|rule| policy.failure.rules.get(rule)?.tiers.as_ref());
+    policy.ladder.tiers().filter(move |(tier, _)| own.is_none_or(|own| own.contains(tier)))
+}
+
+fn schedule(
+    policy: &Policy,
+    rung: Option<(TierIndex, Duration)>,
+    now: Timestamp,
+    deadline_at: Option<Timestamp>,
+) -> Step {
+    let Some((tier, wait)) = rung else {
         return Step::DeadLetter(Reason::Exhausted);
     };
     let latest_end = now.plus(wait).plus(policy.handler_timeout);
@@ -97,16 +125,16 @@ pub fn after_attempt(
 }
 
 /// The tier after failed attempt `attempt`, with the whole wait; `None` when the ladder has no further step.
-fn rung(ladder: &Ladder, attempt: u32, retry_after: Option<Duration>) -> Option<(TierIndex, Duration)> {
-    if attempt >= ladder.most_attempts() {
+fn rung(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierIndex, Duration)> {
+    if attempt >= most_attempts(policy, failure) {
         return None;
     }
-    if let Some(asked) = retry_after {
-        let fitting = ladder.tiers().find(|(_, delay)| *delay >= asked);
-        return fitting.or_else(|| ladder.tiers().next_back().map(|(tier, _)| (tier, asked)));
+    let tiers = || tiers_for(policy, failure);
+    if let Some(asked) = failure.retry_after {
+        let fitting = tiers().find(|(_, delay)| *delay >= asked);
+        return fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)));
     }
-    let place = usize::try_from(attempt.saturating_sub(1)).unwrap_or(usize::MAX);
-    ladder.tiers().nth(place).or_else(|| ladder.tiers().next_back())
+    tiers().take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX)).last()
 }
 
 /// The tier that a record hops to which must still wait for `remaining`: the longest whose delay fits, else the

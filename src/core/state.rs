@@ -10,11 +10,13 @@ pub use applied::{Applied, applied_key};
 pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
 pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
 pub use keys::{HeldEntry, Keys};
+pub use pause::{PAUSE_KEY, Pause};
 
 mod applied;
 mod blockers;
 mod held;
 mod keys;
+mod pause;
 
 use crate::core::position::{Founding, Offset, TopicId, TopicName};
 use crate::core::time::Timestamp;
@@ -62,6 +64,8 @@ pub enum StateEntry<'a> {
     },
     /// The clock of the task.
     Clock(Option<TaskClock>),
+    /// That an operator has paused the task; `None` once it is resumed.
+    Pause(Option<Pause>),
     /// Of a kind that this version does not know.
     Unknown,
 }
@@ -192,6 +196,7 @@ impl<'a> StateEntry<'a> {
                 Ok(Self::Clock(present(value, TaskClock::read, bad)?))
             }
             CLOCK => Err(BadStateEntry::Key),
+            _ if key == Some(PAUSE_KEY) => Ok(Self::Pause(value.map(Pause::read))),
             _ => Ok(Self::Unknown),
         }
     }

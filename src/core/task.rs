@@ -7,14 +7,17 @@ use hashbrown::HashMap;
 
 use crate::core::clock::Clock;
 use crate::core::closed::{self, Place};
+use crate::core::custody::Tenure;
+use crate::core::envelope::DeliveryId;
 use crate::core::event::{Part, Target};
 use crate::core::forgetting::Forgetting;
 use crate::core::guard::{Entry, KeyHash, KeyHasher, VersionTable};
 use crate::core::held::Held;
-use crate::core::lane::{Effect, LaneState, Presence, Settled};
-use crate::core::policy::{Guard, OrderPolicy};
+use crate::core::lane::{Effect, LaneState, Pending, Presence, Settled, Stage};
+use crate::core::limits::ByShare;
+use crate::core::policy::{Guard, OrderPolicy, Policy};
 use crate::core::position::{Epoch, Founding, Lane, OffsetRange, Sequence, TierIndex, TopicId};
-use crate::core::state::Keys;
+use crate::core::state::{Keys, Pause};
 use crate::core::time::Monotonic;
 
 /// How far a task has come.
@@ -237,7 +240,7 @@ pub(crate) struct Task {
     hasher: KeyHasher,
     /// The versions of its keys, where the pipeline has a guard.
     pub(crate) guarded: Option<Box<Guarded>>,
-    /// Records that a handler has, or that wait for their next execution.
+    /// Records that the handler has.
     pub(crate) running: usize,
     /// Why the records of its source and tiers do not go on.
     pub(crate) block: Option<Block>,
@@ -248,6 +251,17 @@ pub(crate) struct Task {
     pub(crate) notes: Notes,
     /// What a person has to accept before anything but the control lane is read.
     pub(crate) stale: Option<Stale>,
+    /// Records that have the turn of their key and wait for a call.
+    pub(crate) at_gate: ByShare<VecDeque<DeliveryId>>,
+    pub(crate) tenure: Tenure,
+    /// Who has paused it, as far as its requests are read.
+    pub(crate) pause: Option<Pause>,
+    /// Whether it is paused as far as they are committed.
+    pub(crate) pause_is_noted: bool,
+    /// Requests from before it was taken over are still to be read: one may be a pause.
+    pub(crate) catches_up: bool,
+    /// Successes that this owner has committed.
+    pub(crate) completed: u64,
 }
 
 impl Task {
@@ -267,6 +281,12 @@ impl Task {
             topics: Vec::new(),
             notes: Notes::default(),
             stale: None,
+            at_gate: ByShare::default(),
+            tenure: Tenure::default(),
+            pause: None,
+            pause_is_noted: false,
+            catches_up: false,
+            completed: 0,
         }
     }
 
@@ -280,6 +300,17 @@ impl Task {
 
     pub(crate) fn lane(&mut self, lane: Lane) -> Option<&mut LaneState> {
         self.lanes.get_mut(lane.index())
+    }
+
+    /// How far a record of the window has come.
+    pub(crate) fn stage(&mut self, id: DeliveryId) -> Option<&mut Stage> {
+        Some(&mut self.lane(id.lane)?.entry(id.offset)?.stage)
+    }
+
+    /// A record of the window that waits for a call.
+    pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&Pending> {
+        let lane = self.lanes.get(id.lane.index())?;
+        lane.window.get(lane.place_behind(id.offset).checked_sub(1)?)?.stage.waiting()
     }
 
     /// The lanes with their names.
@@ -308,14 +339,32 @@ impl Task {
 
     /// Whether records of a lane may be taken on.
     pub(crate) fn processes(&self, lane: Lane) -> bool {
-        let open = self.stale.is_none() || lane == Lane::Control;
+        let open = self.stale.is_none() && self.pause.is_none() && !self.catches_up || lane == Lane::Control;
         // There is room again once what is held is released, which waits for nothing behind the source.
-        let full =
-            lane == Lane::Source && self.guarded.as_ref().is_some_and(|guarded| guarded.stops_source());
+        let full = lane == Lane::Source && self.is_full();
         self.phase == Phase::Running && self.block_of(Part::of(lane)).is_none() && open && !full
     }
 
-    /// Whether a handler may be called once more for a record that is already admitted.
+    /// Whether its source is read no further until held records are released.
+    pub(crate) fn is_full(&self) -> bool {
+        self.guarded.as_ref().is_some_and(|guarded| guarded.stops_source())
+    }
+
+    /// Whether a lane that is processed has room for one more record now.
+    pub(crate) fn admits(&self, lane: Lane, policy: &Policy) -> bool {
+        // Each try of a transaction that is aborted would make room for another window.
+        let is_known =
+            |state: &LaneState| policy.most_in_doubt().is_none_or(|most| state.window.len() < most);
+        self.lanes.get(lane.index()).is_some_and(|state| state.at_gate == 0 && is_known(state))
+            && self.room(lane, policy.flow.window) > 0
+    }
+
+    /// Whether records that are admitted may go to the handler.
+    pub(crate) fn calls(&self) -> bool {
+        self.executes() && self.pause.is_none()
+    }
+
+    /// Whether records that are admitted go on, now or after a pause.
     pub(crate) fn executes(&self) -> bool {
         self.phase == Phase::Running
     }

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use futures_util::future::BoxFuture;
 
 use crate::core::event::Delivery;
-use crate::core::outcome::Outcome;
+use crate::core::outcome::{Cause, Failure, Finding, Outcome};
 
 mod build;
 mod http;
@@ -53,6 +53,12 @@ pub use registry::Handlers;
 pub trait Handler: Send + Sync + 'static {
     /// Does the work of one execution.
     fn handle(&self, delivery: Delivery) -> impl Future<Output = Outcome> + Send;
+
+    /// Says whether the work of a record was done. Called only where the topology has `verify`; by default it cannot tell.
+    fn verify(&self, _delivery: Delivery) -> impl Future<Output = Finding> + Send {
+        let detail = "this handler cannot tell whether work was done".to_owned();
+        std::future::ready(Finding::NoAnswer(Failure { cause: Cause::NotSent, detail, retry_after: None }))
+    }
 }
 
 /// A handler of any type, shared between threads.
@@ -75,14 +81,24 @@ impl AnyHandler {
     pub fn handle(&self, delivery: Delivery) -> BoxFuture<'static, Outcome> {
         Arc::clone(&self.0).handle(delivery)
     }
+
+    /// Says whether the work of a record was done.
+    pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, Finding> {
+        Arc::clone(&self.0).verify(delivery)
+    }
 }
 
 trait Erased: Send + Sync {
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome>;
+    fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Finding>;
 }
 
 impl<H: Handler> Erased for H {
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome> {
         Box::pin(async move { Handler::handle(&*self, delivery).await })
+    }
+
+    fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Finding> {
+        Box::pin(async move { Handler::verify(&*self, delivery).await })
     }
 }

@@ -76,6 +76,10 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
                 recommit: Duration::from_secs(3600),
                 twins: Twins::Fences,
             },
+            concurrency: None,
+            failure: Default::default(),
+            limits: Default::default(),
+            due: None,
         },
         tiers: delays
             .iter()

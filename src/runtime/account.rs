@@ -333,6 +333,10 @@ impl Account {
             | Report::HeldLost { .. }
             | Report::Answered { .. }
             | Report::Forgotten { .. }
+            | Report::Breaker(_)
+            | Report::Pause { .. }
+            | Report::Trial { .. }
+            | Report::TrialOver { .. }
             | Report::Settled(_)
             | Report::Broken(_) => {}
         }

@@ -68,6 +68,18 @@ impl Deliveries {
         None
     }
 
+    /// Begins one verification.
+    pub(super) fn verify(&mut self, delivery: Delivery) {
+        let (id, notes) = (delivery.id, self.notes.clone());
+        let work = self.handler.verify(delivery);
+        let task = self.runtime.spawn(async move {
+            let _abort = AbortOnPanic;
+            // A worker that is gone waits for no answer.
+            let _ = notes.send(Note::Verified(id, work.await));
+        });
+        self.running.insert(id, task.abort_handle());
+    }
+
     /// One has ended by itself.
     pub(super) fn ended(&mut self, id: DeliveryId) {
         self.running.remove(&id);

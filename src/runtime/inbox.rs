@@ -7,7 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::core::envelope::DeliveryId;
-use crate::core::outcome::Outcome;
+use crate::core::outcome::{Finding, Outcome};
 use crate::kafka::lookup::Found;
 use crate::kafka::reader::{LaneId, Wake};
 use crate::kafka::transaction::Answer;
@@ -19,6 +19,8 @@ pub(crate) enum Note {
     Wake,
     /// A handler that was not ready at once has ended.
     Handled(DeliveryId, Outcome),
+    /// A verification has ended.
+    Verified(DeliveryId, Finding),
     /// From the transactor.
     Transactor(Answer),
     /// From the lookup.

@@ -27,6 +27,7 @@ mod inbox;
 mod panic;
 mod patience;
 mod reading;
+mod seat;
 mod shutdown;
 mod worker;
 mod writer;

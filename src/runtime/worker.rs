@@ -27,6 +27,7 @@ use crate::runtime::deliveries::Deliveries;
 use crate::runtime::inbox::{Inbox, Note, Wakes};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::reading::{Met, Reading};
+use crate::runtime::seat::Seat;
 
 mod carry;
 mod group;
@@ -84,6 +85,7 @@ pub(crate) struct Worker {
     processor: Processor,
     due: VecDeque<Event>,
     deliveries: Deliveries,
+    seat: Seat,
     lookup: Lookup,
     /// Where the pipeline holds records.
     recaller: Option<Recaller>,
@@ -152,6 +154,9 @@ impl Worker {
             if let Step::Stop(reason) = self.settle()? {
                 return Ok(reason);
             }
+            if let Some(floor) = self.seat.ask(self.processor.stance(), self.clock.now().mono) {
+                self.due.push_front(Event::Floor(floor));
+            }
             match self.inbox.recv_timeout(self.patience()) {
                 Ok(note) => {
                     self.take(note)?;
@@ -205,6 +210,10 @@ impl Worker {
             Note::Handled(delivery, outcome) => {
                 self.deliveries.ended(delivery);
                 self.due.push_back(Event::Handled { delivery, outcome });
+            }
+            Note::Verified(delivery, finding) => {
+                self.deliveries.ended(delivery);
+                self.due.push_back(Event::Verified { delivery, finding });
             }
             Note::Transactor(Answer::Transacted { transaction, result }) => {
                 fail_point!(ResultArrived);

@@ -90,6 +90,9 @@ fn reason(reading: &Reading<'_>, field: &Field<'_>) -> Read<ReasonName> {
         Ok(
             Reason::Exhausted
             | Reason::Deadline
+            | Reason::Expired
+            | Reason::Lethal
+            | Reason::Pending
             | Reason::NoOperationId
             | Reason::NoKey
             | Reason::NoVersion

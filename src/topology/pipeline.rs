@@ -101,6 +101,10 @@ pub(crate) fn read(
             deadline: retry.deadline?,
             unknown: retry.unknown,
             handler_timeout,
+            concurrency: None,
+            failure: Default::default(),
+            limits: Default::default(),
+            due: None,
             flow,
         };
         Ok(Pipeline {

@@ -103,6 +103,10 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
             recommit: DAY,
             twins: Twins::Fences,
         },
+        concurrency: None,
+        failure: Default::default(),
+        limits: Default::default(),
+        due: None,
     }
 }
 

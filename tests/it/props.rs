@@ -9,7 +9,8 @@ use proptest::option;
 use proptest::prelude::*;
 
 use redrive::core::class::{Class, Reason};
-use redrive::core::control::{self, Answer, Reply};
+use redrive::core::classify::Classified;
+use redrive::core::control::{self, Answer, Reply, Trace};
 use redrive::core::envelope::{Envelope, FirstFailure, LastFailure, Life};
 use redrive::core::headers::{
     self, LONGEST_DETAIL, PREFIX, cut_detail, from_source, of_waiting, read_waiting,
@@ -96,6 +97,7 @@ fn life() -> impl Strategy<Value = Life> {
                 detail: cut_detail(detail),
             }),
             history,
+            in_doubt: false,
         }
     })
 }
@@ -145,6 +147,10 @@ fn policy(ladder: Ladder) -> Policy {
             recommit: DAY,
             twins: Twins::Fences,
         },
+        concurrency: None,
+        failure: Default::default(),
+        limits: Default::default(),
+        due: None,
     }
 }
 
@@ -233,7 +239,7 @@ proptest! {
             let read = Answer::read(&Answer::key(&id), Some(&answer.to_bytes()));
             prop_assert_eq!(read, Some((id, Ok(answer.clone()))));
         }
-        let audit = Reply { head, place: origin(), answer }.audit("orders");
+        let audit = Reply { head, place: origin(), answer, trace: Trace::Audit}.audit("orders");
         let line: serde_json::Value = serde_json::from_slice(&audit).unwrap();
         prop_assert!(line["by"].is_string() || line["result"] == "refused");
         prop_assert!(audit.len() < 8_000);
@@ -320,7 +326,7 @@ proptest! {
         let verdict = Verdict { class: Class::Transient, reason: Reason::Connect };
         for (attempt, wait) in (1..).zip(waits) {
             let asked = wait.map(Duration::from_millis);
-            match after_attempt(&policy, &verdict, asked, attempt, Timestamp::from_millis(NOW), None) {
+            match after_attempt(&policy, &Classified { verdict: verdict.clone(), rule: None, retry_after: asked }, attempt, Timestamp::from_millis(NOW), None) {
                 Step::Tier { tier, wait } => {
                     prop_assert!(attempt < most);
                     prop_assert!(wait >= policy.ladder.delay(tier).unwrap(), "due before its lane is");
@@ -358,8 +364,7 @@ proptest! {
             writer: WriterId(writer),
             founding: Founding(partitions),
             topic: topic.map(TopicId),
-            going: if stale { Going::Stale } else { Going::On },
-        };
+            going: if stale { Going::Stale } else { Going::On }, paused: false, custody: Default::default()};
         prop_assert_eq!(format!("{mark}{more}").parse::<CommitMark>().unwrap(), mark);
     }
 }

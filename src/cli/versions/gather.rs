@@ -131,7 +131,12 @@ impl Gathered {
                 of_key.blocked_since = blockers.is_some().then_some(logged.at);
                 of_key.blockers = blockers.unwrap_or_default();
             }
-            Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Unknown) => {}
+            Ok(
+                StateEntry::Position { .. }
+                | StateEntry::Clock(_)
+                | StateEntry::Pause(_)
+                | StateEntry::Unknown,
+            ) => {}
             Err(bad) => {
                 of_key.forget(&bad);
                 of_key.unreadable.insert(entry_key.to_vec(), bad.to_string());
@@ -154,7 +159,9 @@ pub(super) fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Op
             | BadStateEntry::Held { key, .. }
             | BadStateEntry::Blockers { key, .. },
         ) => Some(key),
-        Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Unknown)
+        Ok(
+            StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_) | StateEntry::Unknown,
+        )
         | Err(BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. }) => None,
     }
 }

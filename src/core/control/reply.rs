@@ -5,6 +5,7 @@ use serde_json::json;
 
 use super::{Answer, Head};
 use crate::core::position::Origin;
+use crate::core::state::Pause;
 
 /// What became of one record of the control lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -15,12 +16,25 @@ pub struct Reply {
     pub place: Origin,
     /// The answer; written where the request has an id.
     pub answer: Answer,
+    /// What is written beside the answer.
+    pub trace: Trace,
+}
+
+/// What a request leaves behind beside its answer.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Trace {
+    /// Nothing: it only asked.
+    None,
+    /// Its line in the audit.
+    Audit,
+    /// That line, and whether its task is paused from now on.
+    Pause(Option<Pause>),
 }
 
 impl Reply {
     /// Its line in the audit: JSON.
     pub fn audit(&self, pipeline: &str) -> Bytes {
-        let Self { head, place, answer } = self;
+        let Self { head, place, answer, .. } = self;
         let line = json!({
             "version": 1,
             "at": answer.at.as_millis(),

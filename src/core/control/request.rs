@@ -84,6 +84,12 @@ impl FromStr for RequestId {
 /// What an operator can ask of the owner of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
+    /// To call the handler no more until it is resumed.
+    Pause,
+    /// To go on after a pause, and to close the breaker of its worker.
+    Resume,
+    /// To tell how it is, as a [`super::TaskStatus`].
+    Status,
     /// To go on though these records may be handled once more.
     AcceptRepeats(Vec<OffsetRange>),
     /// That the versions of a key up to this one count as applied.
@@ -99,6 +105,9 @@ impl Command {
     /// Its word in requests, answers and audits.
     pub const fn word(&self) -> &'static str {
         match self {
+            Self::Pause => "pause",
+            Self::Resume => "resume",
+            Self::Status => "status",
             Self::AcceptRepeats(_) => "accept-repeats",
             Self::SkipVersions { .. } => "skip-versions",
         }
@@ -106,6 +115,7 @@ impl Command {
 
     fn arguments(&self) -> Value {
         match self {
+            Self::Pause | Self::Resume | Self::Status => json!({}),
             Self::AcceptRepeats(ranges) => {
                 json!({ "ranges": ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>() })
             }
@@ -116,6 +126,9 @@ impl Command {
     fn read(word: &str, arguments: &Value) -> Result<Self, Refusal> {
         let bad = |why: String| Refusal::BadArguments { command: word.to_owned(), why };
         match word {
+            "pause" => Ok(Self::Pause),
+            "resume" => Ok(Self::Resume),
+            "status" => Ok(Self::Status),
             "accept-repeats" => {
                 let ranges = arguments.get("ranges").and_then(Value::as_array);
                 let ranges = ranges.filter(|ranges| !ranges.is_empty());
@@ -143,6 +156,7 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.word())?;
         match self {
+            Self::Pause | Self::Resume | Self::Status => Ok(()),
             Self::AcceptRepeats(ranges) => ranges.iter().try_for_each(|range| write!(f, " {range}")),
             Self::SkipVersions { key, to } => write!(f, " `{}` to {to}", key.escape_ascii()),
         }

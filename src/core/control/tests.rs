@@ -159,7 +159,7 @@ fn junk_on_the_lane_is_no_request_and_is_told_in_few_bytes() {
         let place = Origin { topic: TopicName::new("c"), partition: Partition(0), offset: Offset(17) };
         let answer = Answer::new(command.map(|_| String::new()), Timestamp::from_millis(0), WriterId(1));
         assert_eq!(answer.compliance, Compliance::Refused);
-        let audit = Reply { head, place, answer }.audit("orders");
+        let audit = Reply { head, place, answer, trace: Trace::Audit }.audit("orders");
         assert!(audit.len() < 8_000, "{} bytes", audit.len());
         let line: serde_json::Value = serde_json::from_slice(&audit).unwrap();
         assert_eq!((&line["result"], &line["asked-in"]), (&"refused".into(), &"c/0/17".into()));

@@ -1,8 +1,11 @@
 //! What people are to see of a worker: tasks that stop and go on, fates, its end.
 
+use crate::core::breaker::BreakerState;
 use crate::core::control::Reply;
+use crate::core::custody::Charge;
 use crate::core::event::{Part, Target};
 use crate::core::position::{Lane, OffsetRange, Origin, Partition};
+use crate::core::state::Pause;
 
 /// A change that people must see.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -70,6 +73,29 @@ pub enum Report {
         partition: Partition,
         /// How many.
         keys: usize,
+    },
+    /// The breaker of the worker is in another state.
+    Breaker(BreakerState),
+    /// A task is paused, or resumed.
+    Pause {
+        /// The task.
+        partition: Partition,
+        /// By whom; `None` where it is resumed.
+        pause: Option<Pause>,
+    },
+    /// A task has reached `crash-limit`: its records are handled one at a time.
+    Trial {
+        /// The task.
+        partition: Partition,
+        /// How often it was started without progress.
+        starts: u32,
+        /// What stands against one of them.
+        charge: Option<Charge>,
+    },
+    /// They are handled side by side again.
+    TrialOver {
+        /// The task.
+        partition: Partition,
     },
     /// A request got its answer, committed.
     Answered {

@@ -70,12 +70,33 @@ pub fn read_waiting(record: &Record, longest: Duration) -> Result<Waiting, BadCo
     let due = control.required(&name::DUE, time)?;
     let latest = match envelope.life.executions {
         0 => envelope.origin_timestamp.max(record.timestamp).plus(LONGEST_WAIT),
-        _ => record.timestamp.plus(longest).plus(DUE_SLACK),
+        _ => {
+            // The topology's deadline may have been shortened since the record got its own.
+            let own = envelope.life.deadline_at.map(|at| at.since(record.timestamp).min(LONGEST_WAIT));
+            record.timestamp.plus(longest.max(own.unwrap_or_default())).plus(DUE_SLACK)
+        }
     };
     if due > latest {
         return Err(BadControlHeader { name: name::DUE, problem: Problem::OutOfBounds });
     }
     Ok(Waiting { envelope, due })
+}
+
+/// When a source record asks to be first handled, by the last header of this name: milliseconds since 1970, or RFC 3339.
+///
+/// # Errors
+/// Where that is no time, or more than 366 days from `now`.
+pub fn due_of(
+    headers: &[Header],
+    name: &HeaderName,
+    now: Timestamp,
+) -> Result<Option<Timestamp>, BadControlHeader> {
+    let bad = |problem| BadControlHeader { name: name.clone(), problem };
+    let header = headers.iter().rev().find(|header| header.name == *name);
+    let Some(value) = header.and_then(|header| header.value.as_ref()) else { return Ok(None) };
+    let due =
+        time(value).or_else(|| Timestamp::from_rfc3339(value)).ok_or_else(|| bad(Problem::Malformed))?;
+    if due.since(now) > LONGEST_WAIT { Err(bad(Problem::OutOfBounds)) } else { Ok(Some(due)) }
 }
 
 /// Reads a record that is held: as one of a tier, but for when it is due.
@@ -120,7 +141,8 @@ pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
 fn life(control: &Control<'_>, attempt: u32, executions: u32) -> Result<Life, BadControlHeader> {
     let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
     let history: History = control.optional(&name::HISTORY, parsed)?.unwrap_or_default();
-    let mut life = Life { attempt, executions, history, ..Life::default() };
+    let in_doubt = control.optional(&name::IN_DOUBT, parsed)?.unwrap_or_default();
+    let mut life = Life { attempt, executions, history, in_doubt, ..Life::default() };
     if executions == 0 {
         return Ok(life);
     }

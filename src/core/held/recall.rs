@@ -20,6 +20,11 @@ pub(super) struct Recall {
 }
 
 impl Held {
+    /// Whether no record is about to be released.
+    pub(crate) fn rests(&self) -> bool {
+        self.ready.is_empty() && self.recall.wanted.is_empty() && self.recall.asked.is_empty()
+    }
+
     /// The entries to read now, rising: those that are wanted, then those behind them key by key in turn, up to `bytes` and one at
     /// least. None while others are being read.
     pub(crate) fn recall(&mut self, bytes: usize) -> Vec<Offset> {

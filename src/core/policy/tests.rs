@@ -24,6 +24,10 @@ pub(crate) fn policy(tiers: &[u64]) -> Policy {
         deadline: Duration::from_secs(24 * 60 * 60),
         unknown: UnknownOutcome::DeadLetter,
         handler_timeout: Duration::ZERO,
+        concurrency: None,
+        failure: Default::default(),
+        limits: Default::default(),
+        due: None,
         flow: Flow {
             window: 16,
             commit_interval: Duration::from_millis(50),

@@ -2,6 +2,7 @@
 
 use super::Processor;
 use super::commit::OpenTask;
+use crate::core::class::Reason;
 use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::invariant::InvariantId;
 use crate::core::lane::Disposition;
@@ -73,7 +74,9 @@ impl Processor {
     pub(super) fn check_attempts(&mut self, id: DeliveryId, envelope: &Envelope, fate: &Disposition) {
         let most = self.policy.ladder.most_attempts();
         let attempt = envelope.life.attempt;
-        if matches!(fate, Disposition::Retry { .. }) && attempt >= most {
+        if matches!(fate, Disposition::Retry { verdict, .. } if verdict.reason != Reason::Pending)
+            && attempt >= most
+        {
             let DeliveryId { partition, lane, offset, .. } = id;
             let detail = format!(
                 "{lane:?} of task {partition}: {offset} is tried again after attempt {attempt} of {most}"

@@ -15,6 +15,7 @@ use super::take_back::Alone;
 use super::twin::Fence;
 use super::write::write_of;
 use super::{Mode, Processor};
+use crate::core::custody::Claim;
 use crate::core::envelope::DeliveryId;
 use crate::core::event::{
     AbortCause, Action, Fate, FateKind, Part, Report, StopReason, Target, TaskCommit, Transaction,
@@ -22,7 +23,7 @@ use crate::core::event::{
 };
 use crate::core::invariant::InvariantId;
 use crate::core::lane::{Disposition, Presence, Settled, Stage};
-use crate::core::position::{CommitMark, Epoch, Lane, Offset, Partition, Sequence};
+use crate::core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use crate::core::task::{Phase, Stale, Task};
 use crate::core::time::{Monotonic, Now};
 
@@ -44,7 +45,9 @@ pub(super) struct Open {
 pub(super) struct OpenTask {
     pub(super) partition: Partition,
     pub(super) epoch: Epoch,
-    sequence: Sequence,
+    mark: CommitMark,
+    /// Whether that mark says that this owner calls the handler.
+    claims: bool,
     pub(super) offsets: Vec<(Lane, Offset)>,
     /// How many records of each lane are in it, by [`Lane::index`].
     pub(super) counts: Vec<usize>,
@@ -80,6 +83,11 @@ impl Open {
         self.tasks.iter().any(|task| task.partition == partition && task.epoch == epoch)
     }
 
+    /// Whether its mark of a task names a suspect.
+    pub(super) fn names_suspect(&self, partition: Partition) -> bool {
+        self.tasks.iter().any(|task| task.partition == partition && task.mark.custody.suspect.is_some())
+    }
+
     /// The group has taken a task.
     pub(super) fn lose(&mut self, partition: Partition, epoch: Epoch) {
         let of = |task: &&mut OpenTask| task.partition == partition && task.epoch == epoch;
@@ -98,6 +106,10 @@ impl Processor {
         if let Some(purpose) = self.purpose(now.mono) {
             self.transact(&purpose, now);
         }
+        // Where all that is left stands behind a suspect, none was formed.
+        if self.open.is_none() && self.searches() {
+            self.transact(&Purpose::Search, now);
+        }
     }
 
     fn purpose(&self, now: Monotonic) -> Option<Purpose> {
@@ -110,7 +122,7 @@ impl Processor {
         let everything = !(pace.wanted.is_empty() && pace.hinted.is_empty())
             || pace.ready >= MOST_RECORDS
             || (pace.ready > 0
-                && (self.running == 0 || searches || self.giving_back() || self.oldest_is_due(now)));
+                && (self.is_idle() || searches || self.giving_back() || self.oldest_is_due(now)));
         if searches && (self.search.is_next() || !everything) {
             return Some(Purpose::Search);
         }
@@ -178,7 +190,7 @@ impl Processor {
             let corrects = corrections(task);
             let hinted = self.pace.hinted.remove(&partition) && !self.pace.wanted.contains(&partition);
             let writes = takes || clock || forgets(task) || corrects > 0 || !notes.is_empty();
-            if hinted && !writes && probe.is_none() && !task.has_passed() {
+            if hinted && !writes && probe.is_none() && !task.has_passed() && !self.owes_a_mark(task) {
                 continue;
             }
             let accepts = accepts(task, &counts);
@@ -187,11 +199,11 @@ impl Processor {
             // Those of what was held are no offsets of a topic.
             let of_topics = offsets.iter().copied().filter(|(lane, _)| *lane != Lane::Held).collect();
             commits.push(TaskCommit { partition, epoch: task.epoch, offsets: of_topics, mark, topics });
-            let (epoch, sequence) = (task.epoch, task.sequence);
             open.tasks.push(OpenTask {
                 partition,
-                epoch,
-                sequence,
+                epoch: task.epoch,
+                mark,
+                claims: task.tenure.claim == Claim::Wanted,
                 offsets,
                 counts,
                 carries,
@@ -339,7 +351,7 @@ impl Processor {
         let ours = |task: &OpenTask| {
             let mark =
                 marks.iter().find(|(partition, _)| *partition == task.partition).and_then(|(_, mark)| *mark);
-            mark.is_some_and(|mark| mark.writer == self.writer && mark.sequence >= task.sequence)
+            mark.is_some_and(|mark| mark.writer == self.writer && mark.sequence >= task.mark.sequence)
         };
         let committed: BTreeSet<Partition> =
             open.tasks.iter().filter(|task| ours(task)).map(|task| task.partition).collect();
@@ -368,7 +380,8 @@ impl Processor {
                 continue;
             };
             breaches.extend(check::prefix(task, &of_task, ended));
-            let OpenTask { offsets, counts, carries, notes, clock, corrects, accepts, .. } = of_task;
+            let OpenTask { offsets, counts, carries, notes, clock, corrects, accepts, mark, claims, .. } =
+                of_task;
             self.touched.insert(partition);
             if ended == Ended::Aborted {
                 task.lanes.iter_mut().for_each(|lane| lane.in_transaction = 0);
@@ -380,6 +393,10 @@ impl Processor {
                 continue;
             }
             written = true;
+            (task.tenure.committed, task.pause_is_noted) = (mark.custody, mark.paused);
+            if claims {
+                task.tenure.claim = Claim::Made;
+            }
             noted(task, &counts, &notes);
             task.notes.due &= notes.is_empty();
             let (mut effects, mut of_keys) = (Vec::new(), Vec::new());
@@ -397,6 +414,7 @@ impl Processor {
                             self.actions.push_back(Action::Report(Report::Answered { partition, reply }));
                         }
                         let kind = FateKind::from(&settled.fate);
+                        task.completed += u64::from(kind == FateKind::Emit);
                         let count = fates.entry((partition, lane, kind)).or_default();
                         *count = count.saturating_add(1);
                         if holds {

@@ -1,30 +1,23 @@
-//! From a record that was read to its fate: the gate, the key, the handler, the route.
+//! From a record that was read to its fate: its lane, the window, the turn of its key.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::time::Duration;
 
 use hashbrown::hash_map::Entry as KeyEntry;
 
 use super::forget::forgets;
-use super::look::{Look, note_failure};
+use super::gate::floods;
+use super::look::Look;
 use super::order::Turn;
 use super::{Processor, Timer};
-use crate::core::class::{Class, ReasonName};
-use crate::core::classify::classify;
 use crate::core::envelope::DeliveryId;
-use crate::core::event::{Action, Delivery, Part};
+use crate::core::event::{Action, Part};
 use crate::core::guard::KeyHash;
 use crate::core::invariant::InvariantId;
 use crate::core::lane::{Disposition, Entry, Form, Pending, Presence, Settled, Stage, Unread};
-use crate::core::outcome::{Failure, Outcome, Output, OutputName, Verdict};
 use crate::core::position::{Epoch, Lane, Partition};
 use crate::core::record::Record;
-use crate::core::route::{self, Next, Step};
 use crate::core::time::{Monotonic, Now};
-
-/// The reason of a dead letter whose handler wrote to an output that the topology does not have.
-const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output");
 
 impl Processor {
     pub(super) fn fetched(&mut self, at: (Partition, Epoch, Lane), records: Vec<Record>, now: Now) {
@@ -72,14 +65,18 @@ impl Processor {
                 self.enter(id, look, release, now);
             }
             self.ask_for_more(partition, lane, now);
+            if lane == Lane::Control {
+                self.catch_up(partition, now);
+            }
         }
+        self.see_to_custody(partition, now);
+        self.line_up(partition);
     }
 
     /// The record at the front of a lane, if it is due and there is room for it.
     fn next_due(&mut self, partition: Partition, lane: Lane, now: Now) -> Option<(Unread, Epoch)> {
-        let window = self.policy.flow.window;
         let task = self.tasks.get_mut(&partition).filter(|task| task.processes(lane))?;
-        if task.room(lane, window) == 0 || forgets(task) {
+        if !task.admits(lane, &self.policy) || forgets(task) {
             return None;
         }
         let epoch = task.epoch;
@@ -167,121 +164,6 @@ impl Processor {
         }
     }
 
-    /// Begins the next execution of a record that is not with the handler.
-    pub(super) fn execute(&mut self, id: DeliveryId, now: Now) {
-        let Some(task) = self.tasks.get_mut(&id.partition).filter(|task| task.executes()) else { return };
-        let Some(entry) = task.lane(id.lane).and_then(|lane| lane.entry(id.offset)) else { return };
-        let mut pending = match std::mem::replace(&mut entry.stage, Stage::Moving) {
-            Stage::Queued(pending) | Stage::Pausing(pending) => pending,
-            other @ (Stage::Running(_) | Stage::Settled(_) | Stage::Moving) => {
-                entry.stage = other;
-                return;
-            }
-        };
-        if pending.envelope.life.first_attempt_at.is_none() {
-            let life = &mut Arc::make_mut(&mut pending.envelope).life;
-            life.first_attempt_at = Some(now.wall);
-            life.deadline_at = Some(now.wall.plus(self.policy.deadline));
-        }
-        pending.began.get_or_insert(now.mono);
-        pending.executions = pending.executions.saturating_add(1);
-        let first = pending.executions == 1;
-        let delivery = Delivery {
-            id,
-            envelope: Arc::clone(&pending.envelope),
-            attempt: pending.envelope.life.attempt.saturating_add(1),
-            execution: pending.executions,
-            due: pending.due,
-            lateness: pending.due.filter(|_| first).map(|due| now.wall.since(due)),
-        };
-        let release = pending.release.filter(|_| first);
-        entry.stage = Stage::Running(pending);
-        task.running = task.running.saturating_add(1);
-        self.running = self.running.saturating_add(1);
-        self.check_due(id, release, now);
-        self.actions.push_back(Action::Handle(Box::new(delivery)));
-    }
-
-    pub(super) fn handled(&mut self, id: DeliveryId, outcome: Outcome, now: Now) {
-        let Some(task) = self.tasks.get_mut(&id.partition).filter(|task| task.epoch == id.epoch) else {
-            return;
-        };
-        let Some(entry) = task.lane(id.lane).and_then(|lane| lane.entry(id.offset)) else { return };
-        let pending = match std::mem::replace(&mut entry.stage, Stage::Moving) {
-            Stage::Running(pending) => pending,
-            other @ (Stage::Queued(_) | Stage::Pausing(_) | Stage::Settled(_) | Stage::Moving) => {
-                entry.stage = other;
-                let detail =
-                    format!("a second answer for {:?} of task {} at {}", id.lane, id.partition, id.offset);
-                self.broken(InvariantId::R1, detail);
-                return;
-            }
-        };
-        task.running = task.running.saturating_sub(1);
-        self.running = self.running.saturating_sub(1);
-        self.touched.insert(id.partition);
-        match self.checked(outcome) {
-            Outcome::Done(outputs) => {
-                self.settle(id, pending, Disposition::Emit(outputs), now);
-            }
-            Outcome::Failed(failure) => self.failed(id, pending, failure, now),
-        }
-    }
-
-    /// A handler's output to nowhere would be lost: its record is a dead letter instead.
-    fn checked(&self, outcome: Outcome) -> Outcome {
-        let Outcome::Done(outputs) = &outcome else { return outcome };
-        let nowhere = |output: &&Output| self.policy.outputs.target(&output.to).is_none();
-        match outputs.iter().find(nowhere).map(|output| &output.to) {
-            None => outcome,
-            Some(OutputName::Main) => {
-                Outcome::failed(Class::Permanent, NO_OUTPUT, "the topology names no `output`")
-            }
-            Some(OutputName::Named(name)) => {
-                let detail = format!("the topology names no `{name}` under `outputs`");
-                Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
-            }
-        }
-    }
-
-    fn failed(&mut self, id: DeliveryId, mut pending: Pending, failure: Failure, now: Now) {
-        let verdict = classify(&failure);
-        let lane = self.word(id.lane);
-        let envelope = Arc::make_mut(&mut pending.envelope);
-        envelope.life.executions = envelope.life.executions.saturating_add(1);
-        note_failure(envelope, &verdict, failure.detail, &lane, now.wall);
-        let deadline_at = envelope.life.deadline_at;
-
-        if let Next::InPlace { at_most } =
-            route::after_execution(&self.policy, verdict.class, pending.executions)
-        {
-            let wait = self.random.up_to(at_most);
-            let spent = pending.began.map(|began| now.mono.since(began)).unwrap_or_default();
-            if route::fits_in_place(&self.policy.in_place, spent, wait, now.wall, deadline_at) {
-                self.pause(id, pending, wait, now);
-                return;
-            }
-        }
-        let envelope = Arc::make_mut(&mut pending.envelope);
-        envelope.life.attempt = envelope.life.attempt.saturating_add(1);
-        let attempt = envelope.life.attempt;
-        let asked = failure.retry_after;
-        let fate = match route::after_attempt(&self.policy, &verdict, asked, attempt, now.wall, deadline_at) {
-            Step::Tier { tier, wait } => Disposition::Retry { tier, due: now.wall.plus(wait), verdict },
-            Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict { class: verdict.class, reason }),
-        };
-        self.settle(id, pending, fate, now);
-    }
-
-    /// Lets a delivery wait for its next execution. It keeps its key.
-    fn pause(&mut self, id: DeliveryId, pending: Pending, wait: Duration, now: Now) {
-        let lane = self.tasks.get_mut(&id.partition).and_then(|task| task.lane(id.lane));
-        if let Some(entry) = lane.and_then(|lane| lane.entry(id.offset)) {
-            entry.stage = Stage::Pausing(pending);
-            self.timers.insert((now.mono.plus(wait), Timer::Execution(id)));
-        }
-    }
-
     /// Decides the fate of a record that had the turn of its key, and lets the next one have it.
     pub(super) fn settle(&mut self, id: DeliveryId, pending: Pending, fate: Disposition, now: Now) {
         let key = pending.key;
@@ -293,7 +175,7 @@ impl Processor {
             let entry =
                 self.tasks.get_mut(&id.partition).and_then(|task| task.lane(id.lane)?.entry(id.offset));
             if let Some(entry) = entry {
-                let again = Pending { began: None, executions: 0, admitted: false, ..pending };
+                let again = Pending { began: None, executions: 0, inquiry: None, admitted: false, ..pending };
                 entry.stage = Stage::Queued(again);
             }
             return match self.take_turn(key, id, now) {
@@ -335,6 +217,9 @@ impl Processor {
     pub(super) fn put(&mut self, id: DeliveryId, pending: Pending, fate: Disposition, now: Now) {
         self.settled = self.settled.saturating_add(1);
         self.check_attempts(id, &pending.envelope, &fate);
+        if floods(&fate) {
+            self.gate.breaker.dead_letter(now.mono);
+        }
         let Some(task) = self.tasks.get(&id.partition) else { return };
         let place = (id.lane, id.offset);
         let effect = self.effect_of(task, &pending, &fate, place);

@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 
 use super::Processor;
 use super::commit::OpenTask;
-use super::write::entry;
+use super::write::{entry, state_entry};
 use crate::core::class::Reason;
 use crate::core::closed::Place;
 use crate::core::envelope::{DeliveryId, Envelope};
@@ -117,16 +117,7 @@ impl Processor {
                 guarded(partition).and_then(|guarded| guarded.held.after(key, settled.into_iter()));
             let Some(blockers) = blockers else { continue };
             let value = (!blockers.is_empty()).then(|| blockers.to_bytes());
-            let key = Some(blockers_key(name));
-            let timestamp = Some(now.wall);
-            writes.push(Write {
-                target: Target::State,
-                partition,
-                timestamp,
-                key,
-                value,
-                headers: Vec::new(),
-            });
+            writes.push(state_entry(partition, blockers_key(name), value, now.wall));
         }
     }
 
@@ -232,7 +223,6 @@ pub(super) fn effect_write(settled: &Settled, effect: &Effect, order: &OrderPoli
 /// The end of the entry of a record that was held and has its fate now.
 pub(super) fn release_write(settled: &Settled, order: &OrderPolicy, now: Timestamp) -> Option<Write> {
     let place = settled.held.filter(|_| settled.fate.holds_at().is_none())?;
-    let key = Some(held_key(order.key_of(&settled.envelope).unwrap_or_default(), place));
-    let (partition, timestamp) = (settled.id.partition, Some(now));
-    Some(Write { target: Target::State, partition, timestamp, key, value: None, headers: Vec::new() })
+    let key = held_key(order.key_of(&settled.envelope).unwrap_or_default(), place);
+    Some(state_entry(settled.id.partition, key, None, now))
 }

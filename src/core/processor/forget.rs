@@ -11,8 +11,9 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::check::Ended;
+use super::write::state_entry;
 use super::{Processor, Timer};
-use crate::core::event::{Action, Report, Target, Write};
+use crate::core::event::{Action, Report, Write};
 use crate::core::forgetting::Forgetting;
 use crate::core::lane::Presence;
 use crate::core::position::{Epoch, Lane, Offset, Partition};
@@ -83,14 +84,13 @@ impl Processor {
 
     /// Adds the tombstones of the chosen keys of a task.
     pub(super) fn write_tombstones(&self, partition: Partition, now: Now, writes: &mut Vec<Write>) {
-        writes.extend(self.tasks.get(&partition).into_iter().flat_map(leaving).map(|name| Write {
-            target: Target::State,
-            partition,
-            timestamp: Some(now.wall),
-            key: Some(applied_key(name)),
-            value: None,
-            headers: Vec::new(),
-        }));
+        writes.extend(
+            self.tasks
+                .get(&partition)
+                .into_iter()
+                .flat_map(leaving)
+                .map(|name| state_entry(partition, applied_key(name), None, now.wall)),
+        );
     }
 
     /// A transaction of a task has ended. Keys whose tombstones were aborted are left to the next sweep.

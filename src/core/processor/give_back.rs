@@ -45,6 +45,7 @@ impl Processor {
         }
         task.phase = Phase::GivingBack { until };
         self.leaving.insert(partition);
+        self.touched.insert(partition);
         task.lanes.iter_mut().for_each(LaneState::drop_unread);
         self.pace.wanted.remove(&partition);
         self.pace.hinted.remove(&partition);
@@ -81,7 +82,8 @@ impl Processor {
                 let in_transaction =
                     self.open.as_ref().is_some_and(|open| open.holds(**partition, task.epoch));
                 // What is blocked cannot be committed: the next owner settles it again.
-                let finished = task.running == 0 && task.ready() == 0 && !owes_a_note(task);
+                let finished =
+                    task.running == 0 && task.ready() == 0 && !owes_a_note(task) && !self.owes_a_mark(task);
                 !in_transaction && (finished || until <= now.mono)
             })
             .map(|(partition, task)| (*partition, task.epoch))
@@ -112,6 +114,11 @@ impl Processor {
             self.running = self.running.saturating_sub(task.running);
             self.pace.wanted.remove(&partition);
             self.search.forget(partition);
+            self.gate.forget(partition);
+            // Its calls, or its suspect, may be what others wait for.
+            if self.gate.has_line() || !self.trials.tasks.is_empty() {
+                self.gate.opens_at = Some(Monotonic::default());
+            }
             self.pace.hinted.remove(&partition);
             self.touched.remove(&partition);
             self.leaving.remove(&partition);

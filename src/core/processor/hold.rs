@@ -27,12 +27,11 @@ impl Processor {
         }
         self.see_to_roll_call(partition, now);
         self.close_gaps(partition, now);
-        let window = self.policy.flow.window;
         loop {
             let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(Lane::Held)) else {
                 return;
             };
-            if task.room(Lane::Held, window) == 0 {
+            if !task.admits(Lane::Held, &self.policy) {
                 return;
             }
             let Some(key) = task.guarded.as_mut().and_then(|guarded| guarded.held.pop_ready()) else {
@@ -64,7 +63,10 @@ impl Processor {
         };
         let Some(next) = guarded.held.next_of(key, counts, next) else { return };
         let (Next::Turn(place) | Next::Follows(place)) = next;
-        let Some((offset, envelope)) = guarded.held.release(key, place) else { return };
+        let Some((offset, mut envelope)) = guarded.held.release(key, place) else { return };
+        if task.tenure.inherited.doubt_held.is_some_and(|before| envelope.origin.offset < before) {
+            Arc::make_mut(&mut envelope).life.in_doubt = true;
+        }
         // There may be more of it.
         guarded.held.look_at(key);
         let dead = guarded.held.get(key).and_then(|of_key| of_key.blockers.dead.clone());
@@ -120,7 +122,8 @@ impl Processor {
     /// Lets the clock of a task run, or stand.
     pub(super) fn set_clock(&mut self, partition: Partition, now: Now) {
         let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let (runs, may_note) = (task.processes(Lane::Held), may_note(task));
+        let (runs, may_note) =
+            (task.processes(Lane::Held) && !self.gate.breaker.state().is_open(), may_note(task));
         if let Some(guarded) = task.guarded.as_deref_mut()
             && guarded.clock.set(runs, now.mono)
         {

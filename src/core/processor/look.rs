@@ -5,8 +5,10 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use super::Processor;
+use super::gate::floods;
 use super::version::{no_key, no_version, version_of};
 use crate::core::class::{Class, Reason};
+use crate::core::classify::classify_undecodable;
 use crate::core::control::Reply;
 use crate::core::decoded::{Decoded, Decoding, Undecodable};
 use crate::core::envelope::{DeliveryId, Envelope, FirstFailure, LastFailure};
@@ -18,6 +20,9 @@ use crate::core::position::{Lane, Origin};
 use crate::core::record::Record;
 use crate::core::route;
 use crate::core::time::{Now, Timestamp};
+
+/// A record that a flood holds back is looked at again this often.
+const LOOK_AGAIN: Duration = Duration::from_secs(1);
 
 /// What becomes of a record when it is first looked at.
 pub(super) enum Look {
@@ -33,6 +38,31 @@ pub(super) enum Look {
 
 impl Processor {
     pub(super) fn look(&mut self, id: DeliveryId, record: Record, now: Now) -> Look {
+        let kept = self.gate.breaker.is_flooded().then(|| record.clone());
+        let mut look = self.look_at(id, record, now);
+        // A dead letter that needs no handler goes as a probe too, and only where no record waits that could succeed.
+        if let (Some(record), Look::Decided { fate, .. }) = (kept, &look)
+            && floods(fate)
+        {
+            if self.gate.has_line() || self.gate.breaker.shut_until(now.mono).is_some() {
+                return Look::Wait { record, remaining: LOOK_AGAIN };
+            }
+            self.gate.breaker.pass(now.mono);
+        }
+        if self.policy.verifies()
+            && let Look::Deliver { envelope, .. } | Look::Decided { envelope, .. } = &mut look
+            && let Some(task) = self.tasks.get(&id.partition)
+            && let Some(lane) = task.lanes.get(id.lane.index())
+        {
+            let life = &mut envelope.life;
+            // The last failure tells of a copy that was written before the topology had `verify`.
+            life.in_doubt |= lane.is_inherited(lane.window.len(), id.offset, task.tenure.inherited.doubt)
+                || life.last_failure.as_ref().is_some_and(|last| last.class == Class::Unknown);
+        }
+        look
+    }
+
+    fn look_at(&mut self, id: DeliveryId, record: Record, now: Now) -> Look {
         let unnamed = record.unnamed_headers;
         let topic = self.policy.topic(id.lane).clone();
         let here = Origin { topic, partition: id.partition, offset: id.offset };
@@ -59,7 +89,7 @@ impl Processor {
         let decoding = record.decoded.take();
         let decoded = decoding.as_deref().and_then(|decoded| decoded.as_ref().ok());
         match headers::from_source(record, decoded, origin, &self.policy.identity) {
-            (envelope, Ok(())) => self.ordered(id, envelope, decoding, None, now),
+            (envelope, Ok(())) => self.scheduled(id, self.ordered(id, envelope, decoding, None, now), now),
             // What cannot be read holds no id either.
             (envelope, Err(_)) if matches!(decoding.as_deref(), Some(Err(_))) => {
                 self.ordered(id, envelope, decoding, None, now)
@@ -67,6 +97,37 @@ impl Processor {
             (envelope, Err(missing)) => {
                 let verdict = Verdict { class: Class::Permanent, reason: Reason::NoOperationId };
                 self.dead(id, envelope, verdict, missing.to_string(), now)
+            }
+        }
+    }
+
+    /// A source record that says when it is due waits in the tiers until then.
+    fn scheduled(&self, id: DeliveryId, look: Look, now: Now) -> Look {
+        let Some(name) = &self.policy.due else { return look };
+        let Look::Deliver { envelope, .. } = look else { return look };
+        match headers::due_of(&envelope.foreign, name, now.wall) {
+            Ok(due) => {
+                let hop = |due: Timestamp| {
+                    Some(Disposition::Hop {
+                        tier: route::hop(&self.policy.ladder, due.since(now.wall))?,
+                        due,
+                    })
+                };
+                match due.filter(|due| *due > now.wall).and_then(hop) {
+                    Some(fate) => Look::Decided { envelope, fate },
+                    None => Look::Deliver { envelope, due: None },
+                }
+            }
+            Err(bad) => {
+                let detail =
+                    format!("{bad}: it takes milliseconds since 1970 or RFC 3339, at most 366 days ahead");
+                self.dead(
+                    id,
+                    envelope,
+                    Verdict { class: Class::Poison, reason: Reason::BadControlHeader },
+                    detail,
+                    now,
+                )
             }
         }
     }
@@ -113,7 +174,7 @@ impl Processor {
             None => None,
             Some(Ok(decoded)) => Some(decoded),
             Some(Err(Undecodable { detail })) => {
-                let verdict = Verdict { class: Class::Poison, reason: Reason::DecodeFailed };
+                let verdict = classify_undecodable(&self.policy.failure.rules).verdict;
                 return self.dead(id, envelope, verdict, detail.clone(), now);
             }
         };

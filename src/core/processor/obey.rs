@@ -7,8 +7,8 @@ use bytes::Bytes;
 
 use super::Processor;
 use super::look::Look;
-use super::write::entry;
-use crate::core::control::{self, Answer, Command, Refusal, Reply};
+use super::write::{entry, state_entry};
+use crate::core::control::{self, Answer, Command, Head, Refusal, Reply, Trace};
 use crate::core::event::{Part, Target, Write};
 use crate::core::guard::Version;
 use crate::core::headers;
@@ -16,6 +16,7 @@ use crate::core::lane::Disposition;
 use crate::core::policy::{Guard, Policy};
 use crate::core::position::{Lane, Offset, Origin, Partition};
 use crate::core::record::Record;
+use crate::core::state::{PAUSE_KEY, Pause};
 use crate::core::time::{Now, Timestamp};
 
 /// What a request has come to that is carried out.
@@ -24,21 +25,22 @@ struct Done {
     words: String,
     /// What counts as applied of a key once it is committed.
     skips: Option<(Bytes, Version)>,
+    trace: Trace,
 }
 
 impl Processor {
     pub(super) fn look_at_request(&mut self, record: Record, place: Origin, now: Now) -> Look {
         let (head, command) = control::read(&record);
-        let done = command.and_then(|command| self.carry_out(place.partition, &command, now));
-        let (result, skips) = match done {
-            Ok(Done { words, skips }) => (Ok(words), skips),
-            Err(refusal) => (Err(refusal), None),
+        let done = command.and_then(|command| self.carry_out(place.partition, &head, &command, now));
+        let (result, skips, trace) = match done {
+            Ok(Done { words, skips, trace }) => (Ok(words), skips, trace),
+            Err(refusal) => (Err(refusal), None, Trace::Audit),
         };
         let answer = Answer::new(result, now.wall, self.writer);
         // Of the record itself nothing is written.
         let spent = Record { key: None, value: None, headers: Vec::new(), ..record };
         let mut envelope = headers::lenient(spent, place.clone());
-        let reply = Box::new(Reply { head, place, answer });
+        let reply = Box::new(Reply { head, place, answer, trace });
         let Some((key, to)) = skips else {
             return Look::Decided { envelope, fate: Disposition::Obeyed(reply) };
         };
@@ -50,14 +52,46 @@ impl Processor {
     }
 
     /// Does what is asked, and says in words what was done.
-    fn carry_out(&mut self, partition: Partition, command: &Command, now: Now) -> Result<Done, Refusal> {
+    fn carry_out(
+        &mut self,
+        partition: Partition,
+        head: &Head,
+        command: &Command,
+        now: Now,
+    ) -> Result<Done, Refusal> {
         match command {
+            Command::Pause => {
+                let pause = Some(Pause { by: head.by.clone(), at: head.at, ticket: head.ticket.clone() });
+                self.set_pause(partition, pause.clone(), now);
+                Ok(Done {
+                    words: format!("task `{partition}` is paused"),
+                    skips: None,
+                    trace: Trace::Pause(pause),
+                })
+            }
+            Command::Resume => {
+                self.set_pause(partition, None, now);
+                self.gate.breaker.reset(now.mono);
+                Ok(Done {
+                    words: format!("task `{partition}` is resumed"),
+                    skips: None,
+                    trace: Trace::Pause(None),
+                })
+            }
+            Command::Status => {
+                let words = self.task_status(partition, now).map(|status| status.to_words());
+                Ok(Done { words: words.unwrap_or_default(), skips: None, trace: Trace::None })
+            }
             Command::AcceptRepeats(ranges) => match self.accept_repeats(partition, ranges, now) {
-                Ok(()) => Ok(Done { words: format!("task `{partition}` goes on"), skips: None }),
+                Ok(()) => Ok(Done {
+                    words: format!("task `{partition}` goes on"),
+                    skips: None,
+                    trace: Trace::Audit,
+                }),
                 Err(why) => Err(Refusal::Declined { why: why.to_string() }),
             },
             Command::SkipVersions { key, to } => match self.skip_versions(partition, key, *to) {
-                Ok(words) => Ok(Done { words, skips: Some((key.clone(), *to)) }),
+                Ok(words) => Ok(Done { words, skips: Some((key.clone(), *to)), trace: Trace::Audit }),
                 Err(why) => Err(Refusal::Declined { why }),
             },
         }
@@ -74,7 +108,10 @@ impl Processor {
         let known = task.and_then(|task| Some((task.hash(key), task.guarded.as_deref()?)));
         let (key, guarded) = known.ok_or_else(|| format!("task `{partition}` does not know its keys"))?;
         let (newest, follows) = guarded.newest(key, (Lane::Control, Offset(i64::MAX)));
-        if follows.is_some() && task.is_some_and(|task| task.block_of(Part::Records).is_some()) {
+        if task
+            .zip(follows)
+            .is_some_and(|(task, follows)| task.block_of(Part::Records).is_some() || !task.is_whole(follows))
+        {
             // It would wait for that, and all requests behind it.
             return Err(format!(
                 "task `{partition}` is blocked with a record of this key: ask again once it goes on"
@@ -109,5 +146,15 @@ pub(super) fn writes_of(
     if let Some(id) = &reply.head.id {
         writes.push(write(Target::Cases, Some(Answer::key(id)), reply.answer.to_bytes()));
     }
-    writes.push(write(Target::Audit, None, reply.audit(&policy.name)));
+    if reply.trace != Trace::None {
+        writes.push(write(Target::Audit, None, reply.audit(&policy.name)));
+    }
+    if let Trace::Pause(pause) = &reply.trace {
+        writes.push(state_entry(
+            partition,
+            Bytes::from_static(PAUSE_KEY),
+            pause.as_ref().map(Pause::to_bytes),
+            now,
+        ));
+    }
 }

@@ -100,7 +100,7 @@ impl Processor {
         let pace = &self.pace;
         let asked = !(pace.wanted.is_empty() && pace.hinted.is_empty());
         let wanted = asked.then_some(pace.not_before);
-        let oldest = pace.oldest.map(|oldest| match self.running == 0 || self.giving_back() {
+        let oldest = pace.oldest.map(|oldest| match self.is_idle() || self.giving_back() {
             true => pace.not_before,
             false => oldest.plus(self.policy.flow.commit_interval).max(pace.not_before),
         });

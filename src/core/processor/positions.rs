@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::commit::{Accepts, accepts};
+use super::pause::is_paused_after;
 use super::write::entry;
 use super::{Processor, Timer};
 use crate::core::event::{Target, Write};
@@ -49,6 +50,8 @@ impl Processor {
             writer: self.writer,
             founding: task.founding,
             topic: task.topics.get(Lane::Source.index()).copied().flatten(),
+            paused: is_paused_after(task, counts),
+            custody: self.custody_after(task, counts),
             going: match (&task.stale, accepts) {
                 (Some(Stale::Asked(_) | Stale::Accepted), Accepts::Nothing) => Going::Stale,
                 (Some(_), Accepts::Repeats) | (None, _) if self.policy.order.holds() => {

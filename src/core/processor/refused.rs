@@ -55,6 +55,7 @@ impl Processor {
                 note_failure(envelope, &verdict, detail, &lane, now.wall);
                 settled.fate = Disposition::DeadLetter(verdict);
                 settled.form = Form::Whole;
+                self.gate.breaker.dead_letter(now.mono);
                 self.dies(id, held);
                 if let Some(key) = key
                     && (effect.is_some() || self.policy.order.holds())
@@ -86,7 +87,7 @@ impl Processor {
     }
 
     /// The name of a target, for people.
-    fn destination(&self, target: Target) -> String {
+    pub(super) fn destination(&self, target: Target) -> String {
         let outputs = &self.policy.outputs;
         match target {
             Target::Output => "the output".to_owned(),

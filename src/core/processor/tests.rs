@@ -78,7 +78,14 @@ impl Worker {
         worker.tell(Event::Restored {
             partition: P,
             epoch,
-            found: Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys: None },
+            found: Box::new(Restored {
+                mark: None,
+                founding: Founding(1),
+                lanes,
+                topics: Vec::new(),
+                keys: None,
+                ..Restored::default()
+            }),
         });
         worker
     }

@@ -80,6 +80,23 @@ pub(super) const fn entry(
     Write { target, partition, timestamp: Some(now), key, value: Some(value), headers: Vec::new() }
 }
 
+/// An entry of the state topic; without a value its end.
+pub(super) const fn state_entry(
+    partition: Partition,
+    key: Bytes,
+    value: Option<Bytes>,
+    now: Timestamp,
+) -> Write {
+    Write {
+        target: Target::State,
+        partition,
+        timestamp: Some(now),
+        key: Some(key),
+        value,
+        headers: Vec::new(),
+    }
+}
+
 /// About how many bytes a settled record writes.
 pub(super) fn weight_of(settled: &Settled) -> usize {
     let payload: usize = match &settled.fate {
@@ -145,28 +162,9 @@ fn lane_due(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
 }
 
 fn payload_of(verdict: &Verdict, form: Form) -> Payload {
-    match form {
-        Form::Reference => return Payload::AtOrigin,
-        Form::Whole | Form::Bare => {}
-    }
-    match verdict.reason {
-        Reason::BadHeaderName => Payload::AtOrigin,
-        Reason::Exhausted
-        | Reason::Deadline
-        | Reason::NoOperationId
-        | Reason::NoKey
-        | Reason::NoVersion
-        | Reason::VersionConflict
-        | Reason::VersionGap
-        | Reason::PredecessorDead
-        | Reason::DecodeFailed
-        | Reason::BadControlHeader
-        | Reason::TooLarge
-        | Reason::Refused
-        | Reason::Connect
-        | Reason::Cut
-        | Reason::Timeout
-        | Reason::Http(_)
-        | Reason::Named(_) => Payload::Carried,
+    if form == Form::Reference || verdict.reason == Reason::BadHeaderName {
+        Payload::AtOrigin
+    } else {
+        Payload::Carried
     }
 }

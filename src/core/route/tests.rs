@@ -1,4 +1,5 @@
 use super::*;
+use crate::core::outcome::Verdict;
 use crate::core::policy::tests::policy;
 use crate::core::time::Timestamp;
 
@@ -8,8 +9,8 @@ fn secs(seconds: u64) -> Duration {
     Duration::from_secs(seconds)
 }
 
-fn verdict(class: Class) -> Verdict {
-    Verdict { class, reason: Reason::Http(500) }
+fn failure(class: Class, retry_after: Option<Duration>) -> Classified {
+    Classified { verdict: Verdict { class, reason: Reason::Http(500) }, rule: None, retry_after }
 }
 
 fn tier(index: u16, wait: Duration) -> Step {
@@ -20,7 +21,7 @@ fn tier(index: u16, wait: Duration) -> Step {
 fn the_ladder_of_the_documentation_has_six_attempts() {
     let mut policy = policy(&[5, 60, 600]);
     policy.ladder.last_tier_repeats = 3;
-    let step = |attempt| after_attempt(&policy, &verdict(Class::Transient), None, attempt, NOW, None);
+    let step = |attempt| after_attempt(&policy, &failure(Class::Transient, None), attempt, NOW, None);
     assert_eq!(step(1), tier(0, secs(5)));
     assert_eq!(step(2), tier(1, secs(60)));
     for attempt in 3..=5 {
@@ -34,7 +35,7 @@ fn the_ladder_of_the_documentation_has_six_attempts() {
 fn without_tiers_the_first_failed_attempt_is_the_last() {
     let mut policy = policy(&[]);
     policy.ladder.last_tier_repeats = 3;
-    let step = after_attempt(&policy, &verdict(Class::Transient), None, 1, NOW, None);
+    let step = after_attempt(&policy, &failure(Class::Transient, None), 1, NOW, None);
     assert_eq!(step, Step::DeadLetter(Reason::Exhausted));
     assert_eq!(policy.ladder.most_attempts(), 1);
 }
@@ -44,11 +45,11 @@ fn permanent_and_poison_never_repeat_and_unknown_only_where_the_topology_says_so
     let mut policy = policy(&[5]);
     let dead = Step::DeadLetter(Reason::Http(500));
     for class in [Class::Permanent, Class::Poison, Class::Unknown] {
-        assert_eq!(after_attempt(&policy, &verdict(class), None, 1, NOW, None), dead);
+        assert_eq!(after_attempt(&policy, &failure(class, None), 1, NOW, None), dead);
         assert_eq!(after_execution(&policy, class, 1), Next::Over);
     }
     policy.unknown = UnknownOutcome::Retry;
-    assert_eq!(after_attempt(&policy, &verdict(Class::Unknown), None, 1, NOW, None), tier(0, secs(5)));
+    assert_eq!(after_attempt(&policy, &failure(Class::Unknown, None), 1, NOW, None), tier(0, secs(5)));
     assert_ne!(after_execution(&policy, Class::Unknown, 1), Next::Over);
 }
 
@@ -60,7 +61,7 @@ fn throttled_is_never_repeated_in_place() {
 #[test]
 fn retry_after_takes_the_first_tier_that_waits_long_enough() {
     let policy = policy(&[5, 60, 600]);
-    let step = |asked| after_attempt(&policy, &verdict(Class::Throttled), Some(asked), 1, NOW, None);
+    let step = |asked| after_attempt(&policy, &failure(Class::Throttled, Some(asked)), 1, NOW, None);
     assert_eq!(step(secs(0)), tier(0, secs(5)));
     assert_eq!(step(secs(5)), tier(0, secs(5)));
     assert_eq!(step(secs(6)), tier(1, secs(60)));
@@ -74,8 +75,7 @@ fn nothing_is_scheduled_that_could_end_after_the_deadline() {
     let step = |deadline| {
         after_attempt(
             &policy,
-            &verdict(Class::Transient),
-            None,
+            &failure(Class::Transient, None),
             1,
             NOW,
             Some(Timestamp::from_millis(deadline)),

@@ -114,7 +114,7 @@ impl Keys {
             }
             StateEntry::Blockers { key, blockers: None } => drop(self.blockers.remove(key)),
             StateEntry::Clock(clock) => self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock),
-            other @ (StateEntry::Position { .. } | StateEntry::Unknown) => {
+            other @ (StateEntry::Position { .. } | StateEntry::Pause(_) | StateEntry::Unknown) => {
                 self.has_grown = key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
                 return Ok(Some(other));
             }

@@ -4,17 +4,14 @@ use bytes::{Bytes, BytesMut};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use reqwest::{Response, StatusCode};
 
-use crate::core::class::{Class, ReasonName};
+use crate::core::class::Class;
 use crate::core::envelope::Envelope;
-use crate::core::outcome::{Cause, Failure, Outcome};
+use crate::core::outcome::{ANSWER_TOO_LARGE, Cause, Failure, Outcome};
 use crate::handler::http::{broken, retry_after};
 use crate::handler::passthrough::Answer;
 
 /// The longest body that becomes a record: what Kafka takes where nobody changed `message.max.bytes`.
 const LONGEST_ANSWER: usize = 1024 * 1024;
-
-/// The answer was longer. The work is done, so repeating it cannot help.
-const TOO_LARGE: ReasonName = ReasonName::from_static("answer-too-large");
 
 /// The longest body that is read of any other answer. Behind it the connection is closed instead of used again.
 const LONGEST_EXPLANATION: usize = 64 * 1024;
@@ -37,7 +34,7 @@ pub(super) async fn read(response: Response, envelope: &Envelope, answer: Answer
         (Ok(Body::Whole(value)), Answer::Written) => Outcome::output(envelope, Some(value)),
         (Ok(Body::Longer), Answer::Written) => {
             let detail = format!("{status} with a body of more than {LONGEST_ANSWER} bytes");
-            Outcome::failed(Class::Permanent, TOO_LARGE, detail)
+            Outcome::failed(Class::Permanent, ANSWER_TOO_LARGE, detail)
         }
         (Ok(Body::Whole(_) | Body::Longer), Answer::Ignored) => Outcome::done(),
         (Err(error), Answer::Written | Answer::Ignored) => Outcome::Failed(broken(&error)),
@@ -58,7 +55,11 @@ async fn refused(response: Response, status: StatusCode) -> Result<Failure, reqw
         Some(text) => format!("{status}: {text}"),
         None => status.to_string(),
     };
-    Ok(Failure { cause: Cause::Status { status: status.as_u16(), reason }, detail, retry_after })
+    Ok(Failure {
+        cause: Cause::Status { status: status.as_u16(), reason, code: None, headers: Vec::new() },
+        detail,
+        retry_after,
+    })
 }
 
 /// The body of an answer.

@@ -27,7 +27,7 @@ pub(crate) enum Found {
         /// The epoch of the question.
         epoch: Epoch,
         /// Where its lanes go on.
-        found: Restored,
+        found: Box<Restored>,
         /// What retention deleted before it was read.
         losses: Vec<Loss>,
         /// Lanes whose topics were made anew, with the offset at which the old one was left.

@@ -9,7 +9,7 @@ use crate::core::growth::Gate;
 use crate::core::guard::KeyHasher;
 use crate::core::policy::OrderPolicy;
 use crate::core::position::Offset;
-use crate::core::state::{BadStateEntry, Keys, LanePosition, StateEntry};
+use crate::core::state::{BadStateEntry, Keys, LanePosition, Pause, StateEntry};
 use crate::kafka::admin::plan::HOLD_HINT;
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
@@ -24,6 +24,7 @@ pub(super) struct State {
     /// What is known of keys; only where the pipeline has a guard or parks.
     pub(super) keys: Option<Box<Keys>>,
     pub(super) gate: Gate,
+    pub(super) pause: Option<Pause>,
 }
 
 /// Why the positions are not known yet.
@@ -54,12 +55,18 @@ pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
     keys: Box<Keys>,
     gate: Gate,
+    pause: Option<Pause>,
 }
 
 impl Entries {
     /// Nothing.
     pub(super) fn new((hasher, order): &(KeyHasher, OrderPolicy)) -> Self {
-        Self { positions: BTreeMap::new(), keys: Box::new(Keys::new(*hasher, order)), gate: Gate::default() }
+        Self {
+            positions: BTreeMap::new(),
+            keys: Box::new(Keys::new(*hasher, order)),
+            gate: Gate::default(),
+            pause: None,
+        }
     }
 
     /// Why no task can go by them, and what to do.
@@ -92,6 +99,7 @@ impl Entries {
                 self.positions.insert(lane, Ok(position));
             }
             Ok(Some(StateEntry::Position { lane, position: None })) => drop(self.positions.remove(&lane)),
+            Ok(Some(StateEntry::Pause(pause))) => self.pause = pause,
             Ok(_) => {}
             Err(BadStateEntry::Key) => tracing::debug!("a key of the state topic is not redrive's"),
             Err(bad) => {
@@ -106,6 +114,11 @@ impl Entries {
     pub(super) fn into_state(self, order: &OrderPolicy) -> State {
         let positions = self.positions.into_iter();
         let positions = positions.filter_map(|(lane, position)| Some((lane, position.ok()?))).collect();
-        State { positions, keys: order.keeps_state().then_some(self.keys), gate: self.gate }
+        State {
+            positions,
+            keys: order.keeps_state().then_some(self.keys),
+            gate: self.gate,
+            pause: self.pause,
+        }
     }
 }

@@ -69,8 +69,8 @@ impl Asker {
             }
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
-        let State { positions: notes, mut keys, gate } = if self.pipeline.policy.order.keeps_state()
-            || mark.is_none_or(|mark| matches!(mark.going, Going::Holding(_)))
+        let State { positions: notes, mut keys, gate, pause } = if self.pipeline.policy.order.keeps_state()
+            || mark.is_none_or(|mark| mark.paused || matches!(mark.going, Going::Holding(_)))
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
             let clients = (&self.kafka, &self.pipeline);
@@ -102,15 +102,26 @@ impl Asker {
             return Err(NotRead::Yet(format!("there is no topic `{topic}`")));
         }
         let ids: Vec<Option<TopicId>> = topics.values().map(|topic| topic.id()).collect();
-        let mut task = Restored { mark, founding, lanes: Vec::new(), topics: ids.clone(), keys };
+        let mark_is_gone = mark.is_none() && !notes.is_empty();
+        let mut task = Restored {
+            mark,
+            founding,
+            topics: ids.clone(),
+            keys,
+            pause,
+            mark_is_gone,
+            ..Restored::default()
+        };
         let (mut losses, mut remade) = (Vec::new(), Vec::new());
         for (lane, id) in lanes.into_iter().zip(ids) {
             if topics.get(&lane) == Some(&Topic::Missing) {
                 task.lanes.push(LaneStart::Absent);
+                task.ends.push(Offset(0));
                 continue;
             }
             let topic = self.pipeline.lane_topic(lane);
             let log = self.log(topic, partition)?;
+            task.ends.push(log.end);
             let at = LaneId { partition, lane };
             let note = notes.get(&self.pipeline.policy.word(lane)).filter(|note| note.topic == *topic);
             let Some(stood) = committed.stood.remove(&lane).or_else(|| note.map(stood_by)) else {
@@ -144,7 +155,7 @@ impl Asker {
             losses.extend(lost);
         }
         self.watched.borrow_mut().begin(topics);
-        Ok(Tried::Answered(Found::Task { partition, epoch, found: task, losses, remade }))
+        Ok(Tried::Answered(Found::Task { partition, epoch, found: Box::new(task), losses, remade }))
     }
 
     /// The stable committed offsets of all lanes of a task. Fails while a transaction holds one.

@@ -182,6 +182,8 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         founding: Founding::default(),
         topic: None,
         going: Going::On,
+        paused: false,
+        custody: Default::default(),
     };
     let offsets = vec![(Lane::Source, offset), (Lane::Tier(TierIndex(0)), offset)];
     let tasks = vec![TaskCommit { partition: TASK, epoch: EPOCH, offsets, mark, topics: Vec::new() }];

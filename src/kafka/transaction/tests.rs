@@ -189,6 +189,8 @@ fn mark(number: u64) -> CommitMark {
         founding: Founding(1),
         topic: None,
         going: Going::On,
+        paused: false,
+        custody: Default::default(),
     }
 }
 

@@ -54,6 +54,11 @@ impl Worker {
                     self.due.extend(self.deliveries.begin(*delivery));
                 }
             }
+            Action::Verify(delivery) => {
+                if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
+                    self.deliveries.verify(*delivery);
+                }
+            }
             Action::Transact(transaction) => self.transact(transaction),
             Action::ReadBack { transaction, partitions } => {
                 self.transactor.read_back(transaction, partitions)

@@ -23,6 +23,7 @@ use crate::runtime::inbox::{Channel, Note, Wakes};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::patience::Starting;
 use crate::runtime::reading::Reading;
+use crate::runtime::seat::Seat;
 use crate::runtime::worker::{Reach, Watch, Worker, WorkerError, WorkerSettings};
 
 /// What a worker is given besides its settings.
@@ -85,6 +86,7 @@ impl Worker {
             processor: Processor::new(policy, settings.writer, settings.seed),
             due: VecDeque::new(),
             deliveries: Deliveries::new(handler, runtime, notes, account.telemetry(), clock),
+            seat: Seat::new(settings.writer),
             lookup,
             recaller,
             sweeper,

@@ -2,8 +2,10 @@
 
 use tracing::{debug, error, info, warn};
 
+use crate::core::breaker::{BreakerState, Trip};
 use crate::core::class::Reason;
-use crate::core::control::{Reply, RequestId};
+use crate::core::control::{Reply, RequestId, Trace};
+use crate::core::custody::Charge;
 use crate::core::event::{Fate, FateKind, Part, Report, Target};
 use crate::core::outcome::Verdict;
 use crate::core::position::{Lane, Partition};
@@ -124,6 +126,23 @@ impl Happening for Reported<'_> {
                 t.metrics.families().forgotten.with_label_values(&[&t.pipeline]).inc_by(count);
                 debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
             }
+            Report::Breaker(state) => breaker(t, *state),
+            Report::Pause { partition, pause: Some(pause) } => warn!(
+                pipeline = t.pipeline,
+                worker = t.worker,
+                %partition,
+                by = pause.by,
+                ticket = pause.ticket,
+                hint = format!("redrive resume {}", t.pipeline),
+                "the task is paused by an operator"
+            ),
+            Report::Pause { partition, pause: None } => {
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "the task is resumed");
+            }
+            Report::Trial { partition, starts, charge } => trial(t, *partition, *starts, *charge),
+            Report::TrialOver { partition } => {
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "no suspect is left: the task goes on");
+            }
             Report::Answered { partition, reply } => answered(t, *partition, reply),
             Report::Settled(fates) => {
                 for fate in fates {
@@ -153,8 +172,45 @@ fn target_word(t: &Telemetry, target: Target) -> &str {
     }
 }
 
+fn breaker(t: &Telemetry, state: BreakerState) {
+    let BreakerState::Open(trip) = state else {
+        return info!(pipeline = t.pipeline, worker = t.worker, "the breaker is {}", state.as_str());
+    };
+    let hint = match trip {
+        Trip::Failing => "look at what the handler calls; the first probe that succeeds closes it".to_owned(),
+        Trip::Flood => {
+            format!("the dead letters say why; put that right, then `redrive resume {}`", t.pipeline)
+        }
+        Trip::NoToken => "make the file of `handler.http.token` readable".to_owned(),
+    };
+    error!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        reason = state.as_str(),
+        hint,
+        "the breaker is open: records wait, and only probes go through"
+    );
+}
+
+fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<Charge>) {
+    let (offset, what) = match charge {
+        None => (None, "its records are handled one at a time, to find one that ends the process"),
+        Some(Charge::Accused(offset)) => {
+            (Some(offset.0), "the process died with this source record alone, which is tried once more")
+        }
+        Some(Charge::Lethal(offset)) => (
+            Some(offset.0),
+            "the process died twice with this source record alone: it is a dead letter `lethal`",
+        ),
+    };
+    error!(pipeline = t.pipeline, worker = t.worker, %partition, starts, offset, "the task has reached `crash-limit`: {what}");
+}
+
 fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
-    let Reply { head, place, answer } = reply;
+    let Reply { head, place, answer, trace } = reply;
+    if *trace == Trace::None {
+        return;
+    }
     info!(
         pipeline = t.pipeline,
         worker = t.worker,
@@ -181,7 +237,9 @@ fn settled(t: &Telemetry, fate: &Fate, now: Monotonic) {
         }
         FateKind::Retry(verdict) => {
             lane.retried.inc_by(fate.count);
-            lane.failed(verdict.class).inc_by(fate.count);
+            if was_attempted(&verdict.reason) {
+                lane.failed(verdict.class).inc_by(fate.count);
+            }
         }
         FateKind::Hop => lane.hopped.inc_by(fate.count),
         FateKind::Hold => lane.held.inc_by(fate.count),
@@ -224,10 +282,13 @@ fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
     );
 }
 
-/// Whether a dead letter of this reason was handed to the handler.
+/// Whether a fate of this reason ends an attempt.
 fn was_attempted(reason: &Reason) -> bool {
     match reason {
         Reason::NoOperationId
+        | Reason::Expired
+        | Reason::Lethal
+        | Reason::Pending
         | Reason::NoKey
         | Reason::NoVersion
         | Reason::VersionConflict

@@ -40,7 +40,15 @@ async fn every_status_but_2xx_is_reported_as_it_is_and_never_followed() {
 async fn an_answer_may_name_a_reason_and_a_wait() {
     let server = Server::saying(bytes(503, &["redrive-reason: no-stock", "retry-after: 7"], b"")).await;
     let failure = failure(&writing(http(&server.url))).await;
-    assert_eq!(failure.cause, Cause::Status { status: 503, reason: Some("no-stock".parse().unwrap()) });
+    assert_eq!(
+        failure.cause,
+        Cause::Status {
+            status: 503,
+            reason: Some("no-stock".parse().unwrap()),
+            code: None,
+            headers: Vec::new()
+        }
+    );
     assert_eq!(failure.retry_after, Some(Duration::from_secs(7)));
 }
 

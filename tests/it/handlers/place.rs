@@ -70,6 +70,10 @@ fn policy() -> Policy {
             recommit: LONG,
             twins: Twins::Fences,
         },
+        concurrency: None,
+        failure: Default::default(),
+        limits: Default::default(),
+        due: None,
     }
 }
 
@@ -155,5 +159,5 @@ pub(crate) async fn cause(handler: &AnyHandler) -> Cause {
 }
 
 pub(crate) const fn status(status: u16) -> Cause {
-    Cause::Status { status, reason: None }
+    Cause::status(status)
 }

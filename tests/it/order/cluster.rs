@@ -286,7 +286,8 @@ impl Cluster {
         match action {
             Action::Restore { partition, epoch } => {
                 let found = self.restored(partition);
-                self.processor.handle(Event::Restored { partition, epoch, found }, self.time());
+                self.processor
+                    .handle(Event::Restored { partition, epoch, found: Box::new(found) }, self.time());
             }
             Action::Open { partition, epoch, lanes } => {
                 for (lane, next) in lanes {
@@ -303,7 +304,7 @@ impl Cluster {
                 let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
                 self.processor.handle(Event::End { partition, epoch, lane, end }, self.time());
             }
-            Action::Sweep(_) => unreachable!("no order here forgets keys"),
+            Action::Sweep(_) | Action::Verify(_) => unreachable!("no pipeline here forgets keys or verifies"),
             Action::Recall { partition, epoch, offsets } => {
                 let entries = self
                     .entries(partition)
@@ -374,6 +375,7 @@ impl Cluster {
             lanes: self.policy.lanes().map(lane).collect(),
             topics: Vec::new(),
             keys: self.policy.order.keeps_state().then(|| Box::new(keys)),
+            ..Restored::default()
         }
     }
 

@@ -328,6 +328,10 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         ]),
         unknown: *random.pick(&[UnknownOutcome::DeadLetter, UnknownOutcome::Retry]),
         handler_timeout: if random.chance(15) { Duration::ZERO } else { random.millis(500, 5_000) },
+        concurrency: None,
+        failure: Default::default(),
+        limits: Default::default(),
+        due: None,
         flow: Flow {
             window: *random.pick(&[1, 4, 16, 64]),
             commit_interval: random.millis(1, 100),

@@ -70,6 +70,8 @@ fn of_report(report: &Report) -> Vec<Situation> {
                 FateKind::Drop(why) => Some(Situation::Dropped(*why)),
                 FateKind::DeadLetter(verdict) => Some(Situation::Dead(match verdict.reason {
                     Reason::Exhausted => "exhausted",
+                    Reason::Expired => "expired",
+                    Reason::Lethal => "lethal",
                     Reason::Deadline => "deadline",
                     Reason::NoOperationId => "no-operation-id",
                     Reason::NoKey => "no-key",
@@ -82,13 +84,17 @@ fn of_report(report: &Report) -> Vec<Situation> {
                     Reason::BadHeaderName => "bad-header-name",
                     Reason::TooLarge => "too-large",
                     Reason::Refused => "refused",
-                    Reason::Connect | Reason::Cut | Reason::Timeout => "unknown",
+                    Reason::Pending | Reason::Connect | Reason::Cut | Reason::Timeout => "unknown",
                     Reason::Http(_) | Reason::Named(_) => "permanent",
                 })),
             })
             .collect(),
         Report::Full { .. } => vec![Situation::Full],
         Report::Forgotten { .. }
+        | Report::Breaker(_)
+        | Report::Pause { .. }
+        | Report::Trial { .. }
+        | Report::TrialOver { .. }
         | Report::Room { .. }
         | Report::CopiesGone { .. }
         | Report::HeldLost { .. }

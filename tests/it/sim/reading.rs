@@ -38,10 +38,10 @@ impl World {
             .collect();
         let founding = Founding(self.plan.partitions as u32);
         let (mark, keys) = (self.mark(partition), self.keys(slot, partition));
-        let found = Restored { mark, founding, lanes, topics: Vec::new(), keys };
+        let found = Restored { mark, founding, lanes, topics: Vec::new(), keys, ..Restored::default() };
         let partition = Partition(partition);
         let wait = self.latency();
-        let event = Event::Restored { partition, epoch, found };
+        let event = Event::Restored { partition, epoch, found: Box::new(found) };
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 

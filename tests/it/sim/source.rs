@@ -111,7 +111,7 @@ pub(crate) fn answer(
     }
     let attempt = delivery.attempt;
     let tries = (attempt - 1) * 2 + delivery.execution;
-    let transient = Cause::Status { status: 500, reason: None };
+    let transient = Cause::status(500);
     let longest = plan.policy.ladder.delays.last().copied().unwrap_or_default();
     let nature = temper(plan.seed, source, 2);
     let bad_tries = (nature >> 32) as u32 % 5 + 1;
@@ -119,11 +119,11 @@ pub(crate) fn answer(
         0..=54 => done(plan.seed, source, delivery),
         55..=74 if tries <= bad_tries => failed(transient, None),
         75..=82 => failed(transient, None),
-        83..=87 if tries >= bad_tries => failed(Cause::Status { status: 422, reason: None }, None),
+        83..=87 if tries >= bad_tries => failed(Cause::status(422), None),
         83..=87 => failed(Cause::NotSent, None),
         88..=93 if attempt <= bad_tries => {
             let wait = longest.mul_f64((nature >> 40) as f64 % 64.0 / 16.0);
-            failed(Cause::Status { status: 429, reason: None }, Some(wait))
+            failed(Cause::status(429), Some(wait))
         }
         94..=95 if tries == 1 => failed(Cause::Cut, None),
         96 if tries == 1 => return (failed(Cause::TimedOut, None), timeout),
@@ -131,7 +131,7 @@ pub(crate) fn answer(
             let reason = "not-yet".parse().expect("a reason");
             failed(Cause::Named { class: Class::Transient, reason }, None)
         }
-        98 => failed(Cause::Status { status: 503, reason: None }, Some(Duration::from_secs(300))),
+        98 => failed(Cause::status(503), Some(Duration::from_secs(300))),
         _ => done(plan.seed, source, delivery),
     };
     (outcome, quick)

@@ -380,6 +380,7 @@ impl World {
             }
             Action::FindEnd { partition, epoch, lane } => self.find_end(slot, partition, epoch, lane),
             Action::Sweep(_) => unreachable!("no order here forgets keys"),
+            Action::Verify(_) => unreachable!("no handler here verifies"),
             Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, *delivery),

@@ -202,7 +202,12 @@ impl Survey {
                     })),
                 });
             }
-            Ok(StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Unknown) => {}
+            Ok(
+                StateEntry::Position { .. }
+                | StateEntry::Clock(_)
+                | StateEntry::Pause(_)
+                | StateEntry::Unknown,
+            ) => {}
             // Without a value it is nobody's.
             Err(BadStateEntry::Key) if value.is_none() => {}
             Err(BadStateEntry::Key) => self.foreign.push(here),

@@ -71,8 +71,9 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
             lanes: lanes.clone(),
             topics: Vec::new(),
             keys: None,
+            ..Restored::default()
         };
-        worker.tell(Event::Restored { partition, epoch, found });
+        worker.tell(Event::Restored { partition, epoch, found: Box::new(found) });
     }
     let large = || {
         let value = Some(Bytes::from(vec![0; 20 << 20]));
@@ -238,8 +239,9 @@ fn a_refused_write_of_no_record_stops_its_own_task_only() {
         lanes: vec![LaneStart::Committed(Offset(0))],
         topics: Vec::new(),
         keys: None,
+        ..Restored::default()
     };
-    worker.tell(Event::Restored { partition: other, epoch, found });
+    worker.tell(Event::Restored { partition: other, epoch, found: Box::new(found) });
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.tell(Event::Fetched {
         partition: other,
@@ -270,6 +272,8 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
             founding: Founding(1),
             topic: None,
             going: Going::On,
+            paused: false,
+            custody: Default::default(),
         })
     };
     let cases = [(mark(7, 1), true), (mark(7, 0), false), (mark(8, 1), false), (None, false)];
@@ -296,7 +300,14 @@ fn a_first_start_is_committed_before_anything_is_read() {
     worker.tell(Event::Restored {
         partition: P,
         epoch,
-        found: Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys: None },
+        found: Box::new(Restored {
+            mark: None,
+            founding: Founding(1),
+            lanes,
+            topics: Vec::new(),
+            keys: None,
+            ..Restored::default()
+        }),
     });
     let open = |action: &Action| matches!(action, Action::Open { .. } | Action::Fetch { .. });
     assert!(!worker.others.iter().any(open));

@@ -60,9 +60,16 @@ fn worker(policy: Policy) -> Worker {
     let mut worker = Worker::new(policy);
     worker.notes_by_themselves = Answers::Committed;
     worker.tell(Event::Assigned(vec![P]));
-    let found = Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys };
+    let found = Restored {
+        mark: None,
+        founding: Founding(1),
+        lanes,
+        topics: Vec::new(),
+        keys,
+        ..Restored::default()
+    };
     let epoch = worker.epoch();
-    worker.tell(Event::Restored { partition: P, epoch, found });
+    worker.tell(Event::Restored { partition: P, epoch, found: Box::new(found) });
     worker
 }
 

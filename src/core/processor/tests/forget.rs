@@ -182,8 +182,19 @@ fn what_was_found_for_a_task_that_was_lost_since_forgets_nothing() {
         guarding.worker.tell(Event::Assigned(vec![P]));
         let lanes = guarding.offsets.values().copied().map(LaneStart::Committed).collect();
         let keys = Some(Box::new(guarding.keys()));
-        let found = Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys };
-        guarding.worker.tell(Event::Restored { partition: P, epoch: guarding.worker.epoch(), found });
+        let found = Restored {
+            mark: None,
+            founding: Founding(1),
+            lanes,
+            topics: Vec::new(),
+            keys,
+            ..Restored::default()
+        };
+        guarding.worker.tell(Event::Restored {
+            partition: P,
+            epoch: guarding.worker.epoch(),
+            found: Box::new(found),
+        });
         guarding.worker.wait(5_000);
     });
     assert!(guarding.forgotten().is_empty());

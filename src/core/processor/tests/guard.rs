@@ -166,9 +166,16 @@ fn a_task_whose_versions_are_not_known_does_not_begin() {
     let mut worker = Worker::new(policy.clone());
     worker.tell(Event::Assigned(vec![P]));
     let lanes = policy.lanes().map(|_| LaneStart::Committed(Offset(0))).collect();
-    let found = Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys: None };
+    let found = Restored {
+        mark: None,
+        founding: Founding(1),
+        lanes,
+        topics: Vec::new(),
+        keys: None,
+        ..Restored::default()
+    };
     let epoch = worker.epoch();
-    worker.tell(Event::Restored { partition: P, epoch, found });
+    worker.tell(Event::Restored { partition: P, epoch, found: Box::new(found) });
     assert!(!worker.others.iter().any(|action| matches!(action, Action::Open { .. })));
     assert_eq!(worker.breaches().len(), 1);
 }

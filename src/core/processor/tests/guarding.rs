@@ -115,14 +115,14 @@ impl Guarding {
         self.worker.tell(Event::Assigned(vec![P]));
         let found = self.restored();
         let epoch = self.worker.epoch();
-        self.worker.tell(Event::Restored { partition: P, epoch, found });
+        self.worker.tell(Event::Restored { partition: P, epoch, found: Box::new(found) });
     }
 
     /// What Kafka knows of the task.
     pub(super) fn restored(&self) -> Restored {
         let keys = self.policy.order.keeps_state().then(|| Box::new(self.keys()));
         let lanes = self.policy.lanes().map(|lane| LaneStart::Committed(self.offsets[&lane])).collect();
-        Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys }
+        Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys, ..Restored::default() }
     }
 
     /// What a new owner of the task reads.

@@ -291,7 +291,7 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
         guarding.take_over();
         let (partition, found) = (Partition(1), Guarding::new(guarding.policy.clone()).restored());
         guarding.worker.tell(Event::Assigned(vec![partition]));
-        guarding.worker.tell(Event::Restored { partition, epoch: Epoch(2), found });
+        guarding.worker.tell(Event::Restored { partition, epoch: Epoch(2), found: Box::new(found) });
         guarding.worker.tell(leaves(vec![P]));
         guarding.run(whence);
         assert_eq!(guarding.reports.last(), Some(&Report::Room { partition }));

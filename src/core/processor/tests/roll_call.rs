@@ -80,7 +80,7 @@ fn no_roll_is_called_by_a_worker_that_does_not_read_every_tier() {
         found.keys.as_mut().unwrap().has_unread_tier = has_unread_tier;
         let mut worker = Worker::new(guarding.policy);
         worker.tell(Event::Assigned(vec![P]));
-        worker.tell(Event::Restored { partition: P, epoch: worker.epoch(), found });
+        worker.tell(Event::Restored { partition: P, epoch: worker.epoch(), found: Box::new(found) });
         assert_ne!(
             worker.others.iter().any(|action| matches!(action, Action::FindEnd { .. })),
             has_unread_tier

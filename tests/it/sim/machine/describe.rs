@@ -68,6 +68,10 @@ fn write_event(f: &mut Formatter<'_>, event: &Event) -> fmt::Result {
         | Event::ReadBack { .. }
         | Event::Absent { .. }
         | Event::Present { .. }
+        | Event::Verified { .. }
+        | Event::Limits(_)
+        | Event::Spread(_)
+        | Event::Floor(_)
         | Event::Tick
         | Event::Drain => write!(f, "{event:?}"),
     }
@@ -79,6 +83,7 @@ fn write_action(f: &mut Formatter<'_>, action: &Action) -> fmt::Result {
             let id = delivery(&started.id);
             write!(f, "Handle {id} attempt {} execution {}", started.attempt, started.execution)
         }
+        Action::Verify(asked) => write!(f, "Verify {}", delivery(&asked.id)),
         Action::Transact(transaction) => write_transaction(f, transaction),
         Action::Restore { .. }
         | Action::Open { .. }

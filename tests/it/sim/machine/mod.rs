@@ -183,6 +183,10 @@ impl Machine {
             | Event::ReadBack { .. }
             | Event::Absent { .. }
             | Event::Present { .. }
+            | Event::Verified { .. }
+            | Event::Limits(_)
+            | Event::Spread(_)
+            | Event::Floor(_)
             | Event::Tick
             | Event::Drain => {}
         }
@@ -234,6 +238,7 @@ impl Machine {
             }
             Action::FindEnd { .. }
             | Action::Sweep(_)
+            | Action::Verify(_)
             | Action::Recall { .. }
             | Action::BeginAnew { .. }
             | Action::Fetch { .. }

@@ -1,0 +1,339 @@
+//! One call of the handler, an execution or a verification, and what follows from its answer.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use super::gate::share_of;
+use super::look::note_failure;
+use super::{Processor, Timer};
+use crate::core::breaker::{Sign, Trip};
+use crate::core::class::{Class, Reason};
+use crate::core::classify::{Classified, classify, classify_unverified};
+use crate::core::custody::Charge;
+use crate::core::envelope::DeliveryId;
+use crate::core::event::{Action, Delivery};
+use crate::core::invariant::InvariantId;
+use crate::core::lane::{Disposition, Inquiry, Pending, Stage};
+use crate::core::outcome::{Cause, Failure, Finding, NO_OUTPUT, Outcome, Output, OutputName, Verdict};
+use crate::core::route::{self, Next, Step};
+use crate::core::time::{Now, in_words};
+
+impl Processor {
+    /// Why a record that waits for a call gets none.
+    pub(super) fn ends_uncalled(&self, id: DeliveryId, now: Now) -> Option<(Reason, String)> {
+        let expires_after = self.policy.failure.expires_after;
+        if expires_after.is_none() && self.trials.tasks.is_empty() {
+            return None;
+        }
+        let task = self.tasks.get(&id.partition)?;
+        let pending = task.waiting(id)?;
+        if task.tenure.suspect.is_some()
+            && task.tenure.inherited.charge == Some(Charge::Lethal(pending.envelope.origin.offset))
+        {
+            return Some((
+                Reason::Lethal,
+                "the process died twice while it handled this record and no other".to_owned(),
+            ));
+        }
+        // Work that was done does not expire. Kafka stamps a record without a time -1.
+        let born = pending.envelope.origin_timestamp;
+        let limit = expires_after.filter(|_| !pending.asks_first(&self.policy) && born.as_millis() >= 0)?;
+        let detail =
+            || format!("it is from {}, and `expires-after` is `{}`", born.to_rfc3339(), in_words(limit));
+        (now.wall.since(born) > limit).then(|| (Reason::Expired, detail()))
+    }
+
+    pub(super) fn end_uncalled(&mut self, id: DeliveryId, reason: Reason, mut detail: String, now: Now) {
+        let Some(task) = self.tasks.get_mut(&id.partition) else { return };
+        task.tenure.suspect = None;
+        let Some(mut pending) = task.stage(id).and_then(Stage::take_waiting) else { return };
+        let envelope = Arc::make_mut(&mut pending.envelope);
+        envelope.life.attempt = envelope.life.attempt.saturating_add(u32::from(pending.executions > 0));
+        let last = envelope.life.last_failure.as_ref();
+        let verdict = Verdict { class: last.map_or(Class::Permanent, |last| last.class), reason };
+        if let Some(last) = last.filter(|last| !last.detail.is_empty()) {
+            detail = format!("{detail}; before that: {}", last.detail);
+        }
+        note_failure(envelope, &verdict, detail, &self.word(id.lane), now.wall);
+        self.settle(id, pending, Disposition::DeadLetter(verdict), now);
+    }
+
+    /// Begins the next call of a record that the gate lets through.
+    pub(super) fn call(&mut self, id: DeliveryId, now: Now) {
+        let Some(task) = self.tasks.get_mut(&id.partition) else { return };
+        let Some(stage) = task.stage(id) else { return };
+        let Some(mut pending) = stage.take_waiting() else { return };
+        let (asks, first) = (pending.asks_first(&self.policy), pending.began.is_none());
+        let life = &pending.envelope.life;
+        if life.first_attempt_at.is_none() || life.in_doubt != self.policy.verifies() {
+            let life = &mut Arc::make_mut(&mut pending.envelope).life;
+            life.first_attempt_at.get_or_insert(now.wall);
+            life.deadline_at.get_or_insert(now.wall.plus(self.policy.deadline));
+            // Until the handler says that it has done nothing.
+            life.in_doubt = self.policy.verifies();
+        }
+        pending.began.get_or_insert(now.mono);
+        pending.period = self.gate.breaker.period();
+        if !asks {
+            pending.executions = pending.executions.saturating_add(1);
+            pending.inquiry = None;
+        }
+        let delivery = Box::new(Delivery {
+            id,
+            envelope: Arc::clone(&pending.envelope),
+            attempt: pending.envelope.life.attempt.saturating_add(1),
+            execution: pending.executions.max(1),
+            due: pending.due,
+            lateness: pending.due.filter(|_| first).map(|due| now.wall.since(due)),
+        });
+        let release = pending.release.filter(|_| first);
+        *stage = Stage::Running(pending);
+        task.running = task.running.saturating_add(1);
+        self.running = self.running.saturating_add(1);
+        self.gate.bucket.take(now.mono);
+        self.gate.breaker.pass(now.mono);
+        self.gate.usage.add(share_of(id.lane), now.mono);
+        self.check_due(id, release, now);
+        self.actions.push_back(if asks { Action::Verify(delivery) } else { Action::Handle(delivery) });
+    }
+
+    pub(super) fn handled(&mut self, id: DeliveryId, outcome: Outcome, now: Now) {
+        let Some(pending) = self.answered(id) else { return };
+        if self.trials.tasks.contains(&id.partition)
+            && let Some(task) = self.tasks.get_mut(&id.partition)
+        {
+            task.tenure
+                .inherited
+                .charge
+                .take_if(|charge| *charge == Charge::Accused(pending.envelope.origin.offset));
+        }
+        match self.checked(outcome) {
+            Outcome::Done(outputs) => {
+                self.gate.breaker.heard(pending.period, Sign::Success, now.mono);
+                self.settle(id, pending, Disposition::Emit(outputs), now);
+            }
+            Outcome::Failed(failure) => self.failed(id, pending, failure, now),
+        }
+    }
+
+    pub(super) fn verified(&mut self, id: DeliveryId, finding: Finding, now: Now) {
+        let Some(mut pending) = self.answered(id) else { return };
+        match finding {
+            Finding::Applied(outcome) => {
+                // An endpoint that answers questions may still fail all work: only of a probe this counts as a success.
+                if self.gate.breaker.state().is_open() {
+                    self.gate.breaker.heard(pending.period, Sign::Success, now.mono);
+                }
+                match self.checked(outcome) {
+                    Outcome::Done(outputs) => self.settle(id, pending, Disposition::Emit(outputs), now),
+                    Outcome::Failed(failure) => {
+                        let classified = classify(&self.policy.failure.rules, &failure);
+                        self.note(id, &mut pending, &classified.verdict, failure.detail, now);
+                        self.end_attempt(id, pending, classified, now);
+                    }
+                }
+            }
+            Finding::NotApplied => {
+                let inquiry = pending.inquiry.get_or_insert_default();
+                inquiry.not_applied = true;
+                match inquiry.after.take() {
+                    Some(failure)
+                        if !self.goes_on(&pending, Duration::ZERO, now)
+                            || pending.executions >= self.policy.in_place.executions =>
+                    {
+                        self.end_attempt(id, pending, failure, now);
+                    }
+                    Some(_) | None => self.execute_after_all(id, pending, now),
+                }
+            }
+            Finding::Pending => {
+                let verdict = Verdict { class: Class::Unknown, reason: Reason::Pending };
+                self.note(
+                    id,
+                    &mut pending,
+                    &verdict,
+                    "`verify` says that it is not decided yet".to_owned(),
+                    now,
+                );
+                let step = route::after_pending(&self.policy, now.wall, pending.envelope.life.deadline_at);
+                self.take_step(id, pending, step, verdict, now);
+            }
+            Finding::NoAnswer(Failure { cause: Cause::NoToken, .. }) => {
+                self.gate.breaker.open(Trip::NoToken, now.mono);
+                self.pause(id, pending, Duration::ZERO, now);
+            }
+            Finding::NoAnswer(failure) => {
+                let classified = classify_unverified(&self.policy.failure.rules, &failure);
+                self.gate.breaker.heard(pending.period, sign_of(classified.verdict.class), now.mono);
+                self.note(id, &mut pending, &classified.verdict, format!("verify: {}", failure.detail), now);
+                let inquiry = pending.inquiry.get_or_insert_default();
+                inquiry.unanswered = inquiry.unanswered.saturating_add(1);
+                let tries = inquiry.unanswered;
+                self.again_or_end(id, pending, classified, tries, now);
+            }
+        }
+    }
+
+    /// Where the verification was a probe, the execution is part of that probe. Its token is paid by the next call.
+    fn execute_after_all(&mut self, id: DeliveryId, pending: Pending, now: Now) {
+        let probes = self.gate.breaker.state().is_open() && pending.period == self.gate.breaker.period();
+        let Some(stage) = self.tasks.get_mut(&id.partition).and_then(|task| task.stage(id)) else { return };
+        *stage = Stage::Pausing(pending);
+        if probes && self.could_call(id, now) { self.call(id, now) } else { self.execute(id, now) }
+    }
+
+    /// Takes a record whose call has ended out of its stage.
+    fn answered(&mut self, id: DeliveryId) -> Option<Pending> {
+        let task = self.tasks.get_mut(&id.partition).filter(|task| task.epoch == id.epoch)?;
+        let stage = task.stage(id)?;
+        let pending = match std::mem::replace(stage, Stage::Moving) {
+            Stage::Running(pending) => pending,
+            other @ (Stage::Queued(_) | Stage::Pausing(_) | Stage::Settled(_) | Stage::Moving) => {
+                *stage = other;
+                let detail =
+                    format!("a second answer for {:?} of task {} at {}", id.lane, id.partition, id.offset);
+                self.broken(InvariantId::R1, detail);
+                return None;
+            }
+        };
+        task.tenure.suspect = None;
+        task.running = task.running.saturating_sub(1);
+        self.running = self.running.saturating_sub(1);
+        self.touched.insert(id.partition);
+        Some(pending)
+    }
+
+    /// A handler's output to nowhere would be lost: its record is a dead letter instead.
+    fn checked(&self, outcome: Outcome) -> Outcome {
+        let Outcome::Done(outputs) = &outcome else { return outcome };
+        let nowhere = |output: &&Output| self.policy.outputs.target(&output.to).is_none();
+        match outputs.iter().find(nowhere).map(|output| &output.to) {
+            None => outcome,
+            Some(OutputName::Main) => {
+                Outcome::failed(Class::Permanent, NO_OUTPUT, "the topology names no `output`")
+            }
+            Some(OutputName::Named(name)) => {
+                let detail = format!("the topology names no `{name}` under `outputs`");
+                Outcome::failed(Class::Permanent, NO_OUTPUT, detail)
+            }
+        }
+    }
+
+    fn failed(&mut self, id: DeliveryId, mut pending: Pending, failure: Failure, now: Now) {
+        if failure.cause == Cause::NoToken {
+            self.gate.breaker.open(Trip::NoToken, now.mono);
+            return self.undo(id, pending, now);
+        }
+        let classified = classify(&self.policy.failure.rules, &failure);
+        let (class, breaker) = (classified.verdict.class, &mut self.gate.breaker);
+        let may_be_done = class == Class::Unknown || failure.cause.follows_success();
+        // Or all that was under way when a flood was stopped would follow it.
+        if breaker.is_flooded()
+            && pending.period != breaker.period()
+            && !may_be_done
+            && failure.retry_after.is_none()
+        {
+            return self.undo(id, pending, now);
+        }
+        breaker.heard(pending.period, sign_of(class), now.mono);
+        self.note(id, &mut pending, &classified.verdict, failure.detail, now);
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        life.executions = life.executions.saturating_add(1);
+        life.in_doubt &= may_be_done;
+        if class == Class::Unknown && self.policy.verifies() {
+            let wait = self.random.up_to(route::longest_wait(&self.policy.in_place, pending.executions));
+            let goes_on = self.goes_on(&pending, wait, now) && classified.retry_after.is_none();
+            // What goes to a tier is verified when it is due. No dead letter goes unasked.
+            if goes_on || matches!(self.next_step(&pending, &classified, now).1, Step::DeadLetter(_)) {
+                pending.inquiry = Some(Box::new(Inquiry { after: Some(classified), ..Inquiry::default() }));
+                return self.pause(id, pending, wait, now);
+            }
+            return self.end_attempt(id, pending, classified, now);
+        }
+        let tries = pending.executions;
+        self.again_or_end(id, pending, classified, tries, now);
+    }
+
+    /// An execution that did nothing and says nothing of its record does not count: the record goes back to the gate.
+    fn undo(&mut self, id: DeliveryId, mut pending: Pending, now: Now) {
+        pending.executions = pending.executions.saturating_sub(1);
+        pending.began.take_if(|_| pending.executions == 0);
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        life.in_doubt = false;
+        if life.executions == 0 {
+            (life.first_attempt_at, life.deadline_at) = (None, None);
+        }
+        self.pause(id, pending, Duration::ZERO, now);
+    }
+
+    fn note(&self, id: DeliveryId, pending: &mut Pending, verdict: &Verdict, detail: String, now: Now) {
+        note_failure(Arc::make_mut(&mut pending.envelope), verdict, detail, &self.word(id.lane), now.wall);
+    }
+
+    fn again_or_end(&mut self, id: DeliveryId, pending: Pending, failure: Classified, tries: u32, now: Now) {
+        if let Next::InPlace { at_most } = route::after_execution(&self.policy, failure.verdict.class, tries)
+        {
+            let wait = self.random.up_to(at_most);
+            if self.goes_on(&pending, wait, now) {
+                return self.pause(id, pending, wait, now);
+            }
+        }
+        self.end_attempt(id, pending, failure, now);
+    }
+
+    /// Whether a delivery may have another call after this wait.
+    fn goes_on(&self, pending: &Pending, wait: Duration, now: Now) -> bool {
+        let spent = pending.began.map(|began| now.mono.since(began)).unwrap_or_default();
+        let deadline_at = pending.envelope.life.deadline_at;
+        !self.gate.breaker.state().is_open()
+            && route::fits_in_place(&self.policy.in_place, spent, wait, now.wall, deadline_at)
+    }
+
+    /// The attempts of a record whose delivery ends with this failure, and where it goes.
+    fn next_step(&self, pending: &Pending, failure: &Classified, now: Now) -> (u32, Step) {
+        let life = &pending.envelope.life;
+        let after =
+            |attempt| route::after_attempt(&self.policy, failure, attempt, now.wall, life.deadline_at);
+        // While the breaker is open a record stays on its rung, or the probes of a long outage would exhaust it.
+        if self.gate.breaker.state().is_open()
+            && life.attempt > 0
+            && let step @ Step::Tier { .. } = after(life.attempt)
+        {
+            return (life.attempt, step);
+        }
+        let attempt = life.attempt.saturating_add(1);
+        (attempt, after(attempt))
+    }
+
+    fn end_attempt(&mut self, id: DeliveryId, mut pending: Pending, failure: Classified, now: Now) {
+        let (attempt, step) = self.next_step(&pending, &failure, now);
+        Arc::make_mut(&mut pending.envelope).life.attempt = attempt;
+        self.take_step(id, pending, step, failure.verdict, now);
+    }
+
+    fn take_step(&mut self, id: DeliveryId, mut pending: Pending, step: Step, verdict: Verdict, now: Now) {
+        // A delivery may only have asked, of an execution that nobody has counted; readers believe no failure without one.
+        let life = &mut Arc::make_mut(&mut pending.envelope).life;
+        life.executions = life.executions.max(life.attempt).max(1);
+        let fate = match step {
+            Step::Tier { tier, wait } => Disposition::Retry { tier, due: now.wall.plus(wait), verdict },
+            Step::DeadLetter(reason) => Disposition::DeadLetter(Verdict { class: verdict.class, reason }),
+        };
+        self.settle(id, pending, fate, now);
+    }
+
+    /// Lets a delivery wait for its next call. It keeps its key.
+    fn pause(&mut self, id: DeliveryId, pending: Pending, wait: Duration, now: Now) {
+        if let Some(stage) = self.tasks.get_mut(&id.partition).and_then(|task| task.stage(id)) {
+            *stage = Stage::Pausing(pending);
+            self.timers.insert((now.mono.plus(wait), Timer::Execution(id)));
+        }
+    }
+}
+
+const fn sign_of(class: Class) -> Sign {
+    match class {
+        Class::Transient | Class::Throttled | Class::Unknown => Sign::Failure,
+        Class::Permanent | Class::Poison => Sign::Refusal,
+    }
+}

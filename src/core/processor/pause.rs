@@ -1,0 +1,82 @@
+//! Tasks that an operator has paused, and what a task tells of itself.
+//!
+//! A pause holds from when it is read. Should that never be committed, the next owner reads it again before any record.
+
+use super::Processor;
+use crate::core::control::{TaskStatus, Trace, WorkerStatus};
+use crate::core::custody::Standing;
+use crate::core::event::{Action, Report};
+use crate::core::lane::{Disposition, Presence, Settled};
+use crate::core::position::{Lane, Partition};
+use crate::core::state::Pause;
+use crate::core::task::Task;
+use crate::core::time::Now;
+
+impl Processor {
+    /// How this worker is.
+    pub fn worker_status(&self, now: Now) -> WorkerStatus {
+        let gate = &self.gate;
+        WorkerStatus {
+            breaker: gate.breaker.state(),
+            since: gate.since,
+            rate: gate.bucket.rate(),
+            tokens: gate.bucket.tokens(now.mono),
+            calls: gate.usage.total,
+            recent: gate.usage.recent(now.mono),
+            paused: self.tasks.values().filter(|task| task.pause.is_some()).count(),
+        }
+    }
+
+    pub(super) fn task_status(&self, partition: Partition, now: Now) -> Option<TaskStatus> {
+        let task = self.tasks.get(&partition)?;
+        let gone =
+            task.lanes().find(|(lane, state)| state.presence == Presence::Absent && self.policy.needs(*lane));
+        let blocked = if let Some(block) = &task.block {
+            Some(format!("{} cannot be written", self.destination(block.target)))
+        } else if let Some((lane, _)) = gone {
+            Some(format!("the topic of `{}` is gone", self.policy.word(lane)))
+        } else if task.stale.is_some() {
+            Some("positions-stale: repeats must be accepted".to_owned())
+        } else {
+            task.is_full().then(|| "as much is held as may be".to_owned())
+        };
+        Some(TaskStatus {
+            pause: task.pause.clone(),
+            blocked,
+            on_trial: task.tenure.standing == Standing::OnTrial,
+            source: task.lanes.get(Lane::Source.index())?.committed,
+            completed: task.completed,
+            worker: self.worker_status(now),
+        })
+    }
+
+    pub(super) fn set_pause(&mut self, partition: Partition, pause: Option<Pause>, now: Now) {
+        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.pause != pause) else { return };
+        task.pause.clone_from(&pause);
+        self.actions.push_back(Action::Report(Report::Pause { partition, pause }));
+        self.set_clock(partition, now);
+    }
+
+    /// Lets a task take on records once it has read what was asked of it while nobody owned it.
+    pub(super) fn catch_up(&mut self, partition: Partition, now: Now) {
+        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.catches_up) else { return };
+        let Some(control) = task.lanes.get(Lane::Control.index()) else { return };
+        // Where requests cannot be answered, records go on all the same.
+        if control.has_caught_up() || task.mute.is_some() {
+            task.catches_up = false;
+            self.set_clock(partition, now);
+        }
+    }
+}
+
+/// Whether the state topic has a pause of a task, after a transaction that takes `counts` records of its lanes.
+pub(super) fn is_paused_after(task: &Task, counts: &[usize]) -> bool {
+    let pauses = |settled: &Settled| {
+        let Disposition::Obeyed(reply) = &settled.fate else { return None };
+        let Trace::Pause(pause) = &reply.trace else { return None };
+        Some(pause.is_some())
+    };
+    let control = task.lanes.iter().zip(counts).nth(Lane::Control.index());
+    let last = control.and_then(|(lane, count)| lane.ready_records().take(*count).filter_map(pauses).last());
+    last.unwrap_or(task.pause_is_noted)
+}
