@@ -7,6 +7,7 @@ use std::sync::{Arc, Mutex, PoisonError};
 use crossbeam_channel::{Receiver, Sender};
 
 use crate::core::envelope::DeliveryId;
+use crate::core::limits::{Limits, Spread};
 use crate::core::outcome::{Finding, Outcome};
 use crate::kafka::lookup::Found;
 use crate::kafka::reader::{LaneId, Wake};
@@ -25,6 +26,8 @@ pub(crate) enum Note {
     Transactor(Answer),
     /// From the lookup.
     Looked(Found),
+    /// These limits hold from now on, over so many partitions.
+    Allotted(Box<Limits>, Spread),
     /// The process is to end.
     Drain,
 }

@@ -20,6 +20,7 @@ use crate::telemetry::metrics::Metrics;
 use crate::topology::model::{Pipeline, Topology};
 
 mod account;
+mod allotment;
 pub(crate) mod clock;
 mod deliveries;
 mod ended;
@@ -33,6 +34,7 @@ mod worker;
 mod writer;
 
 use account::Account;
+use allotment::Allotment;
 use clock::Clock;
 use inbox::Channel;
 use worker::{Parts, Worker, WorkerError, WorkerSettings};
@@ -73,11 +75,13 @@ pub fn run(
     let sources =
         Sources { health: health.clone(), metrics: metrics.clone(), now: Arc::new(move || clock.now().mono) };
     let _listener = listen(topology.http.listen, sources)?;
+    let allotment = Allotment::new(&topology.pipelines);
     let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
     let mut waiting = accounts(&topology.pipelines);
     let Some(verified) = patience::until_verified(topology, &mut waiting, clock, shutdown)? else {
         return Ok(());
     };
+    verified.pipelines.iter().for_each(|(name, found)| allotment.count(name, found.partitions));
     let pipelines: Vec<_> = topology.pipelines.iter().map(|pipeline| tuned(pipeline, &verified)).collect();
     let mut accounts = accounts(&pipelines).into_iter();
 
@@ -97,7 +101,9 @@ pub fn run(
                 account,
                 channel: Channel::new(),
                 ending: Arc::default(),
+                allotment: allotment.clone(),
             };
+            allotment.join(&pipeline.name, parts.channel.notes.clone());
             let transactor = TransactorSettings {
                 kafka: topology.kafka.clone(),
                 pipeline: Arc::clone(&pipeline),

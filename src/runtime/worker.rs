@@ -22,6 +22,7 @@ use crate::kafka::recall::Recaller;
 use crate::kafka::sweep::Sweeper;
 use crate::kafka::transaction::{Answer, Transactor, TransactorError, TransactorSettings};
 use crate::runtime::account::Account;
+use crate::runtime::allotment::Allotment;
 use crate::runtime::clock::Clock;
 use crate::runtime::deliveries::Deliveries;
 use crate::runtime::inbox::{Inbox, Note, Wakes};
@@ -104,6 +105,7 @@ pub(crate) struct Worker {
     wakes: Arc<Wakes>,
     settings: WorkerSettings,
     account: Account,
+    allotment: Allotment,
     /// The transaction that the transactor has.
     under_way: Option<UnderWay>,
     watch: Watch,
@@ -231,6 +233,7 @@ impl Worker {
                 return Err(WorkerError::TransactorEnded { detail });
             }
             Note::Looked(found) => self.looked(found)?,
+            Note::Allotted(limits, spread) => self.due.extend([Event::Spread(spread), Event::Limits(limits)]),
             Note::Drain => {
                 fail_point!(Draining);
                 // What the lanes have passed is committed with the last of what is.
@@ -298,6 +301,9 @@ impl Worker {
             Found::BehindEnd { id, next, end } => {
                 self.account.behind_end(id, next, end);
                 self.misplaced.insert(id);
+            }
+            Found::Source { partitions } => {
+                self.allotment.count(&self.settings.transactor.pipeline.name, partitions)
             }
             Found::Vanished { lane } => self.vanished(lane),
             Found::Back { lane } => self.back(lane),

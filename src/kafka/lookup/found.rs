@@ -83,6 +83,11 @@ pub(crate) enum Found {
         /// The end of the log.
         end: Offset,
     },
+    /// The source as it is now. Told every few seconds, also to a worker without tasks.
+    Source {
+        /// How many partitions it has.
+        partitions: usize,
+    },
     /// The topic of a lane is not there any more.
     Vanished {
         /// The lane.

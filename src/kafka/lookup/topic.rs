@@ -101,7 +101,12 @@ impl Asker {
         self.watched.borrow_mut().looked = Stopwatch::start();
         let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
         match self.topics_of(&lanes) {
-            Ok(topics) => self.watched.borrow_mut().changes(topics).into_iter().for_each(answer),
+            Ok(topics) => {
+                if let Some(&Topic::There { partitions, .. }) = topics.get(&Lane::Source) {
+                    answer(Found::Source { partitions });
+                }
+                self.watched.borrow_mut().changes(topics).into_iter().for_each(answer);
+            }
             Err(error) => tracing::debug!(%error, "the topics are not known, looking again"),
         }
     }

@@ -17,6 +17,7 @@ use crate::kafka::source::Source;
 use crate::kafka::sweep::Sweeper;
 use crate::kafka::transaction::Transactor;
 use crate::runtime::account::Account;
+use crate::runtime::allotment::Allotment;
 use crate::runtime::clock::Clock;
 use crate::runtime::deliveries::Deliveries;
 use crate::runtime::inbox::{Channel, Note, Wakes};
@@ -37,6 +38,8 @@ pub(crate) struct Parts {
     pub(crate) clock: Clock,
     /// Where it tells of its life.
     pub(crate) account: Account,
+    /// Where it says how many partitions its source has.
+    pub(crate) allotment: Allotment,
     /// Both ends of its channel.
     pub(crate) channel: Channel,
     /// Set once the process is told to end: before the worker turns nobody takes what its channel brings.
@@ -47,7 +50,15 @@ impl Worker {
     /// Makes the clients. Blocks until the brokers have ended what this worker's past left open, or it is told to end; only
     /// then is the source subscribed.
     pub(crate) fn start(settings: WorkerSettings, parts: Parts) -> Result<Self, WorkerError> {
-        let Parts { handler, runtime, clock, mut account, channel: Channel { notes, inbox }, ending } = parts;
+        let Parts {
+            handler,
+            runtime,
+            clock,
+            mut account,
+            allotment,
+            channel: Channel { notes, inbox },
+            ending,
+        } = parts;
         let (kafka, pipeline) = (&settings.transactor.kafka, &settings.transactor.pipeline);
         let epochs = Arc::new(Epochs::default());
         let (answers, abort) = (notes.clone(), AbortOnPanic);
@@ -101,6 +112,7 @@ impl Worker {
             wakes,
             settings,
             account,
+            allotment,
             under_way: None,
             watch: Watch::default(),
             reach: Reach::Found,
