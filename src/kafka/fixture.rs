@@ -89,6 +89,7 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
                 topic: own(&format!("retry.{label}"), Cleanup::Delete(week)),
             })
             .collect(),
+        rule_lines: Vec::new(),
         retired: Vec::new(),
         drained: Vec::new(),
         dead_letter: own("dlq", Cleanup::Delete(week * 2)),

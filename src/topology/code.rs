@@ -46,6 +46,8 @@ codes! {
     BadDuration = "bad-duration",
     /// A size that is not like `"64MiB"`.
     BadSize = "bad-size",
+    /// A rate that is not like `"900/s"`.
+    BadRate = "bad-rate",
     /// A point in time that is not RFC 3339 with an offset.
     BadTime = "bad-time",
     /// A name of app, pipeline, group, handler or output that cannot be one.
@@ -78,6 +80,28 @@ codes! {
     TierNotRising = "tier-not-rising",
     /// A deadline that ends before the first tier does.
     DeadlineTooShort = "deadline-too-short",
+    /// A tier of a rule that the pipeline's ladder does not have.
+    NoSuchTier = "no-such-tier",
+    /// Tiers of a rule whose class never waits.
+    TiersUnused = "tiers-unused",
+    /// `due` or `verify`, and no tier to wait in.
+    NeedsTiers = "needs-tiers",
+    /// A rule that does not say which failures it is for.
+    RuleWithoutCondition = "rule-without-condition",
+    /// A rule that no failure gets to.
+    RuleNeverMatches = "rule-never-matches",
+    /// A rule by business code, and nothing that says where an answer has one.
+    NeedsCode = "needs-code",
+    /// A rule that would repeat a value that cannot be decoded.
+    DecodeIsFinal = "decode-is-final",
+    /// A status that has two meanings for `verify`.
+    StatusTwice = "status-twice",
+    /// Two answers to what follows an unknown outcome.
+    UnknownWithVerify = "unknown-with-verify",
+    /// A group, or a share of a site, without a rate.
+    NeedsRate = "needs-rate",
+    /// Pipelines of one group that disagree on its rate.
+    GroupDiffers = "group-differs",
     /// A wait whose cap is below its base.
     CapBelowBase = "cap-below-base",
     /// A transaction that may outlive its session.

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use crate::core::class::{Class, Reason, ReasonName};
+use crate::core::outcome::{ANSWER_TOO_LARGE, NO_OUTPUT};
 use crate::topology::code::Code;
 use crate::topology::keys;
 use crate::topology::model::{FailRule, HandlerSpec, Passthrough};
@@ -10,7 +11,8 @@ use crate::topology::reading::{Read, Reading};
 use crate::topology::section::{Field, Section};
 use crate::topology::value::or;
 
-mod http;
+pub(super) mod http;
+mod verify;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
@@ -52,6 +54,14 @@ pub(crate) fn timeout(handler: &HandlerSpec) -> Duration {
     }
 }
 
+/// The most calls that it takes at a time, where it has a limit.
+pub(crate) fn concurrency(handler: &HandlerSpec) -> Option<usize> {
+    match handler {
+        HandlerSpec::Http(http) => Some(http.concurrency),
+        HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => None,
+    }
+}
+
 fn rust(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HandlerSpec> {
     let section = handler.section(reading, "rust", keys::HANDLER_RUST);
     let told = section.required(reading, "name", "name = \"…\"").and_then(|field| field.told(reading))?;
@@ -83,32 +93,12 @@ fn fail_rule(reading: &Reading<'_>, rule: &Field<'_>) -> Read<FailRule> {
     Ok(FailRule { key_prefix: key_prefix.into_bytes(), attempts, class, reason: reason?, after })
 }
 
-fn reason(reading: &Reading<'_>, field: &Field<'_>) -> Read<ReasonName> {
+/// A reason of the user's own.
+pub(super) fn reason(reading: &Reading<'_>, field: &Field<'_>) -> Read<ReasonName> {
     let told = field.told(reading)?;
     match told.text.parse() {
-        Ok(Reason::Named(name)) => Ok(name),
-        Ok(
-            Reason::Exhausted
-            | Reason::Deadline
-            | Reason::Expired
-            | Reason::Lethal
-            | Reason::Pending
-            | Reason::NoOperationId
-            | Reason::NoKey
-            | Reason::NoVersion
-            | Reason::VersionConflict
-            | Reason::VersionGap
-            | Reason::PredecessorDead
-            | Reason::DecodeFailed
-            | Reason::BadControlHeader
-            | Reason::BadHeaderName
-            | Reason::TooLarge
-            | Reason::Refused
-            | Reason::Connect
-            | Reason::Cut
-            | Reason::Timeout
-            | Reason::Http(_),
-        ) => {
+        Ok(Reason::Named(name)) if ![NO_OUTPUT, ANSWER_TOO_LARGE].contains(&name) => Ok(name),
+        Ok(_) => {
             let message = format!("reason {told} is one of redrive's own");
             Err(reading.report(Code::BadReason, &told.at, message))
         }

@@ -16,7 +16,19 @@ pub(crate) const KAFKA: Keys = Keys { table: "kafka", names: &["bootstrap", "pro
 pub(crate) const HTTP: Keys = Keys { table: "http", names: &["listen"] };
 pub(crate) const DEFAULTS: Keys = Keys {
     table: "defaults",
-    names: &["handler", "identity", "order", "retry", "dead-letter", "topics", "workers"],
+    names: &[
+        "handler",
+        "identity",
+        "order",
+        "retry",
+        "failure",
+        "limits",
+        "due",
+        "expires-after",
+        "dead-letter",
+        "topics",
+        "workers",
+    ],
 };
 pub(crate) const PIPELINE: Keys = Keys {
     table: "pipeline.NAME",
@@ -30,17 +42,36 @@ pub(crate) const PIPELINE: Keys = Keys {
         "identity",
         "order",
         "retry",
+        "failure",
+        "limits",
+        "due",
+        "expires-after",
         "dead-letter",
         "topics",
         "workers",
     ],
 };
 pub(crate) const START: Keys = Keys { table: "pipeline.NAME", names: &["group"] };
+pub(crate) const DUE: Keys = Keys { table: "pipeline.NAME", names: &["header"] };
 pub(crate) const HANDLER: Keys =
     Keys { table: "pipeline.NAME.handler", names: &["http", "passthrough", "rust"] };
 pub(crate) const HANDLER_HTTP: Keys = Keys {
     table: "pipeline.NAME.handler.http",
-    names: &["url", "timeout", "concurrency", "headers", "token", "ca-file", "forward-headers"],
+    names: &[
+        "url",
+        "timeout",
+        "concurrency",
+        "headers",
+        "token",
+        "ca-file",
+        "forward-headers",
+        "code",
+        "verify",
+    ],
+};
+pub(crate) const VERIFY: Keys = Keys {
+    table: "pipeline.NAME.handler.http.verify",
+    names: &["url", "method", "timeout", "applied", "not-applied", "pending"],
 };
 pub(crate) const HANDLER_PASSTHROUGH: Keys =
     Keys { table: "pipeline.NAME.handler.passthrough", names: &["fail"] };
@@ -75,10 +106,21 @@ pub(crate) const ORDER_KEY: Keys = Keys { table: "pipeline.NAME.order", names: &
 pub(crate) const VERSION_SOURCE: Keys = Keys { table: "pipeline.NAME.order", names: &["header", "json"] };
 pub(crate) const RETRY: Keys = Keys {
     table: "pipeline.NAME.retry",
-    names: &["tiers", "last-tier-repeats", "deadline", "unknown", "in-place"],
+    names: &["tiers", "last-tier-repeats", "deadline", "unknown", "in-place", "crash-limit"],
 };
 pub(crate) const IN_PLACE: Keys =
     Keys { table: "pipeline.NAME.retry.in-place", names: &["executions", "base", "cap", "budget"] };
+pub(crate) const FAILURE: Keys = Keys {
+    table: "pipeline.NAME.failure",
+    names: &["status", "code", "stage", "sent", "header", "class", "reason", "tiers"],
+};
+pub(crate) const LIMITS: Keys = Keys {
+    table: "pipeline.NAME.limits",
+    names: &["rate", "group", "site-share", "shares", "breaker", "flood"],
+};
+pub(crate) const SHARES: Keys = Keys { table: "pipeline.NAME.limits", names: &["new", "retry", "replay"] };
+pub(crate) const BREAKER: Keys =
+    Keys { table: "pipeline.NAME.limits.breaker", names: &["failing", "over", "min", "probe-every"] };
 pub(crate) const DEAD_LETTER: Keys = Keys { table: "pipeline.NAME.dead-letter", names: &["retention"] };
 pub(crate) const TOPICS: Keys =
     Keys { table: "pipeline.NAME.topics", names: &["replication", "min-isr", "tier-retention", "names"] };
@@ -100,7 +142,7 @@ pub(crate) const TEXT: Keys = Keys { table: "strings", names: &["env", "default"
 mod tests {
     use super::*;
 
-    const ALL: [Keys; 20] = [
+    const ALL: [Keys; 26] = [
         TOP,
         KAFKA,
         HTTP,
@@ -118,6 +160,12 @@ mod tests {
         VERSION_SOURCE,
         RETRY,
         IN_PLACE,
+        DUE,
+        VERIFY,
+        FAILURE,
+        LIMITS,
+        SHARES,
+        BREAKER,
         DEAD_LETTER,
         TOPICS,
         WORKERS,

@@ -12,11 +12,13 @@ pub mod model;
 
 mod address;
 mod compile;
+mod failure;
 mod forgetting;
 mod handler;
 mod holding;
 mod kafka;
 mod keys;
+mod limits;
 mod moment;
 mod name;
 mod nearest;

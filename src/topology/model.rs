@@ -6,10 +6,15 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use crate::core::pointer::Pointer;
 use crate::core::policy::Policy;
 use crate::core::position::{Lane, TierIndex, TopicName};
 use crate::core::record::HeaderName;
 use crate::core::time::Timestamp;
+
+pub use verify::{Said, Verify, VerifyMethod};
+
+mod verify;
 
 /// One deployment: where Kafka is, and the pipelines.
 #[derive(Clone, Debug)]
@@ -108,6 +113,8 @@ pub struct Pipeline {
     pub handler: HandlerSpec,
     /// What the core decides by.
     pub policy: Policy,
+    /// The line of the file on which each failure rule of the policy begins.
+    pub rule_lines: Vec<usize>,
     /// Its tiers, in the ladder's order, as many as `policy.ladder` has delays.
     pub tiers: Vec<Tier>,
     /// Tiers that the ladder does not have and whose topics have names of their own. They are drained where they exist.
@@ -205,6 +212,16 @@ pub enum HandlerSpec {
     },
 }
 
+impl HandlerSpec {
+    /// How it is asked whether work was done, where it can be.
+    pub fn verify(&self) -> Option<&Verify> {
+        match self {
+            Self::Http(http) => http.verify.as_ref(),
+            Self::Passthrough(_) | Self::Rust { .. } => None,
+        }
+    }
+}
+
 /// Headers of a call that say what the record is, in lower case; so does every `redrive-*`. Nothing else may set them.
 pub const IDENTITY_HEADERS: [&str; 6] =
     ["ce-specversion", "ce-id", "ce-source", "ce-type", "ce-time", "idempotency-key"];
@@ -242,6 +259,10 @@ pub struct HttpHandler {
     pub ca_file: Option<PathBuf>,
     /// Foreign headers that are handed on.
     pub forward_headers: Vec<HeaderName>,
+    /// Where the body of an answer has its business code.
+    pub code: Option<Pointer>,
+    /// How to ask whether work was done.
+    pub verify: Option<Verify>,
 }
 
 /// A bearer token.

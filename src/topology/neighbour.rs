@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use crate::core::position::TopicName;
 use crate::topology::code::Code;
+use crate::topology::limits;
 use crate::topology::pipeline::Draft;
 use crate::topology::reading::Reading;
 use crate::topology::topics::Named;
@@ -18,6 +19,8 @@ pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], audit: Option<&Topi
         check_use(reading, draft, &owners);
     }
     check_circles(reading, drafts);
+    let members: Vec<_> = drafts.iter().filter_map(|draft| draft.member.as_ref()).collect();
+    limits::check_groups(reading, &members);
 }
 
 /// Kafka refuses a topic whose name differs from another only by `.` and `_`

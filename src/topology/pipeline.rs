@@ -6,20 +6,23 @@ use std::time::Duration;
 use toml::de::DeValue;
 use toml::value::Datetime;
 
-use crate::core::policy::{IdentityPolicy, Outputs, Policy};
+use crate::core::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
 use crate::core::position::TopicName;
+use crate::core::record::HeaderName;
 use crate::topology::code::Code;
+use crate::topology::failure::Rules;
 use crate::topology::handler;
 use crate::topology::keys;
+use crate::topology::limits::{self, Member};
 use crate::topology::model::{Format, HandlerSpec, Pipeline, Protocol, Start};
 use crate::topology::moment;
-use crate::topology::name::{check_part, topic};
+use crate::topology::name::{check_part, header, topic};
 use crate::topology::order::Order;
 use crate::topology::reading::{Place, Read, Reading};
 use crate::topology::retry::Retry;
 use crate::topology::section::{Field, Section};
 use crate::topology::source::{decode, source};
-use crate::topology::topics::{self, Named};
+use crate::topology::topics::{self, CENTURY, Named};
 use crate::topology::value::{Told, or};
 use crate::topology::workers;
 
@@ -30,6 +33,7 @@ pub(crate) struct Draft {
     pub(crate) outputs: Vec<Named>,
     pub(crate) stale_output: Option<Named>,
     pub(crate) own: Vec<Named>,
+    pub(crate) member: Option<Member>,
     pub(crate) pipeline: Read<Pipeline>,
 }
 
@@ -64,8 +68,21 @@ pub(crate) fn read(
     let decode = decode(reading, &section);
     let identity = identity(reading, &section, decode);
     let order = Order::read(reading, &section, decode);
-    let retry = Retry::read(reading, &section);
+    let mut retry = Retry::read(reading, &section);
     retry.check_tiers_for(reading, &order.policy.guard);
+    if handler.as_ref().is_ok_and(|handler| handler.verify().is_some()) {
+        retry.verify_unknown(reading);
+    }
+    let rules = Rules::read(reading, &section, &retry);
+    let failure = FailurePolicy {
+        rules: rules.list.iter().map(|placed| placed.rule.clone()).collect(),
+        expires_after: or(section.unless_off("expires-after"), None, |field| {
+            field.duration(reading, &(Duration::from_millis(1)..=CENTURY)).map(Some)
+        }),
+        crash_limit: retry.crash_limit,
+    };
+    let due = or(section.unless_off("due"), None, |field| due(reading, &field, &retry).map(Some));
+    let (limits, member) = limits::read(reading, &section);
     let (workers, flow) = workers::read(reading, &section, protocol);
     let mut own = Vec::new();
     let topics = topics::read(
@@ -101,10 +118,10 @@ pub(crate) fn read(
             deadline: retry.deadline?,
             unknown: retry.unknown,
             handler_timeout,
-            concurrency: None,
-            failure: Default::default(),
-            limits: Default::default(),
-            due: None,
+            concurrency: handler::concurrency(&handler),
+            failure,
+            limits,
+            due,
             flow,
         };
         Ok(Pipeline {
@@ -117,6 +134,7 @@ pub(crate) fn read(
             decode: decode?,
             handler,
             policy,
+            rule_lines: rules.list.iter().map(|placed| reading.line(&placed.at)).collect(),
             tiers: topics.tiers,
             retired: topics.retired,
             drained: Vec::new(),
@@ -131,8 +149,21 @@ pub(crate) fn read(
     if let (Some(forget), Ok(pipeline)) = (&order.forget, &pipeline) {
         forget.check(reading, pipeline);
     }
+    if let Ok(pipeline) = &pipeline {
+        rules.check(reading, pipeline);
+    }
     let outputs = output.into_iter().chain(named_outputs.into_iter().map(|(_, topic)| topic)).collect();
-    Ok(Draft { name, source, outputs, stale_output: order.stale_output, own, pipeline })
+    Ok(Draft { name, source, outputs, stale_output: order.stale_output, own, member, pipeline })
+}
+
+fn due(reading: &Reading<'_>, field: &Field<'_>, retry: &Retry) -> Read<HeaderName> {
+    retry.need_tier(reading, Code::NeedsTiers, "due", "a record that is not due yet waits in the tiers");
+    let name = field.section(reading, keys::DUE)?.required(
+        reading,
+        "header",
+        "due = { header = \"deliver-at\" }",
+    )?;
+    header(reading, &name.told(reading)?, None)
 }
 
 fn named_topic(reading: &Reading<'_>, field: &Field<'_>) -> Read<Named> {

@@ -58,6 +58,11 @@ impl<'a> Reading<'a> {
         Reported(())
     }
 
+    /// The line on which a place begins, from 1.
+    pub(crate) fn line(&self, at: &Place) -> usize {
+        self.text.get(..at.start).unwrap_or_default().split('\n').count()
+    }
+
     /// What stands at this place is not shown in any diagnostic.
     pub(crate) fn hide(&self, at: &Place) {
         self.hidden.borrow_mut().push(at.clone());

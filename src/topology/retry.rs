@@ -26,6 +26,9 @@ pub(crate) struct Retry {
     pub(crate) last_tier_repeats: u32,
     /// The delays with their places, rising.
     pub(crate) tiers: Read<Vec<(Duration, Place)>>,
+    pub(crate) crash_limit: Option<u32>,
+    /// Where the pipeline itself says `unknown`.
+    unknown_at: Option<Place>,
     deadline_at: Option<Place>,
     tiers_at: Option<Place>,
 }
@@ -51,6 +54,12 @@ impl Retry {
             last_tier_repeats: or(section.field("last-tier-repeats"), 1, |field| {
                 field.number(reading, &(1..=1_000))
             }),
+            crash_limit: or(section.field("crash-limit"), Some(5), |field| match field.value.is_integer() {
+                true => field.number(reading, &(1..=1_000)).map(Some),
+                false if field.is_off() => Ok(None),
+                false => Err(field.wrong_type(reading, "a whole number or `\"off\"`")),
+            }),
+            unknown_at: section.own_field("unknown").map(|field| field.key_at),
             tiers_at: section.field("tiers").map(|field| field.at),
             tiers,
         }
@@ -58,13 +67,35 @@ impl Retry {
 
     /// Tells a guard that counts versions and no tier in which a version that fails could wait.
     pub(crate) fn check_tiers_for(&self, reading: &Reading<'_>, guard: &Guard) {
-        if matches!(guard, Guard::Contiguous(_))
-            && self.tiers.as_ref().is_ok_and(Vec::is_empty)
+        if matches!(guard, Guard::Contiguous(_)) {
+            let waits = "a version for which there is no room to be held waits in the first tier";
+            self.need_tier(reading, Code::ContiguousNeedsTiers, "guard = \"contiguous\"", waits);
+        }
+    }
+
+    /// Tells a ladder without tiers that `key` needs one, and for what.
+    pub(crate) fn need_tier(&self, reading: &Reading<'_>, code: Code, key: &str, waits: &str) {
+        if self.tiers.as_ref().is_ok_and(Vec::is_empty)
             && let Some(at) = &self.tiers_at
         {
-            let message = "there is no tier, and `guard = \"contiguous\"` needs one";
-            let hint = "a version for which there is no room to be held waits in the first tier: add one";
-            reading.report_with_hint(Code::ContiguousNeedsTiers, at, message, hint);
+            let message = format!("there is no tier, and `{key}` needs one");
+            reading.report_with_hint(code, at, message, format!("{waits}: add one"));
+        }
+    }
+
+    /// Has unknown outcomes verified, whatever `defaults` say of them.
+    pub(crate) fn verify_unknown(&mut self, reading: &Reading<'_>) {
+        self.unknown = UnknownOutcome::Verify;
+        self.need_tier(
+            reading,
+            Code::NeedsTiers,
+            "verify",
+            "an operation that is pending waits in the first tier",
+        );
+        if let Some(at) = &self.unknown_at {
+            let message = "`unknown` says nothing where the handler has `verify`";
+            let hint = "an unknown outcome is verified: take `unknown` out, or write `verify = \"off\"`";
+            reading.report_with_hint(Code::UnknownWithVerify, at, message, hint);
         }
     }
 
@@ -91,7 +122,8 @@ impl Retry {
     }
 }
 
-fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
+/// The delays of a ladder with their places, rising.
+pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
     let items = field.items(reading)?;
     if items.len() > MOST_TIERS {
         let message = format!("`{}` has {} tiers, at most {MOST_TIERS}", field.path, items.len());

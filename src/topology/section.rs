@@ -109,6 +109,19 @@ impl<'a> Section<'a> {
         self.own.as_ref().and_then(|layer| layer.field(name))
     }
 
+    /// A field, unless it says `"off"`, which takes back what `defaults` say.
+    pub(crate) fn unless_off(&self, name: &str) -> Option<Field<'a>> {
+        self.field(name).filter(|field| !field.is_off())
+    }
+
+    /// A table in this one that turns something on, where it is there and not `"off"`.
+    pub(crate) fn section_unless_off(&self, reading: &Reading<'_>, name: &str, known: Keys) -> Option<Self> {
+        self.unless_off(name)?;
+        let mut outer = self.clone();
+        outer.defaults.take_if(|layer| layer.field(name).is_some_and(|field| field.is_off()));
+        Some(outer.section(reading, name, known))
+    }
+
     /// A field that must be there.
     pub(crate) fn required(&self, reading: &Reading<'_>, name: &str, example: &str) -> Read<Field<'a>> {
         if let Some(field) = self.field(name) {
@@ -200,6 +213,16 @@ impl<'a> Field<'a> {
             at: item.span(),
         };
         Ok(items.iter().enumerate().map(item).collect())
+    }
+
+    /// The items of a list, or the value by itself.
+    pub(crate) fn one_or_more(&self, reading: &Reading<'_>) -> Vec<Field<'a>> {
+        if self.value.is_array() { self.items(reading).unwrap_or_default() } else { vec![self.clone()] }
+    }
+
+    /// Whether the value is `"off"`.
+    pub(crate) fn is_off(&self) -> bool {
+        self.value.as_str() == Some("off")
     }
 
     /// Tells that the value is of another type.

@@ -8,6 +8,7 @@ use crate::topology::model::Format;
 use crate::topology::name::header;
 use crate::topology::reading::{Read, Reading};
 use crate::topology::section::{Field, Section};
+use crate::topology::value::Told;
 
 /// What `decode` of a pipeline says.
 pub(crate) fn decode(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<Format> {
@@ -42,12 +43,7 @@ pub(crate) fn source(
 
 /// A place in the value of a record.
 pub(crate) fn pointer(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> Read<Pointer> {
-    let told = field.told(reading)?;
-    let pointer = told.text.parse().map_err(|bad: BadPointer| {
-        let message = format!("`{}`: {told} is no JSON pointer: {bad}", field.path);
-        let hint = "like `/operation/id` (RFC 6901); in a name `~1` stands for `/` and `~0` for `~`";
-        reading.report_with_hint(Code::BadPointer, &told.at, message, hint)
-    });
+    let pointer = any_pointer(reading, field, &field.told(reading)?);
     // What values are where that is not said right is anybody's guess.
     if values == Ok(Format::Bytes) {
         let message = format!("`{}` is a place in JSON, and values are bytes here", field.path);
@@ -55,4 +51,13 @@ pub(crate) fn pointer(reading: &Reading<'_>, field: &Field<'_>, values: Read<For
         return Err(reading.report_with_hint(Code::NeedsJson, &field.key_at, message, hint));
     }
     pointer
+}
+
+/// A place in any JSON document.
+pub(crate) fn any_pointer(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> {
+    told.text.parse().map_err(|bad: BadPointer| {
+        let message = format!("`{}`: {told} is no JSON pointer: {bad}", field.path);
+        let hint = "like `/operation/id` (RFC 6901); in a name `~1` stands for `/` and `~0` for `~`";
+        reading.report_with_hint(Code::BadPointer, &told.at, message, hint)
+    })
 }

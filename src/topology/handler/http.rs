@@ -1,18 +1,24 @@
 //! Reads `[pipeline.NAME.handler.http]`: where to POST, and what goes along.
 
+use std::ops::RangeInclusive;
 use std::path::PathBuf;
 use std::time::Duration;
 
 use crate::core::record::HeaderName;
 use crate::topology::address;
 use crate::topology::code::Code;
+use crate::topology::handler::verify;
 use crate::topology::keys;
 use crate::topology::model::{FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Text, Token};
 use crate::topology::reading::{Place, Read, Reading};
 use crate::topology::section::{Field, Section};
+use crate::topology::source::any_pointer;
 use crate::topology::value::or;
 
-const LONGEST_TIMEOUT: Duration = Duration::from_secs(3_600);
+pub(super) const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3_600);
+
+/// The statuses of a final answer (RFC 9110, section 15).
+pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
 
 /// Reads the table.
 pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHandler> {
@@ -21,9 +27,8 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
         .required(reading, "url", "url = \"http://localhost:8080/orders\"")
         .and_then(|field| field.told(reading))
         .and_then(|told| address::url(reading, &told));
-    let timeout = or(section.field("timeout"), Duration::from_secs(5), |field| {
-        field.duration(reading, &(Duration::from_millis(1)..=LONGEST_TIMEOUT))
-    });
+    let timeout =
+        or(section.field("timeout"), Duration::from_secs(5), |field| field.duration(reading, &TIMEOUTS));
     let concurrency = or(section.field("concurrency"), 64, |field| field.number(reading, &(1..=10_000)));
     let ca_file = or(section.field("ca-file"), None, |field| ca_file(reading, &field).map(Some));
     let forwarded = or(section.field("forward-headers"), Vec::new(), |field| forwarded(reading, &field));
@@ -32,7 +37,21 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
     let headers = named.iter().filter_map(|field| header(reading, field).ok()).collect();
     let token = or(section.field("token"), None, |field| token(reading, &field).map(Some));
     let forward_headers = forwarded.into_iter().map(|(name, _)| name).collect();
-    Ok(HttpHandler { url: url?, timeout, concurrency, headers, token, ca_file, forward_headers })
+    let code =
+        section.field("code").map(|field| any_pointer(reading, &field, &field.told(reading)?)).transpose();
+    let verify = section.section_unless_off(reading, "verify", keys::VERIFY);
+    let verify = verify.map(|section| verify::read(reading, &section, timeout)).transpose()?;
+    Ok(HttpHandler {
+        url: url?,
+        timeout,
+        concurrency,
+        headers,
+        token,
+        ca_file,
+        forward_headers,
+        code: code?,
+        verify,
+    })
 }
 
 fn header(reading: &Reading<'_>, field: &Field<'_>) -> Read<(String, Text)> {
@@ -45,14 +64,20 @@ fn header(reading: &Reading<'_>, field: &Field<'_>) -> Read<(String, Text)> {
     Ok((field.name.to_owned(), value))
 }
 
-/// The name of a header that is free to be set.
-fn check_name(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
+/// The name of any header.
+pub(crate) fn check_token(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
     // RFC 9110, section 5.6.2: token.
     let token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
     if name.is_empty() || !name.chars().all(token) {
         let message = format!("`{name}` cannot be the name of a header in HTTP");
         return Err(reading.report(Code::BadHeader, at, message));
     }
+    Ok(())
+}
+
+/// The name of a header that is free to be set.
+fn check_name(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
+    check_token(reading, at, name)?;
     let lower = name.to_ascii_lowercase();
     if lower.starts_with("redrive-")
         || IDENTITY_HEADERS.contains(&lower.as_str())

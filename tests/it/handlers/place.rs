@@ -15,8 +15,10 @@ use redrive::core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName}
 use redrive::core::record::{Header, HeaderName};
 use redrive::core::time::Timestamp;
 use redrive::handler::{AnyHandler, Handlers, build};
+use redrive::topology::environment::Process;
 use redrive::topology::model::{
-    Cleanup, Format, HandlerSpec, HttpHandler, Membership, OwnTopic, Pipeline, Start, TopicSettings, Workers,
+    Cleanup, Format, HandlerSpec, HttpHandler, Membership, OwnTopic, Pipeline, Start, TopicSettings,
+    Topology, Workers,
 };
 
 /// Longer than anything here takes, so that a test that waits for it fails.
@@ -35,6 +37,7 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         handler,
         policy: policy(),
         tiers: Vec::new(),
+        rule_lines: Vec::new(),
         retired: Vec::new(),
         drained: Vec::new(),
         dead_letter: topic("shop.payments.dlq"),
@@ -86,6 +89,8 @@ pub(crate) fn http(url: &str) -> HttpHandler {
         token: None,
         ca_file: None,
         forward_headers: Vec::new(),
+        code: None,
+        verify: None,
     }
 }
 
@@ -97,6 +102,15 @@ pub(crate) fn writing(spec: HttpHandler) -> AnyHandler {
 /// The handler of a pipeline without an output.
 pub(crate) fn silent(spec: HttpHandler) -> AnyHandler {
     built(&Pipeline { output: None, ..pipeline(HandlerSpec::Http(Box::new(spec))) })
+}
+
+/// The HTTP handler of a pipeline that has these keys in its topology.
+pub(crate) fn declared(url: &str, keys: &str) -> AnyHandler {
+    let text = format!(
+        "app = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.payments]\nsource = 'in'\nstart = 'latest'\n\
+         retry.tiers = ['5s']\nhandler.http.url = '{url}'\nhandler.http.timeout = '20s'\n{keys}"
+    );
+    built(&Topology::compile(&text, "t.toml", &Process).unwrap_or_else(|told| panic!("{told}")).pipelines[0])
 }
 
 pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {

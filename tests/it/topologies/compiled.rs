@@ -24,7 +24,7 @@ fn compiled(text: &str) -> Topology {
     Topology::compile(&text, "t.toml", &Given).unwrap_or_else(|diagnostics| panic!("{diagnostics}"))
 }
 
-fn pipeline(text: &str) -> Pipeline {
+pub(super) fn pipeline(text: &str) -> Pipeline {
     let text = format!("[pipeline.orders]\nsource = \"orders\"\nstart = \"latest\"\n{text}");
     compiled(&text).pipelines.into_iter().next().unwrap()
 }

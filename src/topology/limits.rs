@@ -1,0 +1,148 @@
+//! Reads `[pipeline.NAME.limits]`: the rate and its shares, the breaker, the flood guard.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use toml::de::DeValue;
+
+use crate::core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use crate::topology::code::Code;
+use crate::topology::name::check_part;
+use crate::topology::reading::{Place, Read, Reading};
+use crate::topology::section::{Field, Section};
+use crate::topology::value::or;
+use crate::topology::{duration, keys};
+
+/// Limits live in the memory of a process: over more than a day they would promise what a restart breaks.
+const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
+
+/// What a pipeline says of the group whose rate it shares.
+pub(crate) struct Member {
+    pipeline: String,
+    group: String,
+    rate: Rate,
+    site_share: Fraction,
+    at: Place,
+}
+
+/// Reads the table.
+pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> (Limits, Option<Member>) {
+    let section = pipeline.section(reading, "limits", keys::LIMITS);
+    let [rate, flood] = ["rate", "flood"]
+        .map(|name| or(section.unless_off(name), None, |field| rate(reading, &field).map(Some)));
+    let group = or(section.unless_off("group"), None, |field| {
+        let name = field.string(reading)?;
+        check_part(reading, &field.at, "a group", &name).map(|()| Some(name))
+    });
+    let site_share =
+        section.field("site-share").map_or(Ok(Fraction::default()), |field| fraction(reading, &field));
+    if let (Some(field), None) = (section.unless_off("group"), section.unless_off("rate")) {
+        let message = format!("`{}` is in a group, and has no `rate` to share", pipeline.path);
+        let hint = "give every pipeline of the group the rate of all together, like `rate = \"900/s\"`";
+        reading.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
+    }
+    if let (Some(field), None) = (section.own_field("site-share"), section.field("rate")) {
+        let message = format!("`{}` says nothing without a `rate`", field.path);
+        reading.report_with_hint(
+            Code::NeedsRate,
+            &field.key_at,
+            message,
+            "add the rate of all sites together, or take this out",
+        );
+    }
+    let weights = section.section(reading, "shares", keys::SHARES);
+    let shares = Shares(ByShare::from_fn(|share| {
+        or(weights.field(share.as_str()), *Shares::default().0.of(share), |field| {
+            field.number(reading, &(1..=10_000))
+        })
+    }));
+    let breaker = section
+        .section_unless_off(reading, "breaker", keys::BREAKER)
+        .and_then(|section| breaker(reading, &section));
+    let member = group.clone().zip(rate).zip(site_share.ok()).map(|((group, rate), site_share)| Member {
+        pipeline: pipeline.path.clone(),
+        group,
+        rate,
+        site_share,
+        at: section.key_at.clone(),
+    });
+    (Limits { rate, group, site_share: site_share.unwrap_or_default(), shares, breaker, flood }, member)
+}
+
+/// Tells each pipeline that disagrees with the first of its group.
+pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
+    for member in members {
+        let Some(first) = members.iter().find(|first| first.group == member.group) else { continue };
+        let differs = |key: &str, here: String, there: String| {
+            let message = format!(
+                "group `{}` has `{key}` `{here}` in `{}` and `{there}` in `{}`",
+                member.group, member.pipeline, first.pipeline
+            );
+            let hint = "it holds for the whole group: write the same in each of its pipelines";
+            reading.report_with_hint(Code::GroupDiffers, &member.at, message, hint);
+        };
+        let across = |one: Rate, other: Rate| other.per.saturating_mul(one.count);
+        if across(member.rate, first.rate) != across(first.rate, member.rate) {
+            differs("rate", member.rate.to_string(), first.rate.to_string());
+        }
+        if member.site_share != first.site_share {
+            differs(
+                "site-share",
+                member.site_share.as_f64().to_string(),
+                first.site_share.as_f64().to_string(),
+            );
+        }
+    }
+}
+
+fn breaker(reading: &Reading<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
+    let time = |name, seconds| {
+        or(section.field(name), Duration::from_secs(seconds), |field| field.duration(reading, &TIMES))
+    };
+    Some(BreakerPolicy {
+        failing: or(section.field("failing"), Fraction::new(0.5)?, |field| fraction(reading, &field)),
+        over: time("over", 30),
+        min: or(section.field("min"), 20, |field| field.number(reading, &(1..=1_000_000))),
+        probe_every: time("probe-every", 5),
+    })
+}
+
+fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
+    if !field.value.is_str() && !field.is_reference() {
+        return Err(field.wrong_type(reading, "a rate like `\"900/s\"`"));
+    }
+    let told = field.told(reading)?;
+    let rate = told.text.split_once('/').and_then(|(count, per)| {
+        let per = match per.starts_with(|c: char| c.is_ascii_digit()) {
+            true => duration::parse(per),
+            false => duration::parse(&format!("1{per}")),
+        };
+        Some(Rate { count: count.parse().ok()?, per: per.ok()? })
+    });
+    rate.filter(|rate| rate.count > 0 && TIMES.contains(&rate.per)).ok_or_else(|| {
+        let message = format!("`{}`: {told} is not a rate", field.path);
+        let hint = "a whole number from 1, `/`, and a unit or a time up to 1d: `\"900/s\"`, `\"100/5m\"`";
+        reading.report_with_hint(Code::BadRate, &told.at, message, hint)
+    })
+}
+
+/// `0.5` or `"50%"`; also `"0.5"`, as the environment gives it.
+fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
+    let (text, shown) = match field.value {
+        DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
+        DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),
+        DeValue::String(_) | DeValue::Table(_) => {
+            field.told(reading).map(|told| (told.text.clone(), told.to_string()))?
+        }
+        DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) => {
+            return Err(field.wrong_type(reading, "a part like `0.5` or `\"50%\"`"));
+        }
+    };
+    // By its exponent, so that `33.3%` is the very number that `0.333` is.
+    let number =
+        text.strip_suffix('%').map_or_else(|| text.parse(), |percent| format!("{percent}e-2").parse());
+    number.ok().and_then(Fraction::new).ok_or_else(|| {
+        let message = format!("`{}`: {shown} is not a part above 0 and up to 1", field.path);
+        reading.report_with_hint(Code::OutOfRange, &field.at, message, "like `0.5` or `\"50%\"`")
+    })
+}

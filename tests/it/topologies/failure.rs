@@ -1,0 +1,77 @@
+//! What the keys of the failure policy compile to, by themselves and through `defaults`.
+
+use std::time::Duration;
+
+use redrive::core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use redrive::core::policy::{FailurePolicy, Policy, UnknownOutcome};
+use redrive::core::position::TierIndex;
+use redrive::core::record::HeaderName;
+
+use super::compiled::pipeline;
+
+const DEFAULTS: &str = r#"
+[defaults]
+handler.http = { url = "http://a/", timeout = "3s", concurrency = 7, verify.url = "http://a/{operation-id}" }
+retry = { tiers = ["5s", "1m"], unknown = "retry", crash-limit = 2 }
+failure = [{ status = [429, "5xx"], class = "throttled", tiers = ["60s"] }]
+limits = { rate = "10/m", group = "bank", shares.new = 5, breaker.min = 3, flood = "100/5m" }
+due.header = "at"
+expires-after = "1m"
+"#;
+
+fn with_defaults(own: &str) -> Policy {
+    pipeline(&format!("{own}{DEFAULTS}")).policy
+}
+
+#[test]
+fn only_the_crash_limit_is_on_where_nothing_is_said() {
+    let policy = pipeline("handler.passthrough = {}\nretry.tiers = []").policy;
+    assert_eq!(policy.failure, FailurePolicy { crash_limit: Some(5), ..FailurePolicy::default() });
+    assert_eq!((policy.limits, policy.due, policy.concurrency), (Limits::default(), None, None));
+}
+
+#[test]
+fn defaults_give_the_whole_failure_policy() {
+    let pipeline = pipeline(DEFAULTS);
+    assert_eq!(pipeline.handler.verify().unwrap().timeout, Duration::from_secs(3));
+    let Policy { failure, unknown, due, concurrency, .. } = pipeline.policy;
+    assert_eq!((unknown, due, concurrency), (UnknownOutcome::Verify, Some(HeaderName::new("at")), Some(7)));
+    assert_eq!((failure.expires_after, failure.crash_limit), (Some(Duration::from_secs(60)), Some(2)));
+    assert_eq!(failure.rules[0].when.status, [429..=429, 500..=599]);
+    assert_eq!(failure.rules[0].tiers, Some(vec![TierIndex::at(1)]));
+}
+
+#[test]
+fn limits_are_taken_key_by_key() {
+    let own = "limits = { site-share = { env = 'UNSET', default = '0.25' }, shares.retry = 4, breaker.failing = '33.3%' }";
+    let (seconds, part) = (Duration::from_secs, |part| Fraction::new(part).unwrap());
+    let expected = Limits {
+        rate: Some(Rate { count: 10, per: seconds(60) }),
+        group: Some("bank".to_owned()),
+        site_share: part(0.25),
+        shares: Shares(ByShare { new: 5, retry: 4, replay: 10 }),
+        breaker: Some(BreakerPolicy {
+            failing: part(0.333),
+            over: seconds(30),
+            min: 3,
+            probe_every: seconds(5),
+        }),
+        flood: Some(Rate { count: 100, per: seconds(300) }),
+    };
+    assert_eq!(with_defaults(own).limits, expected);
+}
+
+#[test]
+fn a_pipeline_can_take_back_what_defaults_turn_on() {
+    let policy = with_defaults(
+        "failure = []\ndue = 'off'\nexpires-after = 'off'\nretry.crash-limit = 'off'\nhandler.http.verify = 'off'\n\
+         limits = { rate = 'off', group = 'off', shares.new = 70, breaker = 'off', flood = 'off' }",
+    );
+    assert_eq!((policy.failure, policy.limits), Default::default());
+    assert_eq!((policy.due, policy.unknown), (None, UnknownOutcome::Retry));
+}
+
+#[test]
+fn a_rule_of_defaults_need_not_fit_every_handler() {
+    assert_eq!(with_defaults("handler.passthrough = {}").failure.rules.len(), 1);
+}
