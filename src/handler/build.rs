@@ -61,7 +61,7 @@ pub enum BuildHandlerError {
     },
 }
 
-/// Builds the handler of a pipeline. Call it once per worker: an HTTP handler's `concurrency` and connections belong
+/// Builds the handler of a pipeline. Call it once per worker: an HTTP handler's connections belong
 /// to what this returns. A handler written in Rust is the registered one, shared by all workers.
 ///
 /// # Errors

@@ -1,65 +1,131 @@
 //! From an HTTP answer to an outcome.
 
+use std::collections::BTreeSet;
+
 use bytes::{Bytes, BytesMut};
 use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
 use reqwest::{Response, StatusCode};
+use serde_json::Value;
 
 use crate::core::class::Class;
+use crate::core::classify::classify;
 use crate::core::envelope::Envelope;
 use crate::core::outcome::{ANSWER_TOO_LARGE, Cause, Failure, Outcome};
-use crate::handler::http::{broken, retry_after};
+use crate::core::pointer::Pointer;
+use crate::core::rule::{Rule, Stage};
+use crate::handler::http::retry_after;
 use crate::handler::passthrough::Answer;
 
 /// The longest body that becomes a record: what Kafka takes where nobody changed `message.max.bytes`.
+/// No more is read of any answer: the connection is closed instead of used again.
 const LONGEST_ANSWER: usize = 1024 * 1024;
-
-/// The longest body that is read of any other answer. Behind it the connection is closed instead of used again.
-const LONGEST_EXPLANATION: usize = 64 * 1024;
 
 /// How much of an explanation is shown, in characters.
 const SHOWN: usize = 200;
 
 const REDRIVE_REASON: HeaderName = HeaderName::from_static("redrive-reason");
 
-/// Reads the whole answer. Where it ends early, the outcome is unknown, whatever its head said.
-pub(super) async fn read(response: Response, envelope: &Envelope, answer: Answer) -> Outcome {
-    let status = response.status();
-    if status == StatusCode::NO_CONTENT {
-        return Outcome::done();
-    }
-    if !status.is_success() {
-        return Outcome::Failed(refused(response, status).await.unwrap_or_else(|error| broken(&error)));
-    }
-    match (body(response, LONGEST_ANSWER).await, answer) {
-        (Ok(Body::Whole(value)), Answer::Written) => Outcome::output(envelope, Some(value)),
-        (Ok(Body::Longer), Answer::Written) => {
-            let detail = format!("{status} with a body of more than {LONGEST_ANSWER} bytes");
-            Outcome::failed(Class::Permanent, ANSWER_TOO_LARGE, detail)
-        }
-        (Ok(Body::Whole(_) | Body::Longer), Answer::Ignored) => Outcome::done(),
-        (Err(error), Answer::Written | Answer::Ignored) => Outcome::Failed(broken(&error)),
+/// An answer that has come to its end.
+pub(super) struct Whole {
+    pub(super) status: StatusCode,
+    headers: HeaderMap,
+    body: Body,
+}
+
+impl Whole {
+    pub(super) async fn read(mut response: Response) -> Result<Self, reqwest::Error> {
+        let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
+        Ok(Self { status, headers, body: body(response, LONGEST_ANSWER).await? })
     }
 }
 
-/// A whole answer that says no.
-async fn refused(response: Response, status: StatusCode) -> Result<Failure, reqwest::Error> {
-    let headers = response.headers();
-    let reason = headers.get(REDRIVE_REASON).and_then(|reason| reason.to_str().ok()?.parse().ok());
-    let retry_after = retry_after::read(headers);
-    let explains = Explains::by(headers);
-    let explanation = match body(response, LONGEST_EXPLANATION).await? {
-        Body::Whole(bytes) => explains.text(&bytes),
-        Body::Longer => None,
-    };
-    let detail = match explanation {
-        Some(text) => format!("{status}: {text}"),
-        None => status.to_string(),
-    };
-    Ok(Failure {
-        cause: Cause::Status { status: status.as_u16(), reason, code: None, headers: Vec::new() },
-        detail,
-        retry_after,
-    })
+/// Takes from answers what the pipeline goes by.
+#[derive(Debug)]
+pub(super) struct Reader {
+    pub(super) rules: Vec<Rule>,
+    code: Option<Pointer>,
+    /// The headers that rules name.
+    named: BTreeSet<String>,
+    success: Scrutiny,
+    answer: Answer,
+}
+
+/// How much of a 2xx answer rules look at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Scrutiny {
+    Nothing,
+    Head,
+    Body,
+}
+
+impl Reader {
+    pub(super) fn new(rules: &[Rule], code: Option<Pointer>, answer: Answer) -> Self {
+        let conditions = || rules.iter().map(|rule| &rule.when);
+        let named = conditions().flat_map(|when| &when.headers).map(|(name, _)| name.clone()).collect();
+        let success = conditions()
+            .filter(|when| when.may_match_success() && when.stage != Some(Stage::Verify))
+            .map(|when| if when.code.is_empty() { Scrutiny::Head } else { Scrutiny::Body })
+            .fold(Scrutiny::Nothing, Ord::max);
+        Self { rules: rules.to_vec(), code, named, success, answer }
+    }
+
+    /// The outcome of an answer whose status says that the work is done.
+    pub(super) fn result(&self, whole: Whole, envelope: &Envelope) -> Outcome {
+        let status = whole.status;
+        if self.success != Scrutiny::Nothing && status.is_success() {
+            let failure = self.failure(&whole);
+            if classify(&self.rules, &failure).rule.is_some() {
+                return Outcome::Failed(failure);
+            }
+        }
+        match (whole.body, self.answer) {
+            (Body::Whole(value), Answer::Written) if status != StatusCode::NO_CONTENT => {
+                Outcome::output(envelope, Some(value))
+            }
+            (Body::Whole(_), _) => Outcome::done(),
+            // Unless its code, which was not read, might have said no.
+            (Body::Longer, Answer::Ignored) if self.success != Scrutiny::Body => Outcome::done(),
+            (Body::Longer, _) => {
+                let detail = format!("{status} with a body of more than {LONGEST_ANSWER} bytes");
+                Outcome::failed(Class::Permanent, ANSWER_TOO_LARGE, detail)
+            }
+        }
+    }
+
+    /// An answer in the parts that rules match.
+    pub(super) fn failure(&self, Whole { status, headers, body }: &Whole) -> Failure {
+        let body: &[u8] = match body {
+            Body::Whole(bytes) => bytes,
+            Body::Longer => &[],
+        };
+        let reason = headers.get(REDRIVE_REASON).and_then(|reason| reason.to_str().ok()?.parse().ok());
+        let code = self.code.as_ref().and_then(|place| code(body, place));
+        let named = self.named.iter().flat_map(|name| {
+            let values = headers.get_all(name).into_iter();
+            values.map(|value| (name.clone(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
+        });
+        let mut detail = status.to_string();
+        if let Some(code) = code.as_ref().and_then(|code| Explains::Plain.text(code.as_bytes())) {
+            detail = format!("{detail}, code `{code}`");
+        }
+        // The body of a 2xx is a result, whatever its type.
+        let explains = if status.is_success() { Explains::Nothing } else { Explains::by(headers) };
+        if let Some(text) = explains.text(body) {
+            detail = format!("{detail}: {text}");
+        }
+        let cause = Cause::Status { status: status.as_u16(), reason, code, headers: named.collect() };
+        Failure { cause, detail, retry_after: retry_after::read(headers) }
+    }
+}
+
+/// The string or the number at this place of a JSON body. A byte order mark is passed over (RFC 8259, section 8.1).
+fn code(body: &[u8], place: &Pointer) -> Option<String> {
+    let document: Value = serde_json::from_slice(body.strip_prefix(b"\xef\xbb\xbf").unwrap_or(body)).ok()?;
+    match document.pointer(place.as_str())? {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
+    }
 }
 
 /// The body of an answer.
@@ -126,8 +192,8 @@ impl Explains {
         let text = match self {
             Self::Plain => String::from_utf8_lossy(body).into_owned(),
             Self::Problem => {
-                let problem: serde_json::Value = serde_json::from_slice(body).ok()?;
-                let part = |name| problem.get(name).and_then(serde_json::Value::as_str);
+                let problem: Value = serde_json::from_slice(body).ok()?;
+                let part = |name| problem.get(name).and_then(Value::as_str);
                 let parts: Vec<_> = [part("title"), part("detail")].into_iter().flatten().collect();
                 parts.join(": ")
             }

@@ -14,8 +14,8 @@ const IDLE: Duration = Duration::from_millis(1500);
 /// Asks a silent peer whether it is there; finds connections that a firewall forgot.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// The client for `url`.
-pub(super) fn new(spec: &HttpHandler, url: &Url) -> Result<Client, BuildHandlerError> {
+/// The client for calls to `url` that may take `timeout`.
+pub(super) fn new(spec: &HttpHandler, url: &Url, timeout: Duration) -> Result<Client, BuildHandlerError> {
     // Once per process; another one that the program has chosen stays.
     let _ = rustls::crypto::ring::default_provider().install_default();
     let mut builder = Client::builder()
@@ -30,7 +30,7 @@ pub(super) fn new(spec: &HttpHandler, url: &Url) -> Result<Client, BuildHandlerE
         .pool_max_idle_per_host(spec.concurrency)
         // Ends before the call's own time limit does, so that a host that does not answer at all is told from one
         // that was asked: nothing was sent.
-        .connect_timeout(spec.timeout / 2);
+        .connect_timeout(timeout / 2);
     if url.scheme() == "http" {
         // No TLS, so no roots: a machine without any can still call plain HTTP.
         builder = builder.tls_certs_only([]);

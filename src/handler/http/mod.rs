@@ -1,4 +1,4 @@
-//! The HTTP handler: one POST per execution.
+//! The HTTP handler: one POST per execution, and one question per verification.
 //!
 //! Owns the connection, what goes over it and how the answer is read. It reports what happened; what that means for
 //! the record is decided in the core.
@@ -11,15 +11,15 @@
 use std::error::Error;
 use std::time::Duration;
 
-use reqwest::Client;
-use reqwest::header::HeaderValue;
-use tokio::sync::Semaphore;
+use reqwest::header::{AUTHORIZATION, HeaderValue};
+use reqwest::{Client, Request, StatusCode};
 
-use crate::core::class::{Class, ReasonName};
 use crate::core::event::Delivery;
-use crate::core::outcome::{Cause, Failure, Outcome};
+use crate::core::outcome::{Cause, Failure, Finding, Outcome};
+use crate::handler::http::answer::{Reader, Whole};
 use crate::handler::http::request::Form;
 use crate::handler::http::token::{Renewal, Token};
+use crate::handler::http::verify::Verifier;
 use crate::handler::passthrough::Answer;
 use crate::handler::{BuildHandlerError, Handler};
 use crate::topology::model::{HttpHandler, Pipeline};
@@ -30,9 +30,7 @@ mod request;
 mod retry_after;
 mod token;
 mod value;
-
-/// The token file cannot be read. The record is not to blame, so it waits.
-const TOKEN_UNREADABLE: ReasonName = ReasonName::from_static("token-unreadable");
+mod verify;
 
 /// Calls an HTTP endpoint.
 #[derive(Debug)]
@@ -40,9 +38,9 @@ pub(super) struct Http {
     client: Client,
     form: Form,
     token: Option<Token>,
-    permits: Semaphore,
     timeout: Duration,
-    answer: Answer,
+    reader: Reader,
+    verifier: Option<Verifier>,
 }
 
 impl Http {
@@ -55,54 +53,66 @@ impl Http {
     ) -> Result<Self, BuildHandlerError> {
         let form = Form::new(app, pipeline, spec)?;
         Ok(Self {
-            client: client::new(spec, form.url())?,
+            client: client::new(spec, form.url(), spec.timeout)?,
             form,
             token: spec.token.as_ref().map(Token::new).transpose()?,
-            permits: Semaphore::new(spec.concurrency.clamp(1, Semaphore::MAX_PERMITS)),
             timeout: spec.timeout,
-            answer,
+            reader: Reader::new(&pipeline.policy.failure.rules, spec.code.clone(), answer),
+            verifier: spec.verify.as_ref().map(|verify| Verifier::new(spec, verify)).transpose()?,
         })
     }
 
-    /// One execution: a call, and once more where the token was refused and there is a newer one.
-    async fn execute(&self, delivery: &Delivery) -> Outcome {
+    /// A call, and once more where the token was refused and there is a newer one.
+    async fn send(&self, client: &Client, request: impl Fn() -> Request) -> Result<Whole, Failure> {
         let Some(token) = &self.token else {
-            return self.call(delivery, None).await;
+            return call(client, request(), None).await;
         };
         let bearer = token.current();
-        let outcome = self.call(delivery, Some(&bearer)).await;
-        if !is_unauthorized(&outcome) {
-            return outcome;
+        let whole = call(client, request(), Some(bearer.clone())).await?;
+        if whole.status != StatusCode::UNAUTHORIZED {
+            return Ok(whole);
         }
         match token.renew(&bearer).await {
-            Renewal::Newer(bearer) => self.call(delivery, Some(&bearer)).await,
-            Renewal::Same => outcome,
-            Renewal::Unreadable(why) => Outcome::failed(Class::Transient, TOKEN_UNREADABLE, why),
-        }
-    }
-
-    /// One request and its whole answer.
-    async fn call(&self, delivery: &Delivery, bearer: Option<&HeaderValue>) -> Outcome {
-        match self.client.execute(self.form.request(delivery, bearer)).await {
-            Ok(response) => answer::read(response, &delivery.envelope, self.answer).await,
-            Err(error) => Outcome::Failed(broken(&error)),
+            Renewal::Newer(bearer) => call(client, request(), Some(bearer)).await,
+            Renewal::Same => Ok(whole),
+            Renewal::Unreadable(detail) => Err(Failure { cause: Cause::NoToken, detail, retry_after: None }),
         }
     }
 }
 
 impl Handler for Http {
-    /// The time limit begins when the call may begin; waiting for one of the `concurrency` places does not count.
     async fn handle(&self, delivery: Delivery) -> Outcome {
-        let _place = self.permits.acquire().await;
-        match tokio::time::timeout(self.timeout, self.execute(&delivery)).await {
-            Ok(outcome) => outcome,
-            Err(_elapsed) => Outcome::Failed(Failure {
-                cause: Cause::TimedOut,
-                detail: format!("no whole answer within {:?}", self.timeout),
-                retry_after: None,
-            }),
+        match within(self.timeout, self.send(&self.client, || self.form.request(&delivery))).await {
+            Ok(whole) if whole.status.is_success() => self.reader.result(whole, &delivery.envelope),
+            Ok(whole) => Outcome::Failed(self.reader.failure(&whole)),
+            Err(failure) => Outcome::Failed(failure),
         }
     }
+
+    async fn verify(&self, delivery: Delivery) -> Finding {
+        let Some(verifier) = &self.verifier else {
+            let detail = "the handler has no `verify`".to_owned();
+            return Finding::NoAnswer(Failure { cause: Cause::NotSent, detail, retry_after: None });
+        };
+        within(verifier.spec.timeout, verifier.ask(self, &delivery)).await.unwrap_or_else(Finding::NoAnswer)
+    }
+}
+
+/// One request and its whole answer. Where that ends early, the outcome is unknown, whatever its head said.
+async fn call(client: &Client, mut request: Request, bearer: Option<HeaderValue>) -> Result<Whole, Failure> {
+    if let Some(bearer) = bearer {
+        request.headers_mut().insert(AUTHORIZATION, bearer);
+    }
+    let response = client.execute(request).await.map_err(|error| broken(&error))?;
+    Whole::read(response).await.map_err(|error| broken(&error))
+}
+
+async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    tokio::time::timeout(timeout, work).await.map_err(|_elapsed| Failure {
+        cause: Cause::TimedOut,
+        detail: format!("no whole answer within {timeout:?}"),
+        retry_after: None,
+    })?
 }
 
 /// What a call that ended without a whole answer was.
@@ -125,9 +135,4 @@ fn broken(error: &reqwest::Error) -> Failure {
         next = source.source();
     }
     Failure { cause, detail, retry_after: None }
-}
-
-/// Whether the endpoint refused the token.
-fn is_unauthorized(outcome: &Outcome) -> bool {
-    matches!(outcome, Outcome::Failed(Failure { cause: Cause::Status { status: 401, .. }, .. }))
 }

@@ -5,14 +5,14 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
+use reqwest::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
 use reqwest::{Body, Method, Request, Url};
 
 use crate::core::event::Delivery;
 use crate::core::record::HeaderName as KafkaName;
 use crate::handler::BuildHandlerError;
 use crate::handler::http::value;
-use crate::topology::model::{FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Pipeline, Shown};
+use crate::topology::model::{FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Pipeline, Shown, VerifyMethod};
 
 const CE_SPECVERSION: HeaderName = HeaderName::from_static("ce-specversion");
 const CE_ID: HeaderName = HeaderName::from_static("ce-id");
@@ -73,9 +73,29 @@ impl Form {
     }
 
     /// The request of one execution. Shares the value's bytes.
-    pub(super) fn request(&self, delivery: &Delivery, bearer: Option<&HeaderValue>) -> Request {
+    pub(super) fn request(&self, delivery: &Delivery) -> Request {
+        let mut request = self.head(Method::POST, self.url.clone(), delivery);
+        set_body(&mut request, delivery.envelope.value.clone().unwrap_or_default());
+        request
+    }
+
+    /// The request of one verification: the headers of an execution, and no value.
+    pub(super) fn question(&self, method: VerifyMethod, url: Url, delivery: &Delivery) -> Request {
+        let mut request = self.head(Method::GET, url, delivery);
+        // A 404 may be cached without saying so (RFC 9110, section 15.1).
+        request.headers_mut().append(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
+        if method == VerifyMethod::Post {
+            *request.method_mut() = Method::POST;
+            // Or whatever makes POSTs idempotent would keep this answer, and give it again when it is no longer true.
+            request.headers_mut().remove(IDEMPOTENCY_KEY);
+            set_body(&mut request, Bytes::new());
+        }
+        request
+    }
+
+    fn head(&self, method: Method, url: Url, delivery: &Delivery) -> Request {
         let envelope = &delivery.envelope;
-        let mut request = Request::new(Method::POST, self.url.clone());
+        let mut request = Request::new(method, url);
         let headers = request.headers_mut();
         headers.clone_from(&self.headers);
         let event_id = envelope.event_id();
@@ -104,20 +124,19 @@ impl Form {
                 headers.append(http, value);
             }
         }
-        if let Some(bearer) = bearer {
-            headers.insert(AUTHORIZATION, bearer.clone());
-        }
         if envelope.value.is_none() {
             headers.insert(TOMBSTONE, HeaderValue::from_static("true"));
         }
-        let body = envelope.value.clone().unwrap_or_default();
-        if body.is_empty() {
-            // The client leaves it out, and some servers then answer 411 (RFC 9110, 8.6 asks for it).
-            headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
-        }
-        *request.body_mut() = Some(Body::from(body));
         request
     }
+}
+
+fn set_body(request: &mut Request, body: Bytes) {
+    if body.is_empty() {
+        // The client leaves it out, and some servers then answer 411 (RFC 9110, 8.6 asks for it).
+        request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+    *request.body_mut() = Some(Body::from(body));
 }
 
 /// The name of a header that the topology adds, as HTTP spells it.
@@ -137,7 +156,7 @@ fn header(name: &str, why: &'static str) -> BuildHandlerError {
 }
 
 /// The URL, if it can be called.
-fn url(text: &str) -> Result<Url, BuildHandlerError> {
+pub(super) fn url(text: &str) -> Result<Url, BuildHandlerError> {
     let refuse = |url: &str, why: &str, hint| {
         Err(BuildHandlerError::Url { url: url.to_owned(), why: why.to_owned(), hint })
     };

@@ -1,4 +1,4 @@
-//! Text and time as header values.
+//! Text and time as header values, and text in a URL.
 
 use bytes::Bytes;
 use reqwest::header::HeaderValue;
@@ -13,17 +13,28 @@ pub(super) fn text(bytes: &Bytes) -> HeaderValue {
     let value = if bytes.iter().all(|byte| is_plain(*byte)) {
         HeaderValue::from_maybe_shared(bytes.clone())
     } else {
-        let mut encoded = Vec::with_capacity(bytes.len().saturating_mul(3));
-        for byte in bytes {
-            if is_plain(*byte) {
-                encoded.push(*byte);
-            } else {
-                encoded.extend([b'%', hex(byte >> 4), hex(byte & 15)]);
-            }
-        }
-        HeaderValue::from_maybe_shared(Bytes::from(encoded))
+        HeaderValue::from_maybe_shared(Bytes::from(encoded(bytes, is_plain)))
     };
     value.expect("printable ASCII")
+}
+
+/// Any bytes as one segment of a path or one value of a query: all but the unreserved characters of RFC 3986,
+/// section 2.3, are percent-encoded.
+pub(super) fn in_url(bytes: &[u8]) -> String {
+    let unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
+    encoded(bytes, unreserved).into_iter().map(char::from).collect()
+}
+
+fn encoded(bytes: &[u8], stays: impl Fn(u8) -> bool) -> Vec<u8> {
+    let mut encoded = Vec::with_capacity(bytes.len().saturating_mul(3));
+    for byte in bytes {
+        if stays(*byte) {
+            encoded.push(*byte);
+        } else {
+            encoded.extend([b'%', hex(byte >> 4), hex(byte & 15)]);
+        }
+    }
+    encoded
 }
 
 const fn is_plain(byte: u8) -> bool {

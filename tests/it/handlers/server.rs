@@ -171,7 +171,8 @@ async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>, connection: usize
         })
         .collect();
     let mut seen = Seen { connection, line, headers, body: Vec::new() };
-    let length: usize = seen.header("content-length")?.parse().unwrap();
+    let length: usize =
+        if seen.line.starts_with("GET ") { 0 } else { seen.header("content-length")?.parse().unwrap() };
     while buffer.len() < length {
         if stream.read_buf(buffer).await.ok()? == 0 {
             return None;

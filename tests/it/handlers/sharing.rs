@@ -1,11 +1,8 @@
-//! Connections and places that calls share.
+//! Connections that calls share.
 
-use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use redrive::core::outcome::{Cause, Outcome};
-use redrive::topology::model::HttpHandler;
-use tokio::sync::Barrier;
 
 use super::place::{cause, deliver, http, writing};
 use super::server::{Reply, Server, answer, bytes};
@@ -27,37 +24,6 @@ async fn one_connection_serves_call_after_call() {
     let seen = server.seen();
     assert_eq!(seen.len(), 60);
     assert!(seen.iter().all(|seen| seen.connection == 0), "more than one connection");
-}
-
-#[tokio::test]
-async fn at_most_concurrency_calls_run_at_a_time() {
-    const AT_ONCE: usize = 3;
-    let (running, most) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
-    let (counted, highest) = (Arc::clone(&running), Arc::clone(&most));
-    // Each answer waits until as many calls as allowed are there: fewer would hang, more would be counted.
-    let all_there = Arc::new(Barrier::new(AT_ONCE));
-    let server = Server::start(move |_| {
-        highest.fetch_max(counted.fetch_add(1, Ordering::SeqCst) + 1, Ordering::SeqCst);
-        let (counted, all_there) = (Arc::clone(&counted), Arc::clone(&all_there));
-        async move {
-            all_there.wait().await;
-            counted.fetch_sub(1, Ordering::SeqCst);
-            answer(204, &[], b"")
-        }
-    })
-    .await;
-    let handler = writing(HttpHandler { concurrency: AT_ONCE, ..http(&server.url) });
-    let calls: Vec<_> = (0..12)
-        .map(|_| {
-            let handler = handler.clone();
-            tokio::spawn(async move { deliver(&handler, b"{}").await })
-        })
-        .collect();
-    for call in calls {
-        assert_eq!(call.await.unwrap(), Outcome::done());
-    }
-    assert_eq!(most.load(Ordering::SeqCst), AT_ONCE);
-    assert!(server.seen().iter().all(|seen| seen.connection < AT_ONCE), "more connections than places");
 }
 
 #[tokio::test]

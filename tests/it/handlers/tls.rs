@@ -7,13 +7,13 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use redrive::core::outcome::{Cause, Outcome};
+use redrive::core::outcome::{Cause, Finding, Outcome};
 use redrive::topology::model::HttpHandler;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
 
-use super::place::{cause, deliver, failure, http, refused, writing};
+use super::place::{cause, declared, deliver, delivery, envelope, failure, http, refused, writing};
 
 /// The authority and the server's certificate for `localhost` hold until 2126. The authority's key is gone.
 fn fixture(name: &str) -> PathBuf {
@@ -89,4 +89,16 @@ fn an_authority_that_cannot_be_read_is_refused_at_start() {
         let text = refused(HttpHandler { ca_file, ..http("https://localhost/") });
         assert!(text.starts_with("ca-file `") && text.contains(name) && text.contains(why), "{text}");
     }
+}
+
+#[tokio::test]
+async fn a_question_trusts_the_private_authority_though_executions_are_plain() {
+    let (url, serving) = serve(1);
+    let keys = format!(
+        "handler.http.ca-file = {:?}\nhandler.http.verify.url = '{url}/{{operation-id}}'",
+        fixture("ca.pem")
+    );
+    let finding = declared("http://localhost/", &keys).verify(delivery(envelope(None))).await;
+    assert_eq!(finding, Finding::Applied(Outcome::done()));
+    assert_eq!(serving.join().unwrap(), 1);
 }

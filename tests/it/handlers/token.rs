@@ -3,7 +3,6 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use redrive::core::class::Class;
 use redrive::core::outcome::{Cause, Outcome};
 use redrive::topology::model::{HttpHandler, Shown, Text, Token};
 use tokio::sync::Barrier;
@@ -120,8 +119,7 @@ async fn a_token_file_that_is_gone_is_not_the_records_fault() {
     let (folder, path) = file("old");
     let handler = writing(with_file(&server.url, path));
     drop(folder);
-    let reason = "token-unreadable".parse().unwrap();
-    assert_eq!(cause(&handler).await, Cause::Named { class: Class::Transient, reason });
+    assert_eq!(cause(&handler).await, Cause::NoToken);
 }
 
 #[test]
