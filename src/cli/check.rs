@@ -7,17 +7,30 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
+use crate::cli::pipeline_of;
 use crate::core::position::TopicName;
 use crate::core::time::in_words;
 use crate::topology::diagnostic::Diagnostics;
 use crate::topology::environment::{Environment, Process};
 use crate::topology::model::{Cleanup, Format, HandlerSpec, OwnTopic, Pipeline, Start, Topology};
 
+mod explain;
+mod failure;
 mod order;
 
 /// Compile a topology file and print every problem, or what it means
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CheckArgs {
+    /// Print class, rule and next steps of a call that ends like this: 'status=429 retry-after=90'
+    ///
+    /// An answer is status=N or success, with code=, header.NAME= and retry-after=. No answer is timeout, cut, or
+    /// sent=false. A failure that a handler names is class= with its reason as code=. stage=verify asks about a
+    /// verification, stage=decode about a value. attempt=N and elapsed=TIME say how far the record has come.
+    #[arg(long, value_name = "PARTS")]
+    explain: Option<explain::Question>,
+    /// Explain for this pipeline only
+    #[arg(long, value_name = "PIPELINE", requires = "explain")]
+    pipeline: Option<String>,
     /// How to print
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
@@ -35,8 +48,19 @@ pub(crate) enum Output {
 /// Checks a topology file: exit code 0 where it compiles, 2 where not.
 ///
 /// # Errors
-/// Where stdout or stderr cannot be written.
-pub(crate) fn run(file: &Path, args: &CheckArgs) -> io::Result<ExitCode> {
+/// Where stdout or stderr cannot be written, or the pipeline that is named does not exist.
+pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
+    // A file that does not compile is told below, whatever was asked.
+    if let Some(question) = &args.explain
+        && let Ok(topology) = Topology::load(file, &Process)
+    {
+        let pipelines = match args.pipeline.as_deref() {
+            Some(name) => std::slice::from_ref(pipeline_of(&topology, Some(name))?),
+            None => &topology.pipelines,
+        };
+        explain::print(question, pipelines, args.output, &mut io::stdout().lock())?;
+        return Ok(ExitCode::SUCCESS);
+    }
     let verdict = check(file, args.output, &Process, &mut io::stdout().lock(), &mut io::stderr().lock())?;
     Ok(match verdict {
         Verdict::Fine => ExitCode::SUCCESS,
@@ -186,6 +210,9 @@ fn pipeline_in_words(pipeline: &Pipeline) -> String {
             spoken(timeline.longest_wait)
         ),
     );
+    for (name, what) in failure::lines(pipeline) {
+        line(&name, what);
+    }
     lines.push(String::new());
     lines.join("\n")
 }
@@ -292,6 +319,9 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
         "outputs": Value::Object(outputs.collect()),
         "stale_output": pipeline.policy.order.stale_output().map(TopicName::as_str),
         "order": order::in_json(&pipeline.policy.order),
+        "due": pipeline.policy.due.as_ref().map(|name| json!({ "header": name.as_str() })),
+        "failure": failure::in_json(pipeline),
+        "limits": failure::limits_in_json(&pipeline.policy.limits),
         "ladder": {
             "waits": timeline.waits.iter().copied().map(in_words).collect::<Vec<_>>(),
             "attempts": timeline.attempts,

@@ -160,7 +160,7 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
     let named = || file.ok_or(BadInput::NoFile);
     match command {
         Command::Version(args) => version::run(*args, &mut io::stdout().lock()),
-        Command::Check(args) => Ok(check::run(named()?, args)?),
+        Command::Check(args) => check::run(named()?, args),
         Command::Topics(args) => {
             compiled(named()?, |topology| topics::run(args, topology, &mut io::stdout().lock()))
         }

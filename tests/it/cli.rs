@@ -59,6 +59,20 @@ fn what_cannot_be_parsed_ends_with_2_and_says_nothing_on_stdout() {
 }
 
 #[test]
+fn a_failure_is_explained_for_every_pipeline_or_the_one_that_is_named() {
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/topology/payments.toml");
+    let explain = |more: &[&str]| ended(redrive(&["check", "-f", example, "--explain"]).args(more));
+    let (code, stdout, _) = explain(&["status=429 retry-after=90"]);
+    assert_eq!((code, stdout.matches("class        throttled").count()), (0, 2), "{stdout}");
+    let (_, stdout, _) = explain(&["success", "--pipeline", "receipts"]);
+    assert_eq!(stdout, "pipeline receipts\n  success      the record is done\n");
+    for bad in [&["status=soon"][..], &["timeout", "--pipeline", "none"]] {
+        let (code, stdout, stderr) = explain(bad);
+        assert_eq!((code, stdout.as_str(), stderr.contains("\nhint: ")), (2, "", true), "{stderr}");
+    }
+}
+
+#[test]
 fn help_is_data() {
     for arguments in [&["--help"][..], &["run", "--help"], &["topics", "apply", "--help"]] {
         let (code, stdout, stderr) = ended(&mut redrive(arguments));

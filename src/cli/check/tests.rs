@@ -72,6 +72,8 @@ pipeline payments
   order        by record key, latest version in header rev or header at, another value under it is a dead letter
   ladder       5s → 1m → 10m ×3, then dead letter (exhausted)
   at most      6 attempts, 18 executions; 31m 5s of waiting, deadline 2h
+  unknown      dead-letter
+  crash-limit  5 starts without progress, then one record at a time
 
 pipeline audit
   group        shop.audit, starts at the offsets of group old
@@ -84,6 +86,8 @@ pipeline audit
   order        by `/customer` of the value, latest version in `/v` of the value, another value under it is a dead letter
   ladder       1h ×24, then dead letter (deadline)
   at most      25 attempts, 25 executions; 1d of waiting, deadline 1d
+  unknown      dead-letter
+  crash-limit  5 starts without progress, then one record at a time
 "
     );
 }
@@ -173,4 +177,67 @@ order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m"
         let told = String::from_utf8(told).unwrap();
         assert!(told.contains(words) && told.contains("waits for version 1 again"), "{told}");
     }
+}
+
+pub(super) const RULED: &str = r#"app = "shop"
+[pipeline.payments]
+failure = [
+  { status = [429, 503], class = "throttled", tiers = ["1m", "10m"] },
+  { code = ["no funds", 51], header.X-Final = "yes", class = "permanent", reason = "declined" },
+  { status = "5xx", stage = "response", sent = true, class = "transient" },
+]
+source = "payments"
+start = "latest"
+decode = "json"
+due.header = "deliver-at"
+expires-after = "3d"
+handler.http = { url = "http://a/", code = "/code", verify.url = "http://a/{operation-id}?key=hunter3" }
+order = { guard = "contiguous", version.header = "rev", gap-timeout = "1m" }
+retry = { tiers = ["5s", "1m", "10m"], deadline = "2h", in-place.executions = 3, crash-limit = "off" }
+limits = { rate = "900/s", group = "bank", site-share = 0.07, breaker = {}, flood = "100/m" }
+[kafka]
+bootstrap = ["a:9092"]
+"#;
+
+#[test]
+fn the_failure_policy_is_told_in_words_with_its_warnings() {
+    let (_, stdout, stderr) = checked(RULED, Output::Text);
+    let policy = "
+  rule 1       status 429 or 503 → throttled, tiers 1m 10m (line 4)
+  rule 2       code no funds or 51, header x-final: yes → permanent, reason declined (line 5)
+  rule 3       stage response, sent true, status 5xx → transient (line 6)
+  code         `/code` of the answer
+  unknown      verify
+  verify       GET http://a/{operation-id}?***, timeout 5s; applied [200, 204], not-applied [404], pending [202]
+  due          at the time in header deliver-at
+  expires      3d after the record's timestamp
+  crash-limit  off
+  rate         900/1s for group bank together, 7% of it at this site
+  shares       new 70, retry 20, replay 10
+  breaker      opens when 50% of at least 20 calls in 30s fail, probes every 5s
+  flood        stops at more than 100 dead letters in 1m
+  warning      a version that waits for its `due` time does not hold a gap open";
+    for expected in [policy, "any `%2F` in a path", "repeated after http-502 (rule 3), http-504 (rule 3):"] {
+        assert!(stdout.contains(expected), "{stdout}{stderr}");
+    }
+}
+
+#[test]
+fn the_failure_policy_is_told_in_json_without_secrets() {
+    let (_, stdout, _) = checked(RULED, Output::Json);
+    let told: Value = serde_json::from_str(&stdout).unwrap();
+    for (place, expected) in [
+        ("/failure/rules/0/tiers", json!(["1m", "10m"])),
+        ("/failure/rules/1/header", json!({ "x-final": "yes" })),
+        ("/failure/rules/2/status", json!(["5xx"])),
+        ("/failure/verify/not_applied", json!([404])),
+        ("/failure/expires_after", json!("3d")),
+        ("/failure/crash_limit", Value::Null),
+        ("/due/header", json!("deliver-at")),
+        ("/limits/rate", json!("900/1s")),
+        ("/limits/breaker", json!({ "failing": 0.5, "over": "30s", "min": 20, "probe_every": "5s" })),
+    ] {
+        assert_eq!(told["pipelines"][0].pointer(place), Some(&expected), "{place}");
+    }
+    assert!(!stdout.contains("hunter"), "{stdout}");
 }

@@ -1,0 +1,245 @@
+//! `redrive check --explain`: what a pipeline makes of one failure, and of a record that goes on failing like that.
+//!
+//! Decides nothing: class and steps come from the functions that a worker asks. Calls take no time here, and the
+//! breaker is closed.
+
+use std::io::{self, Write};
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::cli::check::failure::rule_in_words;
+use crate::cli::check::{Output, spoken};
+use crate::core::class::{Class, Reason};
+use crate::core::classify::{Classified, classify, classify_undecodable, classify_unverified};
+use crate::core::outcome::{Cause, Failure, Verdict};
+use crate::core::policy::Policy;
+use crate::core::position::Lane;
+use crate::core::route::{self, Next, Step};
+use crate::core::time::{Timestamp, in_words};
+use crate::topology::model::{Format, HandlerSpec, Pipeline, Said};
+use question::Call;
+pub(super) use question::Question;
+
+mod question;
+
+/// Of more attempts than fit a screen, people see the first ones and the last.
+const SHOWN: usize = 12;
+
+/// Answers the question for each of these pipelines.
+pub(super) fn print(
+    question: &Question,
+    pipelines: &[Pipeline],
+    output: Output,
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    let all = pipelines.iter().map(|pipeline| (pipeline, Explanation::of(pipeline, question)));
+    match output {
+        Output::Text => {
+            let texts: Vec<_> = all.map(|(pipeline, told)| told.in_words(pipeline)).collect();
+            writeln!(out, "{}", texts.join("\n\n"))
+        }
+        Output::Json => {
+            let values: Vec<_> = all.map(|(pipeline, told)| told.in_json(pipeline)).collect();
+            writeln!(out, "{:#}", json!({ "pipelines": values }))
+        }
+    }
+}
+
+enum Explanation {
+    /// No failure: a word for scripts, and what it means.
+    Plain(&'static str, &'static str),
+    Failed(Course),
+}
+
+/// What follows a failure.
+struct Course {
+    failure: Classified,
+    /// The work is verified before it is executed again.
+    verifies: bool,
+    /// The longest wait before each further call within one attempt.
+    in_place: Vec<Duration>,
+    steps: Vec<Timed>,
+}
+
+struct Timed {
+    /// `None` for what is no attempt.
+    attempt: Option<u32>,
+    /// Since the first attempt began.
+    at: Duration,
+    step: Step,
+}
+
+impl Explanation {
+    fn of(pipeline: &Pipeline, question: &Question) -> Self {
+        let policy = &pipeline.policy;
+        let rules = &policy.failure.rules;
+        let is_2xx = |failure: &Failure| matches!(failure.cause, Cause::Status { status: 200..300, .. });
+        let course = |failure| Course::of(policy, question, failure);
+        let no_attempt = |failure, step| Course {
+            in_place: Vec::new(),
+            steps: vec![Timed { attempt: None, at: question.elapsed, step }],
+            ..course(failure)
+        };
+        Self::Failed(match &question.call {
+            Call::Decoding if pipeline.decode == Format::Bytes => {
+                return Self::Plain("impossible", "this pipeline does not decode its values");
+            }
+            Call::Decoding => {
+                let failure = classify_undecodable(rules);
+                let step = Step::DeadLetter(failure.verdict.reason.clone());
+                no_attempt(failure, step)
+            }
+            Call::Execution(answer) => {
+                let is_named = matches!(answer.cause, Cause::Named { .. });
+                let failure = classify(rules, answer);
+                // Only the HTTP handler shows its successes to the rules.
+                let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
+                if is_2xx(answer) && (failure.rule.is_none() || !is_http) {
+                    return Self::Plain("success", "the record is done");
+                }
+                if is_named && is_http {
+                    return Self::Plain("impossible", "an HTTP handler names no class");
+                }
+                let mut course = course(failure);
+                if course.verifies && answer.retry_after.is_some() {
+                    // The question, too, waits as long as was asked.
+                    course.in_place.clear();
+                }
+                course
+            }
+            Call::Verification(answer) => {
+                let Some(verify) = pipeline.handler.verify() else {
+                    return Self::Plain("impossible", "this pipeline has no `verify`");
+                };
+                match (verify.said(rules, &answer.cause), classify(rules, answer)) {
+                    (Some(Said::Applied), failure) if is_2xx(answer) && failure.rule.is_some() => {
+                        Course { in_place: Vec::new(), verifies: true, ..course(failure) }
+                    }
+                    (Some(Said::Applied), _) => {
+                        return Self::Plain("applied", "the record is done, with this body as its result");
+                    }
+                    (Some(Said::NotApplied), _) => {
+                        return Self::Plain("not-applied", "the record may be executed again");
+                    }
+                    (Some(Said::Pending), _) => {
+                        let verdict = Verdict { class: Class::Unknown, reason: Reason::Pending };
+                        let step = route::after_pending(
+                            policy,
+                            moment(question.elapsed),
+                            Some(moment(policy.deadline)),
+                        );
+                        no_attempt(Classified { verdict, rule: None, retry_after: None }, step)
+                    }
+                    (None, _) => Course { verifies: true, ..course(classify_unverified(rules, answer)) },
+                }
+            }
+        })
+    }
+
+    fn in_words(&self, pipeline: &Pipeline) -> String {
+        let mut lines = vec![format!("pipeline {}", pipeline.name)];
+        let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
+        match self {
+            Self::Plain(word, meaning) => line(word, (*meaning).to_owned()),
+            Self::Failed(course) => course.tell(pipeline, line),
+        }
+        lines.join("\n")
+    }
+
+    fn in_json(&self, pipeline: &Pipeline) -> Value {
+        let Course { failure, verifies, in_place, steps } = match self {
+            Self::Plain(word, _) => return json!({ "name": pipeline.name, "outcome": word }),
+            Self::Failed(course) => course,
+        };
+        let steps = steps.iter().map(|Timed { attempt, at, step }| match step {
+            Step::Tier { tier, wait } => {
+                let lane = pipeline.lane_label(Lane::Tier(*tier));
+                json!({ "attempt": attempt, "at": in_words(*at), "to": lane, "wait": in_words(*wait) })
+            }
+            Step::DeadLetter(reason) => {
+                json!({ "attempt": attempt, "at": in_words(*at), "to": "dlq", "reason": reason.to_string() })
+            }
+        });
+        json!({
+            "name": pipeline.name,
+            "outcome": "failure",
+            "class": failure.verdict.class.as_str(),
+            "reason": failure.verdict.reason.to_string(),
+            "rule": failure.rule.map(|place| json!({ "number": place + 1, "line": pipeline.rule_lines.get(place) })),
+            "verifies": verifies,
+            "in_place": in_place.iter().copied().map(in_words).collect::<Vec<_>>(),
+            "steps": steps.collect::<Vec<_>>(),
+        })
+    }
+}
+
+impl Course {
+    fn of(policy: &Policy, question: &Question, failure: Classified) -> Self {
+        let (class, deadline) = (failure.verdict.class, Some(moment(policy.deadline)));
+        let (mut at, mut steps) = (question.elapsed, Vec::new());
+        let has_time =
+            route::fits_in_place(&policy.in_place, Duration::ZERO, Duration::ZERO, moment(at), deadline);
+        let in_place = (1..).map_while(|calls| match route::after_execution(policy, class, calls) {
+            Next::InPlace { at_most } => has_time.then_some(at_most),
+            Next::Over => None,
+        });
+        for attempt in question.attempt.. {
+            let step = route::after_attempt(policy, &failure, attempt, moment(at), deadline);
+            steps.push(Timed { attempt: Some(attempt), at, step: step.clone() });
+            match step {
+                Step::Tier { wait, .. } => at = at.saturating_add(wait),
+                Step::DeadLetter(_) => break,
+            }
+        }
+        Self {
+            failure,
+            verifies: class == Class::Unknown && policy.verifies(),
+            in_place: in_place.collect(),
+            steps,
+        }
+    }
+
+    fn tell(&self, pipeline: &Pipeline, mut line: impl FnMut(&str, String)) {
+        let (policy, Verdict { class, reason }) = (&pipeline.policy, &self.failure.verdict);
+        line("class", format!("{class}, reason {reason}"));
+        let rule = self.failure.rule.and_then(|place| {
+            let words = rule_in_words(policy, policy.failure.rules.get(place)?);
+            Some(format!("{} (line {}): {words}", place + 1, pipeline.rule_lines.get(place)?))
+        });
+        line("rule", rule.unwrap_or_else(|| "built-in".to_owned()));
+        if self.verifies {
+            line(
+                "verify",
+                "before any further execution: applied ends it, only not-applied lets it run".to_owned(),
+            );
+        }
+        let waits: Vec<_> = self.in_place.iter().copied().map(spoken).collect();
+        let again =
+            format!("again after up to {}, within {}", waits.join(", then "), spoken(policy.in_place.budget));
+        line("in place", if waits.is_empty() { "not repeated".to_owned() } else { again });
+        for (number, Timed { attempt, at, step }) in (1..).zip(&self.steps) {
+            let label =
+                attempt.map_or_else(|| "no attempt".to_owned(), |attempt| format!("attempt {attempt}"));
+            let then = match step {
+                Step::Tier { tier, wait } => {
+                    format!("{}, waits {}", pipeline.lane_label(Lane::Tier(*tier)), spoken(*wait))
+                }
+                Step::DeadLetter(reason) => format!("dead letter ({reason})"),
+            };
+            if number < SHOWN || number == self.steps.len() {
+                line(&label, format!("at {} → {then}", spoken(*at)));
+            } else if number == SHOWN {
+                line("…", format!("{} more", self.steps.len() - SHOWN));
+            }
+        }
+    }
+}
+
+/// So long after the first attempt began.
+fn moment(elapsed: Duration) -> Timestamp {
+    Timestamp::from_millis(0).plus(elapsed)
+}
+
+#[cfg(test)]
+mod tests;

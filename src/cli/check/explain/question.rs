@@ -1,0 +1,179 @@
+//! What `--explain` is asked: the end of one call, in parts like `status=429 retry-after=90`.
+
+use std::collections::BTreeMap;
+use std::str::FromStr;
+use std::time::Duration;
+
+use crate::core::outcome::{Cause, Failure};
+use crate::core::rule::Stage;
+use crate::topology::duration;
+
+const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, code=, header.NAME=, retry-after=, stage=, \
+                     sent=, class=, attempt=, elapsed=, timeout, cut, success";
+
+/// One call, and where in its life the record is.
+#[derive(Clone, Debug)]
+pub(crate) struct Question {
+    pub(super) call: Call,
+    /// The attempt that the call belongs to, from 1.
+    pub(super) attempt: u32,
+    /// Since the first attempt began.
+    pub(super) elapsed: Duration,
+}
+
+/// What ended how. A 2xx answer is told in the same parts as a failure, since rules may make it one.
+#[derive(Clone, Debug)]
+pub(super) enum Call {
+    Decoding,
+    Execution(Failure),
+    Verification(Failure),
+}
+
+/// The parts describe no call.
+#[derive(Clone, Debug, thiserror::Error)]
+#[error("{what}\nhint: {hint}")]
+pub(crate) struct BadQuestion {
+    what: String,
+    hint: &'static str,
+}
+
+impl FromStr for Question {
+    type Err = BadQuestion;
+
+    fn from_str(text: &str) -> Result<Self, BadQuestion> {
+        let mut parts = Parts::split(text)?;
+        let attempt = parts.take("attempt", "a number from 1 to 1000000", |text| {
+            text.parse().ok().filter(|attempt| (1..=1_000_000).contains(attempt))
+        })?;
+        let elapsed = parts.take("elapsed", TIME, time)?;
+        let stage = parts.take("stage", "decode, connect, send, response or verify", |text| {
+            Stage::ALL.into_iter().find(|stage| stage.as_str() == text)
+        })?;
+        let sent: Option<bool> = parts.take("sent", "true or false", |text| text.parse().ok())?;
+        let told = parts.failure()?;
+        if let Some(name) = parts.0.keys().next() {
+            return Err(BadQuestion {
+                what: format!("`{name}` is unknown, or does not go with the other parts"),
+                hint: PARTS,
+            });
+        }
+        let call = match (told, stage, sent) {
+            (told, Some(Stage::Verify), _) => {
+                Call::Verification(told.unwrap_or_else(|| bare(Cause::TimedOut)))
+            }
+            (Some(failure), _, _) => Call::Execution(failure),
+            (None, Some(Stage::Decode), _) => Call::Decoding,
+            (None, Some(Stage::Connect), _) | (None, None, Some(false)) => {
+                Call::Execution(bare(Cause::NotSent))
+            }
+            (None, Some(Stage::Send), _) | (None, None, Some(true)) => Call::Execution(bare(Cause::TimedOut)),
+            (None, Some(Stage::Response), _) | (None, None, None) => {
+                return Err(BadQuestion { what: "how the call ended is not said".to_owned(), hint: PARTS });
+            }
+        };
+        let at = match &call {
+            Call::Decoding => Stage::Decode,
+            Call::Execution(failure) => Stage::of(&failure.cause),
+            Call::Verification(_) => Stage::Verify,
+        };
+        if stage.is_some_and(|stage| stage != at) || sent.is_some_and(|sent| sent != at.is_sent()) {
+            let what = format!("such a call has `stage={}` and `sent={}`", at.as_str(), at.is_sent());
+            return Err(BadQuestion { what, hint: "leave out the part that says otherwise" });
+        }
+        Ok(Self { call, attempt: attempt.unwrap_or(1), elapsed: elapsed.unwrap_or_default() })
+    }
+}
+
+/// The parts that are not read yet, by their names in lower case.
+struct Parts<'a>(BTreeMap<String, &'a str>);
+
+impl<'a> Parts<'a> {
+    fn split(text: &'a str) -> Result<Self, BadQuestion> {
+        let mut quoted = false;
+        let words = text.split(|c: char| {
+            quoted ^= c == '"';
+            c.is_whitespace() && !quoted
+        });
+        let mut parts = BTreeMap::new();
+        for word in words.filter(|word| !word.is_empty()) {
+            let (name, value) = word.split_once('=').unwrap_or((word, ""));
+            let name = name.to_ascii_lowercase();
+            let name = if name == "header.retry-after" { "retry-after" } else { &name };
+            if parts.insert(name.to_owned(), value.trim_matches('"')).is_some() {
+                return Err(BadQuestion { what: format!("`{name}` is given twice"), hint: "keep one" });
+            }
+        }
+        if quoted {
+            return Err(BadQuestion {
+                what: "a quote is not closed".to_owned(),
+                hint: "like code=\"no funds\"",
+            });
+        }
+        Ok(Self(parts))
+    }
+
+    fn take<T>(
+        &mut self,
+        name: &str,
+        hint: &'static str,
+        read: impl Fn(&str) -> Option<T>,
+    ) -> Result<Option<T>, BadQuestion> {
+        let bad = |text| BadQuestion { what: format!("`{name}` cannot be `{text}`"), hint };
+        self.0.remove(name).map(|text| read(text).ok_or_else(|| bad(text))).transpose()
+    }
+
+    fn has(&mut self, word: &str) -> Result<bool, BadQuestion> {
+        Ok(self.take(word, "the word stands alone", |text| text.is_empty().then_some(()))?.is_some())
+    }
+
+    fn failure(&mut self) -> Result<Option<Failure>, BadQuestion> {
+        for (word, cause) in [("timeout", Cause::TimedOut), ("cut", Cause::Cut)] {
+            if self.has(word)? {
+                return Ok(Some(bare(cause)));
+            }
+        }
+        let retry_after = self.take("retry-after", TIME, time)?;
+        let classes = "permanent, transient, throttled, unknown or poison";
+        if let Some(class) = self.take("class", classes, |text| text.parse().ok())? {
+            let hint = "a handler that names the class names a reason, too: 'class=transient code=no-stock'";
+            let reason = self.take("code", hint, |text| text.parse().ok())?;
+            let reason =
+                reason.ok_or_else(|| BadQuestion { what: "`class` needs a `code`".to_owned(), hint })?;
+            return Ok(Some(Failure { retry_after, ..bare(Cause::Named { class, reason }) }));
+        }
+        let status = match self.has("success")? {
+            true => Some(200),
+            false => self.take("status", "a number from 200 to 599", |text| {
+                text.parse().ok().filter(|status| (200..600).contains(status))
+            })?,
+        };
+        let code = self.0.remove("code").map(str::to_owned);
+        let reason = self.0.get("header.redrive-reason").and_then(|text| text.parse().ok());
+        let mut headers =
+            Vec::from_iter(retry_after.map(|wait| ("retry-after".to_owned(), wait.as_secs().to_string())));
+        self.0.retain(|name, value| {
+            let header = name.strip_prefix("header.");
+            headers.extend(header.map(|name| (name.to_owned(), (*value).to_owned())));
+            header.is_none()
+        });
+        if status.is_none() && (code.is_some() || !headers.is_empty()) {
+            let what = "a code or a header is part of an answer, whose status is not said".to_owned();
+            return Err(BadQuestion {
+                what,
+                hint: "add status=, or class= for a handler that names its failures",
+            });
+        }
+        Ok(status
+            .map(|status| Failure { retry_after, ..bare(Cause::Status { status, reason, code, headers }) }))
+    }
+}
+
+const TIME: &str = "seconds, or a time like 90s or 2h";
+
+fn time(text: &str) -> Option<Duration> {
+    duration::parse(text).or_else(|_| duration::parse(&format!("{text}s"))).ok()
+}
+
+const fn bare(cause: Cause) -> Failure {
+    Failure { cause, detail: String::new(), retry_after: None }
+}

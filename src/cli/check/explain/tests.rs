@@ -1,0 +1,114 @@
+use super::*;
+use crate::cli::check::tests::RULED;
+use crate::topology::environment::Process;
+use crate::topology::model::Topology;
+
+fn explained(topology: &str, question: &str, output: Output) -> String {
+    let topology = Topology::compile(topology, "shop.toml", &Process).unwrap();
+    let mut out = Vec::new();
+    print(&question.parse().unwrap(), &topology.pipelines, output, &mut out).unwrap();
+    String::from_utf8(out).unwrap()
+}
+
+#[test]
+fn class_rule_and_steps_are_told_with_their_times() {
+    assert_eq!(
+        explained(RULED, "status=429 retry-after=90", Output::Text),
+        "\
+pipeline payments
+  class        throttled, reason http-429
+  rule         1 (line 4): status 429 or 503 → throttled, tiers 1m 10m
+  in place     not repeated
+  attempt 1    at 0ms → retry.10m, waits 10m
+  attempt 2    at 10m → retry.10m, waits 10m
+  attempt 3    at 20m → dead letter (exhausted)
+"
+    );
+}
+
+#[test]
+fn scripts_are_told_the_same() {
+    let told: Value = explained(RULED, "status=500 attempt=3 elapsed=65", Output::Json).parse().unwrap();
+    let expected = json!({
+        "name": "payments", "outcome": "failure", "class": "transient", "reason": "http-500",
+        "rule": { "number": 3, "line": 6 }, "verifies": false, "in_place": ["200ms", "400ms"],
+        "steps": [
+            { "attempt": 3, "at": "65s", "to": "retry.10m", "wait": "10m" },
+            { "attempt": 4, "at": "665s", "to": "dlq", "reason": "exhausted" },
+        ],
+    });
+    assert_eq!(told, json!({ "pipelines": [expected] }));
+}
+
+#[test]
+fn every_part_of_a_question_counts() {
+    for (question, expected) in [
+        ("success", "success      the record is done"),
+        ("status=200 code=\"no funds\"", "success"),
+        ("status=200 code=\"no funds\" header.X-Final=yes", "at 0ms → dead letter (declined)"),
+        ("status=400 header.redrive-reason=no-stock", "permanent, reason no-stock\n  rule         built-in"),
+        ("status=429 header.Retry-After=1h", "retry.10m, waits 1h"),
+        ("status=429 retry-after=7195", "attempt 2    at 1h 59m 55s → dead letter (deadline)"),
+        ("status=429 retry-after=7196", "attempt 1    at 0ms → dead letter (deadline)"),
+        ("status=500 elapsed=3h", "not repeated"),
+        ("status=408 retry-after=1", "not repeated"),
+        ("timeout", "unknown, reason timeout\n  rule         built-in\n  verify"),
+        ("cut sent=true", "unknown, reason cut"),
+        ("sent=false", "transient, reason connect"),
+        ("stage=connect", "again after up to 200ms, then 400ms, within 10s"),
+        ("stage=decode", "no attempt   at 0ms → dead letter (decode-failed)"),
+        ("stage=verify status=200", "  applied  "),
+        ("stage=verify status=200 code=51 header.x-final=yes", "dead letter (declined)"),
+        ("stage=verify status=404", "  not-applied  "),
+        ("stage=verify status=202", "no attempt   at 0ms → retry.5s, waits 5s"),
+        ("stage=verify status=500", "unknown, reason http-500\n  rule         built-in"),
+        ("class=transient code=flaky", "impossible"),
+    ] {
+        let told = explained(RULED, question, Output::Text);
+        assert!(told.contains(expected), "{question}\n{told}");
+    }
+}
+
+#[test]
+fn a_handler_that_names_its_failures_is_explained_by_their_reason() {
+    let topology = r#"app = "shop"
+kafka.bootstrap = ["a:9092"]
+[pipeline.stock]
+source = "stock"
+start = "latest"
+handler.rust.name = "stock"
+retry = { tiers = ["1s"], last-tier-repeats = 99 }
+failure = [{ code = "locked", class = "transient" }]"#;
+    for (question, expected) in [
+        ("class=permanent code=locked", "88 more\n  attempt 100  at 1m 39s → dead letter (exhausted)"),
+        ("class=unknown code=lost", "attempt 1    at 0ms → dead letter (lost)"),
+        ("stage=verify", "impossible"),
+        ("stage=decode", "impossible"),
+    ] {
+        let told = explained(topology, question, Output::Text);
+        assert!(told.contains(expected), "{question}\n{told}");
+    }
+}
+
+#[test]
+fn parts_that_describe_no_call_are_refused() {
+    for (question, expected) in [
+        ("", "is not said"),
+        ("stage=response", "is not said"),
+        ("staus=429", "`staus` is unknown"),
+        ("status=600", "`status` cannot be `600`"),
+        ("status=429 status=500", "twice"),
+        ("status=429 attempt=0", "`attempt` cannot be `0`"),
+        ("status=429 retry-after=soon", "cannot be `soon`"),
+        ("status=429 timeout", "does not go with"),
+        ("status=429 sent=false", "`sent=true`"),
+        ("timeout stage=connect", "`stage=send`"),
+        ("timeout=false", "stands alone"),
+        ("code=limit", "add status="),
+        ("class=transient", "needs a `code`"),
+        ("status=400 code=\"a b", "not closed"),
+    ] {
+        let told = question.parse::<Question>().unwrap_err().to_string();
+        assert!(told.contains(expected), "{question}\n{told}");
+    }
+}

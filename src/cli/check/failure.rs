@@ -1,0 +1,212 @@
+//! What `redrive check` says of rules, verification, limits, due times and expiry.
+
+use std::ops::RangeInclusive;
+
+use serde_json::{Map, Value, json};
+
+use crate::cli::check::shown_url;
+use crate::core::class::{Class, ReasonName};
+use crate::core::classify::classify;
+use crate::core::limits::{ByShare, Fraction, Limits};
+use crate::core::outcome::{Cause, Failure};
+use crate::core::policy::{Guard, Policy, UnknownOutcome};
+use crate::core::rule::{Rule, Stage};
+use crate::core::time::in_words;
+use crate::topology::model::{HandlerSpec, Pipeline, Verify};
+
+/// Lines for people, each with its label.
+pub(super) fn lines(pipeline: &Pipeline) -> Vec<(String, String)> {
+    let policy = &pipeline.policy;
+    let rules =
+        policy.failure.rules.iter().zip(&pipeline.rule_lines).zip(1..).map(|((rule, line), number)| {
+            (format!("rule {number}"), format!("{} (line {line})", rule_in_words(policy, rule)))
+        });
+    let Limits { rate, group, site_share, shares, breaker, flood } = &policy.limits;
+    let ByShare { new, retry, replay } = shares.0;
+    let rate = rate.map(|rate| {
+        let whose = group.as_ref().map_or_else(|| "all workers".to_owned(), |group| format!("group {group}"));
+        let site = (*site_share != Fraction::default())
+            .then(|| format!(", {} of it at this site", percent(*site_share)));
+        format!("{rate} for {whose} together{}", site.unwrap_or_default())
+    });
+    let divides = rate.is_some() || *shares != Limits::default().shares;
+    let breaker = breaker.map(|breaker| {
+        let (failing, over, every) =
+            (percent(breaker.failing), in_words(breaker.over), in_words(breaker.probe_every));
+        format!("opens when {failing} of at least {} calls in {over} fail, probes every {every}", breaker.min)
+    });
+    let crashes = policy
+        .failure
+        .crash_limit
+        .map(|limit| format!("{limit} starts without progress, then one record at a time"));
+    let others = [
+        ("code", code(pipeline).map(|place| format!("`{place}` of the answer"))),
+        ("unknown", Some(unknown(policy).to_owned())),
+        ("verify", pipeline.handler.verify().map(verify_in_words)),
+        ("due", policy.due.as_ref().map(|name| format!("at the time in header {}", name.as_str()))),
+        (
+            "expires",
+            policy.failure.expires_after.map(|age| format!("{} after the record's timestamp", in_words(age))),
+        ),
+        ("crash-limit", Some(crashes.unwrap_or_else(|| "off".to_owned()))),
+        ("rate", rate),
+        ("shares", divides.then(|| format!("new {new}, retry {retry}, replay {replay}"))),
+        ("breaker", breaker),
+        (
+            "flood",
+            flood.map(|flood| {
+                format!("stops at more than {} dead letters in {}", flood.count, in_words(flood.per))
+            }),
+        ),
+    ];
+    let others = others.into_iter().filter_map(|(label, what)| Some((label.to_owned(), what?)));
+    let warnings = warnings(pipeline).into_iter().map(|warning| ("warning".to_owned(), warning));
+    rules.chain(others).chain(warnings).collect()
+}
+
+/// `status 429 or 503 → throttled, tiers 1m 10m`
+pub(super) fn rule_in_words(policy: &Policy, rule: &Rule) -> String {
+    let when = &rule.when;
+    let any_of =
+        |name, words: Vec<String>| (!words.is_empty()).then(|| format!("{name} {}", words.join(" or ")));
+    let parts = [
+        when.stage.map(|stage| format!("stage {}", stage.as_str())),
+        when.sent.map(|sent| format!("sent {sent}")),
+        any_of("status", when.status.iter().map(status).collect()),
+        any_of("code", when.code.clone()),
+    ];
+    let headers = when.headers.iter().map(|(name, value)| format!("header {name}: {value}"));
+    let parts: Vec<_> = parts.into_iter().flatten().chain(headers).collect();
+    let reason =
+        rule.reason.as_ref().map(|reason| format!(", reason {}", reason.as_str())).unwrap_or_default();
+    let tiers = match tiers(policy, rule).as_deref() {
+        None => String::new(),
+        Some([]) => ", no tier".to_owned(),
+        Some(tiers) => format!(", tiers {}", tiers.join(" ")),
+    };
+    format!("{} → {}{reason}{tiers}", parts.join(", "), rule.class)
+}
+
+pub(super) fn in_json(pipeline: &Pipeline) -> Value {
+    let policy = &pipeline.policy;
+    let rules = policy.failure.rules.iter().zip(&pipeline.rule_lines).map(|(rule, line)| {
+        let headers = rule.when.headers.iter().map(|(name, value)| (name.clone(), json!(value)));
+        json!({
+            "line": line,
+            "status": rule.when.status.iter().map(status).collect::<Vec<_>>(),
+            "code": rule.when.code,
+            "stage": rule.when.stage.map(Stage::as_str),
+            "sent": rule.when.sent,
+            "header": headers.collect::<Map<_, _>>(),
+            "class": rule.class.as_str(),
+            "reason": rule.reason.as_ref().map(ReasonName::as_str),
+            "tiers": tiers(policy, rule),
+        })
+    });
+    json!({
+        "rules": rules.collect::<Vec<_>>(),
+        "code": code(pipeline),
+        "unknown": unknown(policy),
+        "verify": pipeline.handler.verify().map(|verify| json!({
+            "url": shown_url(&verify.url),
+            "method": verify.method.as_str(),
+            "timeout": in_words(verify.timeout),
+            "applied": verify.applied,
+            "not_applied": verify.not_applied,
+            "pending": verify.pending,
+        })),
+        "expires_after": policy.failure.expires_after.map(in_words),
+        "crash_limit": policy.failure.crash_limit,
+        "warnings": warnings(pipeline),
+    })
+}
+
+pub(super) fn limits_in_json(limits: &Limits) -> Value {
+    let ByShare { new, retry, replay } = limits.shares.0;
+    json!({
+        "rate": limits.rate.map(|rate| rate.to_string()),
+        "group": limits.group,
+        "site_share": limits.site_share.as_f64(),
+        "shares": { "new": new, "retry": retry, "replay": replay },
+        "breaker": limits.breaker.map(|breaker| json!({
+            "failing": breaker.failing.as_f64(),
+            "over": in_words(breaker.over),
+            "min": breaker.min,
+            "probe_every": in_words(breaker.probe_every),
+        })),
+        "flood": limits.flood.map(|flood| flood.to_string()),
+    })
+}
+
+/// What is valid, and may not be what was meant.
+fn warnings(pipeline: &Pipeline) -> Vec<String> {
+    let policy = &pipeline.policy;
+    let mut warnings = Vec::new();
+    if policy.due.is_some() && matches!(policy.order.guard, Guard::Contiguous(_)) {
+        warnings.push(
+            "a version that waits for its `due` time does not hold a gap open, so later versions may become dead letters \
+             `version-gap`: keep `gap-timeout` longer than any such wait".to_owned(),
+        );
+    }
+    let goes_by_origin = policy.identity.operation_id.is_none() && policy.identity.event_id.is_none();
+    if goes_by_origin && pipeline.handler.verify().is_some_and(Verify::has_id_in_path) {
+        warnings.push(
+            "operation ids are `topic/partition/offset`, and some servers answer 404 to any `%2F` in a path: \
+             set `identity.operation-id`, or put `{operation-id}` into the query of `verify.url`".to_owned(),
+        );
+    }
+    if policy.unknown != UnknownOutcome::Retry && matches!(pipeline.handler, HandlerSpec::Http(_)) {
+        let causes = (300..600).map(Cause::status).chain([Cause::TimedOut, Cause::Cut]);
+        let repeated = causes.filter_map(|cause| {
+            let failure = Failure { cause, detail: String::new(), retry_after: None };
+            let (built_in, ruled) =
+                (classify(&[], &failure).verdict, classify(&policy.failure.rules, &failure));
+            let repeats = built_in.class == Class::Unknown
+                && matches!(ruled.verdict.class, Class::Transient | Class::Throttled);
+            ruled.rule.filter(|_| repeats).map(|place| format!("{} (rule {})", built_in.reason, place + 1))
+        });
+        let repeated = repeated.collect::<Vec<_>>().join(", ");
+        if !repeated.is_empty() {
+            warnings.push(format!(
+                "work that may be done is repeated after {repeated}: unless the handler is idempotent, leave these class `unknown`"
+            ));
+        }
+    }
+    warnings
+}
+
+fn verify_in_words(Verify { url, method, timeout, applied, not_applied, pending }: &Verify) -> String {
+    let (method, url, timeout) = (method.as_str(), shown_url(url), in_words(*timeout));
+    format!(
+        "{method} {url}, timeout {timeout}; applied {applied:?}, not-applied {not_applied:?}, pending {pending:?}"
+    )
+}
+
+fn code(pipeline: &Pipeline) -> Option<&str> {
+    let HandlerSpec::Http(http) = &pipeline.handler else { return None };
+    Some(http.code.as_ref()?.as_str())
+}
+
+const fn unknown(policy: &Policy) -> &'static str {
+    match policy.unknown {
+        UnknownOutcome::DeadLetter => "dead-letter",
+        UnknownOutcome::Retry => "retry",
+        UnknownOutcome::Verify => "verify",
+    }
+}
+
+fn tiers(policy: &Policy, rule: &Rule) -> Option<Vec<String>> {
+    Some(rule.tiers.as_ref()?.iter().filter_map(|tier| policy.ladder.delay(*tier)).map(in_words).collect())
+}
+
+fn status(range: &RangeInclusive<u16>) -> String {
+    if range.start() == range.end() {
+        range.start().to_string()
+    } else {
+        format!("{}xx", range.start() / 100)
+    }
+}
+
+fn percent(part: Fraction) -> String {
+    format!("{}%", (part.as_f64() * 1e8).round() / 1e6)
+}
