@@ -8,7 +8,7 @@ use redrive::core::class::{Class, ReasonName};
 use redrive::core::event::Delivery;
 use redrive::core::outcome::Outcome;
 use redrive::handler::{Handler, Handlers};
-use redrive::runtime::{self, Shutdown};
+use redrive::runtime::{self, Reload, Shutdown};
 use redrive::topology::environment::Process;
 use redrive::topology::model::Topology;
 
@@ -53,7 +53,8 @@ fn main() -> ExitCode {
 
 fn run() -> Result<(), Box<dyn std::error::Error>> {
     let file = std::env::args_os().nth(1).ok_or("usage: handler TOPOLOGY")?;
+    let reload = Reload::on_sighup(file.as_ref(), Process)?;
     let topology = Topology::load(file.as_ref(), &Process)?;
     let handlers = Handlers::new().with("apply-payment", ApplyPayment);
-    Ok(runtime::run(&topology, &handlers, "0", &Shutdown::on_signals()?)?)
+    Ok(runtime::run_reloading(&topology, &handlers, "0", &Shutdown::on_signals()?, reload)?)
 }

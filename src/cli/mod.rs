@@ -173,7 +173,7 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
         Command::Versions(args) => compiled(named()?, |topology| {
             versions::run(args, topology, FileFlag(file), &mut io::stdout().lock())
         }),
-        Command::Run(args) => compiled(named()?, |topology| run::run(args, topology)),
+        Command::Run(args) => run::run(args, named()?),
     }
 }
 

@@ -1,17 +1,19 @@
 //! `redrive run`: the workers of a topology, until they are told to stop.
 
 use std::io::{self, IsTerminal};
+use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context;
 use tracing_subscriber::EnvFilter;
 
-use crate::cli::BadInput;
+use crate::cli::{BadInput, compiled};
 use crate::handler::Handlers;
-use crate::runtime::{self, Shutdown};
+use crate::runtime::{self, Reload, Shutdown};
+use crate::topology::environment::Process;
 use crate::topology::model::Topology;
 
-/// Run the pipelines of a topology until SIGTERM or SIGINT
+/// Run the pipelines of a topology until SIGTERM or SIGINT. SIGHUP reloads their limits
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
     /// The number of this process: the same after a restart, and no other running process's. Where it is not given: the
@@ -24,7 +26,12 @@ pub(crate) struct RunArgs {
 }
 
 /// Runs all pipelines. Exit code 0 once everything settled is committed.
-pub(crate) fn run(args: &RunArgs, topology: &Topology) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
+    let reload = Reload::on_sighup(file, Process).context("signals cannot be received")?;
+    compiled(file, |topology| work(args, topology, reload))
+}
+
+fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     crate::fail_point::arm().map_err(BadInput::from)?;
     let filter = EnvFilter::try_new(&args.log_level)
@@ -36,7 +43,7 @@ pub(crate) fn run(args: &RunArgs, topology: &Topology) -> anyhow::Result<ExitCod
         .init();
     let instance = args.instance.unwrap_or_else(|| trailing_number(&host_name()));
     let shutdown = Shutdown::on_signals().context("signals cannot be received")?;
-    runtime::run(topology, &Handlers::new(), &instance.to_string(), &shutdown)?;
+    runtime::run_reloading(topology, &Handlers::new(), &instance.to_string(), &shutdown, reload)?;
     Ok(ExitCode::SUCCESS)
 }
 

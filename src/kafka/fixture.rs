@@ -29,6 +29,7 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
             cleanup: Cleanup::Delete(Duration::from_secs(90 * 24 * 3600)),
         },
         pipelines: vec![pipeline],
+        fixed: Default::default(),
     }
 }
 

@@ -5,10 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admin::health::{Transacting, WorkerHealth};
+use crate::core::control::WorkerStatus;
 use crate::core::event::{LaneStart, Part, Report, Restored, StopReason, TransactionResult};
 use crate::core::position::{Lane, Offset, Partition};
 use crate::core::record::Record;
-use crate::core::time::Monotonic;
+use crate::core::time::{Monotonic, Now};
 use crate::kafka::lookup::{Loss, Progress};
 use crate::kafka::reader::LaneId;
 use crate::kafka::source::NameTaken;
@@ -20,10 +21,10 @@ use crate::telemetry::event::{
     LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance, RebalanceSeen,
     RecordsFetched, RecordsLost, Reported, StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored,
     TaskRestores, TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded,
-    TransactionLate, VersionsUnknown, WorkerStarted, WorkerStopped,
+    TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
 };
 
-/// Time that tasks were blocked is counted this often.
+/// Time that tasks were blocked is counted, and the worker sampled, this often.
 const PASS_EVERY: Duration = Duration::from_secs(1);
 
 /// The account of one worker.
@@ -94,11 +95,14 @@ impl Account {
         self.telemetry.emit(WorkerStarted { transactional_ids: &ids });
     }
 
-    /// A turn of the loop ended.
-    pub(super) fn turn(&mut self) {
-        let now = self.clock.now().mono;
-        self.health.beat(now);
-        self.pass(now);
+    /// A turn of the loop ended. How the worker is, is asked only now and then.
+    pub(super) fn turn(&mut self, status: impl FnOnce(Now) -> WorkerStatus) {
+        let now = self.clock.now();
+        self.health.beat(now.mono);
+        if now.mono.since(self.passed) >= PASS_EVERY {
+            self.telemetry.emit(WorkerSampled(&status(now)));
+        }
+        self.pass(now.mono);
     }
 
     fn pass(&mut self, now: Monotonic) {

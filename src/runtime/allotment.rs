@@ -56,6 +56,21 @@ impl Allotment {
         spread(&mut all, &[]);
     }
 
+    /// The limits of these pipelines hold from now on. Returns those that run here and had others.
+    pub(super) fn limit<'a>(&self, pipelines: &'a [Pipeline]) -> Vec<&'a Pipeline> {
+        let (mut all, mut changed) = (self.lock(), Vec::new());
+        for pipeline in pipelines {
+            let limits = &pipeline.policy.limits;
+            if let Some(allotted) = all.get_mut(&pipeline.name).filter(|allotted| allotted.limits != *limits)
+            {
+                allotted.limits = limits.clone();
+                changed.push(pipeline);
+            }
+        }
+        spread(&mut all, &changed);
+        changed
+    }
+
     fn lock(&self) -> MutexGuard<'_, Pipelines> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -121,6 +136,26 @@ mod tests {
             (spread.pipeline, spread.group)
         };
         worker.try_iter().map(spread).collect()
+    }
+
+    #[test]
+    fn new_limits_reach_workers_that_run_and_workers_that_join_later() {
+        let allotment = allotment();
+        let early = worker(&allotment, "c");
+        let new = [pipeline("c", Some("alone")), pipeline("d", None), pipeline("added", Some("alone"))];
+        assert_eq!(allotment.limit(&new).len(), 1);
+        for worker in [early, worker(&allotment, "c")] {
+            let Some(Note::Allotted(limits, spread)) = worker.try_iter().last() else { panic!("no note") };
+            assert_eq!((limits.group.as_deref(), spread.group), (Some("alone"), 4));
+        }
+    }
+
+    #[test]
+    fn a_pipeline_that_leaves_its_group_leaves_the_rate_to_the_others() {
+        let allotment = allotment();
+        let other = worker(&allotment, "b");
+        allotment.limit(&[pipeline("a", None)]);
+        assert_eq!(told(&other), [(3, 5), (3, 3)]);
     }
 
     #[test]

@@ -28,6 +28,7 @@ mod inbox;
 mod panic;
 mod patience;
 mod reading;
+mod reload;
 mod seat;
 mod shutdown;
 mod worker;
@@ -41,6 +42,7 @@ use worker::{Parts, Worker, WorkerError, WorkerSettings};
 
 pub use ended::{Ended, RunError};
 use ended::{from_system, worst};
+pub use reload::Reload;
 pub use shutdown::Shutdown;
 
 /// The most bytes in one batch where nothing is known: what a broker takes by default.
@@ -61,6 +63,34 @@ pub fn run(
     instance: &str,
     shutdown: &Shutdown,
 ) -> Result<(), RunError> {
+    run_within(&Allotment::new(&topology.pipelines), topology, handlers, instance, shutdown)
+}
+
+/// As [`run`]; on SIGHUP the `limits` of the file reach every worker. Any other change is logged as one that needs a restart,
+/// and a file that does not compile changes nothing.
+///
+/// # Errors
+///
+/// As [`run`].
+pub fn run_reloading(
+    topology: &Topology,
+    handlers: &Handlers,
+    instance: &str,
+    shutdown: &Shutdown,
+    reload: Reload,
+) -> Result<(), RunError> {
+    let allotment = Allotment::new(&topology.pipelines);
+    let _serving = reload.serve(topology.clone(), allotment.clone()).map_err(from_system)?;
+    run_within(&allotment, topology, handlers, instance, shutdown)
+}
+
+fn run_within(
+    allotment: &Allotment,
+    topology: &Topology,
+    handlers: &Handlers,
+    instance: &str,
+    shutdown: &Shutdown,
+) -> Result<(), RunError> {
     let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(from_system)?;
     // Handlers are built in the runtime that runs them.
     let _entered = runtime.enter();
@@ -75,7 +105,6 @@ pub fn run(
     let sources =
         Sources { health: health.clone(), metrics: metrics.clone(), now: Arc::new(move || clock.now().mono) };
     let _listener = listen(topology.http.listen, sources)?;
-    let allotment = Allotment::new(&topology.pipelines);
     let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
     let mut waiting = accounts(&topology.pipelines);
     let Some(verified) = patience::until_verified(topology, &mut waiting, clock, shutdown)? else {

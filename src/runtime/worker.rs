@@ -170,7 +170,7 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
             }
             self.serve()?;
-            self.account.turn();
+            self.account.turn(|now| self.processor.worker_status(now));
             self.watch_transaction();
             if self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO) {
                 self.due.push_back(Event::Tick);

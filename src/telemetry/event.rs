@@ -10,6 +10,7 @@ use crate::telemetry::Telemetry;
 
 mod delivery;
 mod lane;
+mod limits;
 mod partitions;
 mod report;
 mod state;
@@ -19,6 +20,7 @@ mod worker;
 
 pub use delivery::{ExecutionEnded, ExecutionStarted};
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
+pub use limits::{Reloaded, WorkerSampled};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
 pub use report::Reported;
 pub use state::{HeldMissing, StateUnusable, StateUsable, SweepFailed};

@@ -7,7 +7,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 
 use prometheus::core::Collector;
 use prometheus::{
-    CounterVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry, TextEncoder,
+    CounterVec, GaugeVec, HistogramOpts, HistogramVec, IntCounterVec, IntGaugeVec, Opts, Registry,
+    TextEncoder,
 };
 
 use crate::core::class::Reason;
@@ -66,6 +67,10 @@ pub(super) struct Families {
     pub(super) forgotten: IntCounterVec,
     pub(super) restore: HistogramVec,
     pub(super) breaches: IntCounterVec,
+    pub(super) breaker: IntGaugeVec,
+    pub(super) tokens: GaugeVec,
+    pub(super) share_used: IntCounterVec,
+    pub(super) paused: IntGaugeVec,
 }
 
 impl Metrics {
@@ -123,6 +128,9 @@ impl Families {
     fn new(registry: &Registry) -> Self {
         let count = |name: &str, help: &str, labels: &[&str]| {
             register(registry, IntCounterVec::new(Opts::new(name, help), labels))
+        };
+        let gauge = |name: &str, help: &str, labels: &[&str]| {
+            register(registry, IntGaugeVec::new(Opts::new(name, help), labels))
         };
         let spread = |name: &str, help: &str, labels: &[&str], buckets: &[f64]| {
             let options = HistogramOpts::new(name, help).buckets(buckets.to_vec());
@@ -189,12 +197,27 @@ impl Families {
                 "Changes of the group that gave partitions to a worker of this process or took them, by kind.",
                 &["pipeline", "kind"],
             ),
-            tasks: register(
+            tasks: gauge("tasks", "Tasks of this process by state.", &["pipeline", "state"]),
+            paused: gauge("paused_tasks", "Tasks that an operator has paused.", &["pipeline", "worker"]),
+            breaker: gauge(
+                "breaker_state",
+                "1 for the state of a worker's breaker: closed, closing, or why it is open; else 0.",
+                &["pipeline", "worker", "state"],
+            ),
+            tokens: register(
                 registry,
-                IntGaugeVec::new(
-                    Opts::new("tasks", "Tasks of this process by state."),
-                    &["pipeline", "state"],
+                GaugeVec::new(
+                    Opts::new(
+                        "rate_tokens",
+                        "Calls that a worker could begin at once; absent without a rate.",
+                    ),
+                    &["pipeline", "worker"],
                 ),
+            ),
+            share_used: count(
+                "share_used_total",
+                "Executions and verifications that were begun, by share.",
+                &["pipeline", "worker", "share"],
             ),
             blocked: register(
                 registry,

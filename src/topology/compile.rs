@@ -9,6 +9,7 @@ use crate::topology::address;
 use crate::topology::code::Code;
 use crate::topology::diagnostic::{Diagnostic, Diagnostics};
 use crate::topology::environment::Environment;
+use crate::topology::fixed::Fixed;
 use crate::topology::kafka;
 use crate::topology::keys;
 use crate::topology::model::{Http, OwnTopic, Pipeline, Protocol, Topology};
@@ -34,7 +35,7 @@ impl Topology {
         let topology = match errors.iter().map(|error| reading.report_syntax(error)).last() {
             // What a broken file means is anybody's guess: more problems would be made up.
             Some(reported) => Err(reported),
-            None => topology(&reading, &Section::root(table.get_ref())),
+            None => topology(&reading, text, &Section::root(table.get_ref())),
         };
         reading.finish(topology)
     }
@@ -53,7 +54,7 @@ impl Topology {
     }
 }
 
-fn topology(reading: &Reading<'_>, top: &Section<'_>) -> Read<Topology> {
+fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topology> {
     top.check(reading, keys::TOP);
     let app = top.required(reading, "app", "app = \"…\"").and_then(|field| {
         let told = field.told(reading)?;
@@ -69,7 +70,8 @@ fn topology(reading: &Reading<'_>, top: &Section<'_>) -> Read<Topology> {
     let named = app.as_ref().map(|(audit, app)| (audit, app.as_str())).map_err(|reported| *reported);
     let pipelines = pipelines(reading, top, named, protocol);
     let ((audit, app), pipelines) = (app?, pipelines?);
-    Ok(Topology { app, kafka: kafka?, http: Http { listen }, audit, pipelines })
+    let fixed = Fixed::of(text, reading.environment);
+    Ok(Topology { app, kafka: kafka?, http: Http { listen }, audit, pipelines, fixed })
 }
 
 fn pipelines(

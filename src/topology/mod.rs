@@ -13,6 +13,7 @@ pub mod model;
 mod address;
 mod compile;
 mod failure;
+mod fixed;
 mod forgetting;
 mod handler;
 mod holding;

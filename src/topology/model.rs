@@ -11,6 +11,7 @@ use crate::core::policy::Policy;
 use crate::core::position::{Lane, TierIndex, TopicName};
 use crate::core::record::HeaderName;
 use crate::core::time::Timestamp;
+use crate::topology::fixed::Fixed;
 
 pub use verify::{Said, Verify, VerifyMethod};
 
@@ -30,6 +31,8 @@ pub struct Topology {
     pub audit: OwnTopic,
     /// The pipelines, in the order of the file.
     pub pipelines: Vec<Pipeline>,
+    /// What of its file takes a restart to change.
+    pub(crate) fixed: Fixed,
 }
 
 /// Where Kafka is and how to talk to it.

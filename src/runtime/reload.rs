@@ -1,0 +1,70 @@
+//! SIGHUP: the topology file is read again, and its limits hold from then on.
+
+use std::path::Path;
+use std::{fmt, io, thread};
+
+use signal_hook::consts::SIGHUP;
+use signal_hook::iterator::{Handle, Signals};
+
+use crate::runtime::allotment::Allotment;
+use crate::runtime::panic::AbortOnPanic;
+use crate::telemetry::event::Reloaded;
+use crate::topology::diagnostic::Diagnostics;
+use crate::topology::environment::Environment;
+use crate::topology::model::Topology;
+
+/// Where [`run_reloading`](super::run_reloading) finds new limits when the process gets SIGHUP.
+pub struct Reload {
+    signals: Signals,
+    load: Box<dyn Fn() -> Result<Topology, Diagnostics> + Send>,
+}
+
+impl fmt::Debug for Reload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Reload")
+    }
+}
+
+impl Reload {
+    /// From now on SIGHUP does not end the process, and is kept until it can be acted on. Call this before the file is
+    /// loaded for the first time: then no change of it is missed.
+    ///
+    /// # Errors
+    ///
+    /// The system's, where signals cannot be received.
+    pub fn on_sighup(file: &Path, environment: impl Environment + Send + 'static) -> io::Result<Self> {
+        let file = file.to_owned();
+        Ok(Self {
+            signals: Signals::new([SIGHUP])?,
+            load: Box::new(move || Topology::load(&file, &environment)),
+        })
+    }
+
+    /// Acts on every signal, those that have come included, until what is returned is dropped.
+    pub(super) fn serve(mut self, running: Topology, allotment: Allotment) -> io::Result<Serving> {
+        let serving = Serving(self.signals.handle());
+        thread::Builder::new().name("reload".to_owned()).spawn(move || {
+            let _abort = AbortOnPanic;
+            for _ in self.signals.forever() {
+                match &(self.load)() {
+                    Ok(newer) => Reloaded::Read {
+                        limited: allotment.limit(&newer.pipelines),
+                        needs_restart: running.needs_restart_for(newer),
+                    },
+                    Err(diagnostics) => Reloaded::Refused(diagnostics),
+                }
+                .tell();
+            }
+        })?;
+        Ok(serving)
+    }
+}
+
+/// Dropped, it ends the thread that reloads.
+pub(super) struct Serving(Handle);
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        self.0.close();
+    }
+}
