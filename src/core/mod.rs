@@ -16,6 +16,7 @@ pub mod decoded;
 pub mod envelope;
 pub mod event;
 pub mod floor;
+pub mod forecast;
 mod forgetting;
 pub mod growth;
 pub mod guard;
