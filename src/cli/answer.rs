@@ -52,18 +52,18 @@ fn id(text: &str) -> Result<RequestId, BadInput> {
 
 /// What became of one request.
 #[derive(Debug, Serialize)]
-struct Line {
-    partition: Option<i32>,
+pub(super) struct Line {
+    pub(super) partition: Option<i32>,
     request: String,
     /// `obeyed`, `refused`, `queued`, or `unreadable`.
-    result: &'static str,
-    words: String,
+    pub(super) result: &'static str,
+    pub(super) words: String,
     at: Option<i64>,
     writer: Option<String>,
 }
 
 impl Line {
-    fn of(id: &RequestId, answers: &mut Answers) -> Self {
+    pub(super) fn of(id: &RequestId, answers: &mut Answers) -> Self {
         let line = |result, words| Self {
             partition: id.asked().map(|(Partition(partition), _)| partition),
             request: id.to_string(),

@@ -12,7 +12,7 @@ use crate::cli::{BadInput, answer};
 use crate::core::control::{Command, LONGEST_NAME, Request, RequestId};
 use crate::core::position::Partition;
 use crate::core::time::Timestamp;
-use crate::kafka::desk::Desk;
+use crate::kafka::desk::{Answers, Desk, DeskError};
 use crate::runtime::clock::Clock;
 use crate::topology::model::{Pipeline, Topology};
 
@@ -51,6 +51,11 @@ impl Asker {
 }
 
 impl Asking {
+    /// For a question that changes nothing and is not audited.
+    pub(super) fn anybody() -> Self {
+        Self { by: "redrive".to_owned(), ticket: None }
+    }
+
     /// As part of a command that is printed to be pasted.
     pub(super) fn flags(&self) -> String {
         let ticket = self.ticket.as_deref().map(|ticket| format!(" --ticket={}", quoted(ticket)));
@@ -71,6 +76,16 @@ impl Asking {
         output: Output,
         out: &mut dyn Write,
     ) -> Result<ExitCode> {
+        let (ids, answers) = self.send(&Desk::open(&topology.kafka, pipeline)?, commands)?;
+        answer::print(output, pipeline, file, &ids, answers, out)
+    }
+
+    /// Asks the owners of tasks: the ids of the requests in their order, and the answers that came in time.
+    pub(super) fn send(
+        &self,
+        desk: &Desk<'_>,
+        commands: impl IntoIterator<Item = (Partition, Command)>,
+    ) -> Result<(Vec<RequestId>, Answers), DeskError> {
         let Self { by, ticket } = self;
         let at = Clock::start().now().wall;
         let requests: Vec<(Partition, Request)> = commands
@@ -80,9 +95,8 @@ impl Asking {
                 (partition, Request { id, by, at, ticket, command })
             })
             .collect();
-        let answers = Desk::open(&topology.kafka, pipeline)?.ask(&requests, answer::PATIENCE)?;
-        let ids: Vec<RequestId> = requests.into_iter().map(|(_, request)| request.id).collect();
-        answer::print(output, pipeline, file, &ids, answers, out)
+        let answers = desk.ask(&requests, answer::PATIENCE)?;
+        Ok((requests.into_iter().map(|(_, request)| request.id).collect(), answers))
     }
 }
 

@@ -21,8 +21,11 @@ mod answer;
 mod asker;
 mod check;
 mod file_flag;
+mod pause;
 mod resume;
 mod run;
+mod status;
+mod task_list;
 mod topics;
 mod version;
 mod versions;
@@ -43,6 +46,10 @@ enum Command {
     Check(check::CheckArgs),
     Topics(topics::TopicsArgs),
     Run(run::RunArgs),
+    Status(status::StatusArgs),
+    /// Call the handler of a pipeline no more until it is resumed, across restarts. Only says what it would ask until --yes is given
+    Pause(pause::RequestArgs),
+    /// Lift a pause and close open breakers. Only says what it would ask until --yes is given
     Resume(resume::ResumeArgs),
     Answer(answer::AnswerArgs),
     Versions(versions::VersionsArgs),
@@ -164,6 +171,12 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
         Command::Topics(args) => {
             compiled(named()?, |topology| topics::run(args, topology, &mut io::stdout().lock()))
         }
+        Command::Status(args) => compiled(named()?, |topology| {
+            status::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
+        Command::Pause(args) => compiled(named()?, |topology| {
+            pause::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
         Command::Resume(args) => compiled(named()?, |topology| {
             resume::run(args, topology, FileFlag(file), &mut io::stdout().lock())
         }),

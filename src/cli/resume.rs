@@ -6,28 +6,24 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::asker::Asker;
+use crate::cli::asker::Asking;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::pause::{RequestArgs, ask_all};
 use crate::cli::{BadInput, pipeline_of};
 use crate::core::control::Command;
 use crate::core::position::{OffsetRange, Partition};
 use crate::topology::model::{Pipeline, Topology};
 
-/// Let tasks go on whose positions may be old: `positions-stale`. Only says what it would ask until --yes is given
+/// Arguments of `redrive resume`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ResumeArgs {
-    /// The pipeline; may be left out where there is one
-    #[arg(value_name = "PIPELINE")]
-    pipeline: Option<String>,
-    /// Records that may be handled once more, `topic/partition/from-to`: exactly what the task printed when it stopped
-    #[arg(long, required = true, num_args = 1.., value_name = "RANGE")]
+    /// Instead, let tasks go on that are `positions-stale`. Records that may be handled once more, `topic/partition/from-to`:
+    /// exactly what the task printed when it stopped
+    #[arg(long, num_args = 1.., value_name = "RANGE")]
     accept_repeats: Vec<String>,
     #[command(flatten)]
-    asker: Asker,
-    /// How to print
-    #[arg(long, value_enum, default_value_t = Output::Text)]
-    output: Output,
+    request: RequestArgs,
 }
 
 /// Asks the owners of the tasks to go on: exit code 0 where all obeyed.
@@ -37,14 +33,17 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    if args.accept_repeats.is_empty() {
+        return ask_all(&Command::Resume, &args.request, topology, file, out);
+    }
+    let pipeline = pipeline_of(topology, args.request.pipeline.as_deref())?;
     let commands = commands(pipeline, &args.accept_repeats)?;
-    let asking = args.asker.asking()?;
-    if !args.asker.yes() {
-        would_ask(args, pipeline, asking.by(), &commands, out)?;
+    let asking = args.request.asker.asking()?;
+    if !args.request.asker.yes() {
+        would_ask(args, pipeline, &asking, file, &commands, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask((topology, pipeline), file, commands, args.output, out)
+    asking.ask((topology, pipeline), file, commands, args.request.output, out)
 }
 
 /// One command for each task that a range is of.
@@ -72,18 +71,26 @@ fn commands(pipeline: &Pipeline, ranges: &[String]) -> Result<BTreeMap<Partition
 fn would_ask(
     args: &ResumeArgs,
     pipeline: &Pipeline,
-    by: &str,
+    asking: &Asking,
+    file: FileFlag<'_>,
     commands: &BTreeMap<Partition, Command>,
     out: &mut dyn Write,
 ) -> std::io::Result<()> {
-    match args.output {
+    let by = asking.by();
+    match args.request.output {
         Output::Text => {
             for (Partition(partition), command) in commands {
                 writeln!(out, "task {partition}  would be asked: {command}  (by {by})")?;
             }
             let ranges: Vec<String> =
                 args.accept_repeats.iter().map(|range| format!(" --accept-repeats {range}")).collect();
-            writeln!(out, "next: redrive resume {}{} --yes", pipeline.name, ranges.concat())
+            writeln!(
+                out,
+                "next: redrive resume {}{}{}{file} --yes",
+                pipeline.name,
+                ranges.concat(),
+                asking.flags()
+            )
         }
         Output::Json => {
             let asked: Vec<_> = commands

@@ -18,7 +18,7 @@ use crate::core::position::{Offset, Partition, TopicName};
 use crate::core::time::Timestamp;
 use crate::kafka::admin::AdminError;
 use crate::kafka::context::Context;
-use crate::kafka::producer::{Producer, SendError};
+use crate::kafka::producer::{Producer, SendError, TopicState};
 use crate::kafka::settings;
 use crate::kafka::start;
 use crate::kafka::stopwatch::Stopwatch;
@@ -72,6 +72,27 @@ pub(crate) enum DeskError {
     },
 }
 
+/// How many tasks a pipeline has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tasks {
+    /// As many as its source has partitions.
+    pub(crate) all: usize,
+    /// The first so many can be asked; the others wait for redrive's own topics to follow a source that has grown.
+    pub(crate) reachable: usize,
+}
+
+impl Tasks {
+    /// Those that can be asked.
+    pub(crate) fn reachable(self) -> impl Iterator<Item = Partition> {
+        (0..).take(self.reachable).map(Partition)
+    }
+
+    /// Those that cannot.
+    pub(crate) fn unreachable(self) -> impl Iterator<Item = Partition> {
+        (0..).take(self.all).skip(self.reachable).map(Partition)
+    }
+}
+
 /// A connection for requests to one pipeline.
 pub(crate) struct Desk<'a> {
     pipeline: &'a Pipeline,
@@ -96,6 +117,21 @@ impl<'a> Desk<'a> {
         Ok(Self { pipeline, producer, reader })
     }
 
+    /// The tasks that there are now.
+    pub(crate) fn tasks(&self) -> Result<Tasks, DeskError> {
+        let count = |topic: &TopicName| match self.state(topic)? {
+            TopicState::Known(partitions) => Ok(partitions.len()),
+            TopicState::Refused(detail) => Err(DeskError::Topic { topic: topic.clone(), detail }),
+        };
+        let own = count(&self.pipeline.control.name)?.min(count(&self.pipeline.cases.name)?);
+        let all = match self.state(&self.pipeline.source)? {
+            TopicState::Known(partitions) => partitions.len(),
+            // Whoever operates a pipeline need not be allowed to see its source.
+            TopicState::Refused(_) => own,
+        };
+        Ok(Tasks { all, reachable: own.min(all) })
+    }
+
     /// Writes requests, each to the control lane of its task, and waits up to `patience` for their answers. Those that are
     /// missing in what is returned have none yet.
     pub(crate) fn ask(
@@ -103,9 +139,8 @@ impl<'a> Desk<'a> {
         requests: &[(Partition, Request)],
         patience: Duration,
     ) -> Result<Answers, DeskError> {
-        for (partition, _) in requests {
-            self.look(&self.pipeline.control.name, *partition)?;
-            self.look(&self.pipeline.cases.name, *partition)?;
+        for topic in [&self.pipeline.control, &self.pipeline.cases] {
+            self.look(&topic.name, requests.iter().map(|(partition, _)| *partition))?;
         }
         // No answer lies before what is there now.
         let mut starts = BTreeMap::new();
@@ -121,7 +156,7 @@ impl<'a> Desk<'a> {
     pub(crate) fn ask_again(&self, ids: &[RequestId], patience: Duration) -> Result<Answers, DeskError> {
         let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
         for (partition, at) in ids.iter().filter_map(RequestId::asked) {
-            self.look(&self.pipeline.cases.name, partition)?;
+            self.look(&self.pipeline.cases.name, [partition])?;
             let start = self.first_since(partition, at)?;
             starts.entry(partition).and_modify(|known| *known = start.min(*known)).or_insert(start);
         }
@@ -200,11 +235,18 @@ impl<'a> Desk<'a> {
         Ok(answers)
     }
 
-    /// Checks that a partition can be written and read.
-    fn look(&self, topic: &TopicName, partition: Partition) -> Result<(), DeskError> {
-        let state = self.producer.topic_state(topic.as_str(), ANSWER_WITHIN);
-        let state = state.map_err(|error| self.unreachable(&error))?;
-        match state.obstacle(Some(partition)) {
+    fn state(&self, topic: &TopicName) -> Result<TopicState, DeskError> {
+        self.producer.topic_state(topic.as_str(), ANSWER_WITHIN).map_err(|error| self.unreachable(&error))
+    }
+
+    /// Checks that partitions can be written and read.
+    fn look(
+        &self,
+        topic: &TopicName,
+        partitions: impl IntoIterator<Item = Partition>,
+    ) -> Result<(), DeskError> {
+        let state = self.state(topic)?;
+        match partitions.into_iter().find_map(|partition| state.obstacle(Some(partition))) {
             None => Ok(()),
             Some(detail) => Err(DeskError::Topic { topic: topic.clone(), detail }),
         }

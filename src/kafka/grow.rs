@@ -1,102 +1,22 @@
-//! The clients of a growth: what they ask about the group and its lanes, and their transactions on the state topic.
+//! The client of a growth: its transactions on the state topic.
 
-use std::collections::BTreeMap;
 use std::thread;
 use std::time::Duration;
-
-use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
-use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
-use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::event::Target;
 use crate::core::event::Write;
 use crate::core::growth::Put;
-use crate::core::position::{Offset, Partition, TopicName};
 use crate::fail_point::fail_point;
-use crate::kafka::admin::{AdminError, Refusals, unreachable};
+use crate::kafka::admin::AdminError;
+use crate::kafka::onlooker::{PAUSE, WITHIN};
 use crate::kafka::producer::{InitError, Producer, SendError, Trouble};
 use crate::kafka::settings;
-use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
 
-/// Longer than a transaction of a killed worker stays open by default.
-const WITHIN: Duration = Duration::from_secs(60);
 /// For one transaction: a key moves whole, with all that is held behind it. A third of what brokers allow by default.
 const MOVES_WITHIN: Duration = Duration::from_secs(300);
-/// Between two tries.
-const PAUSE: Duration = Duration::from_millis(100);
 /// Every state topic takes batches of this size: it is its room for headers.
 const BATCH_BYTES: usize = 64 * 1024;
-
-/// The group of a pipeline, seen from outside.
-pub(crate) struct Group<'a> {
-    pipeline: &'a Pipeline,
-    consumer: BaseConsumer<Refusals>,
-}
-
-impl<'a> Group<'a> {
-    /// Makes the client.
-    pub(crate) fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
-        let config = settings::lane_consumer(kafka, pipeline);
-        Ok(Self { pipeline, consumer: settings::create(&config, Refusals::default(), kafka)? })
-    }
-
-    /// Whether it has members. The client's list of groups describes only the classic protocol, but under both a broker
-    /// refuses an outsider's offset while there are members. Otherwise it refuses this one for its metadata, which is beyond
-    /// `offset.metadata.max.bytes` (4096); and no offset of the state topic is ever used.
-    pub(crate) fn has_members(&self) -> Result<bool, AdminError> {
-        self.patiently(|| {
-            let mut list = TopicPartitionList::new();
-            let mut probe = list.add_partition(self.pipeline.state.name.as_str(), 0);
-            probe.set_offset(ClientOffset::Offset(0))?;
-            probe.set_metadata("-".repeat(32_000));
-            let Err(error) = self.consumer.commit(&list, CommitMode::Sync) else { return Ok(false) };
-            match error.rdkafka_error_code() {
-                Some(RDKafkaErrorCode::OffsetMetadataTooLarge) => Ok(false),
-                Some(RDKafkaErrorCode::UnknownMemberId) => Ok(true),
-                _ => Err(error),
-            }
-        })
-    }
-
-    /// Its stable offsets in the first partitions of a topic.
-    pub(crate) fn offsets(
-        &self,
-        topic: &TopicName,
-        partitions: usize,
-    ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.patiently(|| {
-            let mut list = TopicPartitionList::new();
-            for partition in (0..).take(partitions) {
-                list.add_partition(topic.as_str(), partition);
-            }
-            let mut offsets = BTreeMap::new();
-            for found in self.consumer.committed_offsets(list, WITHIN)?.elements() {
-                found.error()?;
-                if let ClientOffset::Offset(offset) = found.offset() {
-                    offsets.insert(Partition(found.partition()), Offset(offset));
-                }
-            }
-            Ok(offsets)
-        })
-    }
-
-    /// The coordinator may just be moving, or coming to be.
-    fn patiently<T>(&self, ask: impl Fn() -> KafkaResult<T>) -> Result<T, AdminError> {
-        until_answered(ask).map_err(|error| unreachable(&self.consumer, &error))
-    }
-}
-
-/// Asks again and again, for a minute at most.
-pub(crate) fn until_answered<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
-    let clock = Stopwatch::start();
-    loop {
-        match ask() {
-            Err(_) if clock.left_of(WITHIN).is_some() => thread::sleep(PAUSE),
-            answer => return answer,
-        }
-    }
-}
 
 /// Writes the state topic while no task has an owner.
 pub(crate) struct Mover<'a> {

@@ -19,6 +19,7 @@ pub(crate) mod fixture;
 pub(crate) mod group;
 pub(crate) mod grow;
 pub(crate) mod lookup;
+pub(crate) mod onlooker;
 mod producer;
 mod raw;
 pub(crate) mod reader;

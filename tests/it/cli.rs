@@ -181,7 +181,8 @@ fn what_resume_cannot_ask_ends_with_2_and_says_why() {
         (&["--accept-repeats", "payments/0/0-9", "--by", ""], "`--by` takes"),
         (&["--accept-repeats", "payments/0/0-9", "--by", "ada", "--ticket", "a\tb"], "`--ticket` takes"),
         (&["--accept-repeats", "payments/0/0-9"], "who asks is not said"),
-        (&[], "--accept-repeats"),
+        (&[], "who asks is not said"),
+        (&["--accept-repeats"], "--accept-repeats"),
     ] {
         let mut command = redrive(&[&["resume", "-f", path, "--yes"][..], arguments].concat());
         let (code, stdout, stderr) = ended(command.env_remove("USER"));
@@ -203,10 +204,27 @@ fn resume_says_what_it_would_ask_and_touches_no_broker_until_it_is_told_yes() {
         [
             "task 0  would be asked: accept-repeats shop.payments.retry.5s/0/3-4  (by ada)",
             "task 1  would be asked: accept-repeats payments/1/0-9  (by ada)",
-            "next: redrive resume payments --accept-repeats payments/1/0-9 --accept-repeats \
-             shop.payments.retry.5s/0/3-4 --yes",
+            &format!(
+                "next: redrive resume payments --accept-repeats payments/1/0-9 --accept-repeats \
+             shop.payments.retry.5s/0/3-4 --by=ada -f {} --yes",
+                path.display()
+            ),
         ]
     );
+}
+
+#[test]
+fn the_dry_run_of_pause_and_resume_ends_with_the_whole_command() {
+    let (_folder, path) = file(TOPOLOGY);
+    let path = path.to_str().unwrap();
+    for command in ["pause", "resume"] {
+        let told = ended(&mut redrive(&[command, "-f", path, "--by", "ada l", "--ticket", "OPS-1"]));
+        let expected = format!(
+            "every task of `payments` would be asked: {command}  (by ada l)\n\
+             next: redrive {command} payments --by='ada l' --ticket=OPS-1 -f {path} --yes\n"
+        );
+        assert_eq!(told, (0, expected, String::new()));
+    }
 }
 
 #[test]

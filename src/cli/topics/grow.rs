@@ -22,7 +22,8 @@ use crate::core::policy::OrderKey;
 use crate::core::position::{Partition, TopicName};
 use crate::kafka::admin;
 use crate::kafka::admin::plan::{Change, Plan, Verdict};
-use crate::kafka::grow::{Group, Mover, until_answered};
+use crate::kafka::grow::Mover;
+use crate::kafka::onlooker::{Group, until_answered};
 use crate::kafka::state_log::StateLog;
 use crate::topology::model::{Kafka, Pipeline, Topology};
 

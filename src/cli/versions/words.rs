@@ -38,7 +38,7 @@ pub(super) fn argument(key: &[u8]) -> String {
 }
 
 /// A duration in its two largest units, rounded up to seconds: `3d 4h`, `9m 30s`, `1s`.
-pub(super) fn lasting(duration: Duration) -> String {
+pub(in crate::cli) fn lasting(duration: Duration) -> String {
     let seconds = duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0));
     let units = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
     let mut left = seconds;

@@ -45,6 +45,11 @@ pub struct WorkerStatus {
 }
 
 impl TaskStatus {
+    /// [`Self::blocked`] of a task that waits for a person to accept repeats.
+    pub const STALE: &str = "positions-stale: repeats must be accepted";
+    /// [`Self::blocked`] of a task whose source waits until held records are released.
+    pub const FULL: &str = "as much is held as may be";
+
     /// As the words of an answer.
     pub fn to_words(&self) -> String {
         let worker = &self.worker;

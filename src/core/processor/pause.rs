@@ -36,9 +36,9 @@ impl Processor {
         } else if let Some((lane, _)) = gone {
             Some(format!("the topic of `{}` is gone", self.policy.word(lane)))
         } else if task.stale.is_some() {
-            Some("positions-stale: repeats must be accepted".to_owned())
+            Some(TaskStatus::STALE.to_owned())
         } else {
-            task.is_full().then(|| "as much is held as may be".to_owned())
+            task.is_full().then(|| TaskStatus::FULL.to_owned())
         };
         Some(TaskStatus {
             pause: task.pause.clone(),
