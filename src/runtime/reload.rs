@@ -68,3 +68,33 @@ impl Drop for Serving {
         self.0.close();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+    use crate::runtime::inbox::{Channel, Note};
+    use crate::topology::environment::Process;
+
+    #[test]
+    fn a_signal_that_comes_before_anything_runs_is_kept() {
+        let (text, file) =
+            (include_str!("../../topology/minimal.toml"), tempfile::NamedTempFile::new().unwrap());
+        let reload = Reload::on_sighup(file.path(), Process).unwrap();
+        let running = Topology::compile(text, "f", &Process).unwrap();
+        std::fs::write(&file, format!("{text}\n[defaults.limits]\nrate = '7/s'")).unwrap();
+        signal_hook::low_level::raise(SIGHUP).unwrap();
+
+        let (allotment, Channel { notes, inbox }) = (Allotment::new(&running.pipelines), Channel::new());
+        allotment.join(&running.pipelines[0].name, notes);
+        let _serving = reload.serve(running, allotment).unwrap();
+        let next = || {
+            let Ok(Note::Allotted(limits, _)) = inbox.recv_timeout(Duration::from_secs(30)) else {
+                panic!("no note")
+            };
+            limits.rate.map(|rate| rate.count)
+        };
+        assert_eq!([next(), next()], [None, Some(7)]);
+    }
+}

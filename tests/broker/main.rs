@@ -71,6 +71,7 @@ mod lateness;
 mod local_cluster;
 mod local_kafka;
 mod lost_verdict;
+mod operating;
 mod outages;
 mod panics;
 mod parked;

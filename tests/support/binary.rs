@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
 use redrive::fail_point::VARIABLE;
-use signal_hook::consts::{SIGCONT, SIGTERM};
+use signal_hook::consts::{SIGCONT, SIGHUP, SIGTERM};
 use tempfile::NamedTempFile;
 
 use crate::process::eventually;
@@ -106,6 +106,12 @@ impl Binary {
     /// Lets it go on after [`Self::freeze`].
     pub(crate) fn thaw(&self) {
         self.signal(SIGCONT);
+    }
+
+    /// Puts this text into its topology file, and tells it so.
+    pub(crate) fn reload(&self, topology: &str) {
+        std::fs::write(&self._topology, topology).expect("write the topology");
+        self.signal(SIGHUP);
     }
 
     /// Tells it to end and does not wait.
