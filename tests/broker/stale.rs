@@ -86,7 +86,10 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
         let (code, stdout, stderr) = typed(&text, command);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
         let next = stdout.lines().find_map(|line| line.strip_prefix("next: ")).expect("what to type next");
-        next.to_owned()
+        // Each command here gets a file of its own.
+        let (command, file) = next.split_once(" -f ").expect("it names the file");
+        assert!(file.ends_with(" --yes"), "{next}");
+        format!("{command} --yes")
     };
     let confirmed: Vec<String> = commands.iter().map(next).collect();
     assert!(probes.says("/ready", 200, "positions-stale"), "a restart would not help");
