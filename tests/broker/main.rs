@@ -27,6 +27,8 @@ mod probe;
 mod process;
 #[path = "../support/produce.rs"]
 mod produce;
+#[path = "../support/program.rs"]
+mod program;
 #[path = "../support/proxy.rs"]
 mod proxy;
 #[allow(dead_code, clippy::as_conversions, reason = "made for the simulation, which uses all of it")]
@@ -64,6 +66,7 @@ mod forget;
 mod guard;
 mod hangs;
 mod held;
+mod inbox;
 mod json;
 mod kill_points;
 mod killed;

@@ -19,7 +19,7 @@ const SIGKILL: i32 = 9;
 #[derive(Debug)]
 pub(crate) struct Binary {
     child: Child,
-    _topology: NamedTempFile,
+    topology: Option<NamedTempFile>,
 }
 
 impl Binary {
@@ -52,9 +52,8 @@ impl Binary {
     }
 
     fn heard_with(topology: &str, instance: u32, level: &str, variables: &[(&str, &str)]) -> (Self, Words) {
-        let words = NamedTempFile::new().expect("a file");
-        let stderr = words.reopen().expect("the same file").into();
-        (Self::run_at(level, topology, instance, variables, stderr), Words(words))
+        let (words, stderr) = Words::kept();
+        (Self::run_at(level, topology, instance, variables, stderr), words)
     }
 
     /// Starts it on the text of a topology, with a calendar that is `skew` milliseconds ahead.
@@ -79,8 +78,12 @@ impl Binary {
             .args(["run", "--log-level", level, "--instance", &instance.to_string(), "-f"])
             .arg(file.path())
             .envs(variables.iter().copied());
-        let child = command.stdin(Stdio::null()).stderr(stderr).spawn().expect("run redrive");
-        Self { child, _topology: file }
+        Self::spawn(command.stdin(Stdio::null()).stderr(stderr), Some(file))
+    }
+
+    /// Starts any program; the file stays as long as that does.
+    pub(crate) fn spawn(command: &mut Command, topology: Option<NamedTempFile>) -> Self {
+        Self { child: command.spawn().expect("start the process"), topology }
     }
 
     /// The memory it holds, in bytes, as Linux counts it; 0 before it is known.
@@ -110,7 +113,7 @@ impl Binary {
 
     /// Puts this text into its topology file, and tells it so.
     pub(crate) fn reload(&self, topology: &str) {
-        std::fs::write(&self._topology, topology).expect("write the topology");
+        std::fs::write(self.topology.as_ref().expect("it has a file"), topology).expect("write the topology");
         self.signal(SIGHUP);
     }
 
@@ -152,6 +155,13 @@ impl Binary {
 pub(crate) struct Words(NamedTempFile);
 
 impl Words {
+    /// None yet, and where a process is to say them.
+    pub(crate) fn kept() -> (Self, Stdio) {
+        let words = NamedTempFile::new().expect("a file");
+        let stderr = words.reopen().expect("the same file").into();
+        (Self(words), stderr)
+    }
+
     /// What it has said so far.
     pub(crate) fn said(&self) -> String {
         std::fs::read_to_string(self.0.path()).expect("what it said")

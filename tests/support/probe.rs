@@ -1,7 +1,7 @@
 //! Asks a running redrive as an orchestrator does.
 
 use std::io::{Read, Write};
-use std::net::{TcpListener, TcpStream};
+use std::net::{SocketAddr, TcpListener, TcpStream};
 use std::time::Duration;
 
 /// Where a redrive answers probes.
@@ -19,7 +19,11 @@ impl Probes {
     /// At an address that nobody has.
     pub(crate) fn somewhere() -> Self {
         let free = TcpListener::bind("127.0.0.1:0").expect("a free port");
-        Self(free.local_addr().expect("its address").to_string())
+        Self::at(free.local_addr().expect("its address"))
+    }
+
+    pub(crate) fn at(address: SocketAddr) -> Self {
+        Self(address.to_string())
     }
 
     pub(crate) fn address(&self) -> &str {
@@ -28,9 +32,15 @@ impl Probes {
 
     /// `None`: nobody answers.
     pub(crate) fn ask(&self, path: &str) -> Option<Said> {
+        self.call(&format!("GET {path}"), "", "")
+    }
+
+    /// Any request: method and path, whole lines of headers, and a body.
+    pub(crate) fn call(&self, what: &str, headers: &str, body: &str) -> Option<Said> {
         let mut connection = TcpStream::connect(&self.0).ok()?;
         connection.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-        let request = format!("GET {path} HTTP/1.1\r\nHost: {}\r\nConnection: close\r\n\r\n", self.0);
+        let framing = format!("Host: {}\r\nConnection: close\r\nContent-Length: {}", self.0, body.len());
+        let request = format!("{what} HTTP/1.1\r\n{headers}{framing}\r\n\r\n{body}");
         connection.write_all(request.as_bytes()).ok()?;
         let mut answer = String::new();
         connection.read_to_string(&mut answer).ok()?;

@@ -77,8 +77,14 @@ impl Draft {
     }
 
     /// A handler behind HTTP.
-    pub(crate) fn http(mut self, url: &str) -> Self {
-        self.handler = Some(format!("http = {{ url = \"{url}\", timeout = \"2m\" }}"));
+    pub(crate) fn http(self, url: &str) -> Self {
+        self.http_with(url, "2m", &[])
+    }
+
+    /// A handler behind HTTP with this timeout and further keys, each with its value as TOML.
+    pub(crate) fn http_with(mut self, url: &str, timeout: &str, keys: &[&str]) -> Self {
+        let keys: String = keys.iter().flat_map(|key| [", ", key]).collect();
+        self.handler = Some(format!("http = {{ url = \"{url}\", timeout = \"{timeout}\"{keys} }}"));
         self
     }
 

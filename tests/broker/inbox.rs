@@ -1,0 +1,151 @@
+//! The example of an inbox has each effect once: when it is killed between commit and answer, and when it is called late.
+
+use std::future::pending;
+use std::net::TcpListener;
+use std::os::fd::{AsFd, OwnedFd};
+use std::path::{Path, PathBuf};
+use std::{env, io};
+
+use axum::extract::Request;
+use axum::http::Method;
+use axum::middleware::{Next, from_fn};
+use rdkafka::message::{Header, OwnedHeaders};
+use rusqlite::Connection;
+use tempfile::TempDir;
+
+use crate::binary::Binary;
+use crate::probe::{Probes, Said};
+use crate::process::eventually;
+use crate::support::{Kafka, PATIENCE};
+use crate::topology::Draft;
+
+#[path = "../../examples/inbox.rs"]
+#[allow(dead_code, reason = "its `main` is not the test's")]
+mod example;
+
+/// Where the child of a test finds its database; what has it is the child.
+const DATABASE: &str = "REDRIVE_TEST_DATABASE";
+/// Set for a child that applies payments and never answers them.
+const MUTE: &str = "REDRIVE_TEST_MUTE";
+
+#[test]
+fn killed_between_commit_and_answer_it_tells_verify_of_the_effect() {
+    let Some(inbox) = Inbox::or_serve() else { return };
+    let verify = format!("verify = {{ url = \"{}/{{operation-id}}\" }}", inbox.url());
+    // It stays mute, so only verify can bring the receipt.
+    inbox.is_killed_under(|draft| draft.http_with(&inbox.url(), "2m", &[&verify]), &[MUTE]);
+}
+
+#[test]
+fn killed_between_commit_and_answer_it_knows_the_repeated_call() {
+    let Some(inbox) = Inbox::or_serve() else { return };
+    inbox.is_killed_under(|draft| draft.http(&inbox.url()).retry("unknown", "\"retry\""), &[]);
+}
+
+#[test]
+fn an_older_version_is_fenced_and_a_repeated_call_gets_its_first_answer() {
+    let Some(inbox) = Inbox::or_serve() else { return };
+    let _service = inbox.start(&[]);
+    eventually("it answers", || inbox.client.says("/payments/a", 404, "not applied"));
+    let first = inbox.pay("a", 10, 1);
+    assert_eq!(first, Said { status: 200, text: "balance 1".to_owned() });
+    assert_eq!(inbox.pay("c", 12, 20).text, "balance 21");
+
+    assert_eq!(inbox.pay("b", 11, 300).status, 409, "an older version");
+    assert_eq!(inbox.pay("d", 12, 4_000).status, 409, "another operation of the same version");
+    assert!(inbox.client.says("/payments/b", 404, "not applied"));
+    assert_eq!(inbox.pay("a", 10, 1), first);
+    assert_eq!(inbox.balance(), Some(21));
+}
+
+/// What outlives the service's processes: its database and its port.
+struct Inbox {
+    folder: TempDir,
+    listener: TcpListener,
+    client: Probes,
+}
+
+impl Inbox {
+    /// In the child of a test: is the service.
+    fn or_serve() -> Option<Self> {
+        if let Some(file) = env::var_os(DATABASE) {
+            serve(file.as_ref());
+            return None;
+        }
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        let client = Probes::at(listener.local_addr().unwrap());
+        Some(Self { folder: tempfile::tempdir().unwrap(), listener, client })
+    }
+
+    fn is_killed_under(&self, handler: impl FnOnce(Draft) -> Draft, restart_with: &[&str]) {
+        let kafka = Kafka::shared();
+        let draft = handler(Draft::new(kafka, 1))
+            .tiers(&["200ms"])
+            .retry("last-tier-repeats", "10")
+            .key("identity", "{ operation-id = { header = \"op\" } }")
+            .order("version = { header = \"rev\" }\nguard = \"latest\"");
+        draft.made(kafka);
+        let header = |key, value| Header { key, value: Some(value) };
+        let headers = OwnedHeaders::new().insert(header("op", "pay/ü 5%")).insert(header("rev", "1"));
+        kafka.produce_with_headers(
+            &draft.source_topic(),
+            None,
+            [(Some(&b"anna"[..]), Some(&b"70"[..]), headers)],
+        );
+        let service = self.start(&[MUTE]);
+        let process = Binary::run(&draft.text(kafka), 0);
+
+        eventually("the payment is committed", || self.balance() == Some(70));
+        assert_eq!(kafka.read(&draft.output_topic()), [], "and not answered");
+        service.kill();
+        let _service = self.start(restart_with);
+
+        eventually("the receipt is written", || !kafka.read(&draft.output_topic()).is_empty());
+        assert_eq!(process.end().code(), Some(0));
+        let receipts: Vec<_> =
+            kafka.read(&draft.output_topic()).into_iter().map(|found| found.value).collect();
+        assert_eq!(receipts, [Some(b"balance 70".to_vec())]);
+        assert_eq!(self.balance(), Some(70));
+    }
+
+    /// The port is handed over as standard input, so that nobody else can take it between two processes.
+    fn start(&self, variables: &[&str]) -> Binary {
+        let mut command = crate::program::this_test();
+        command.env(DATABASE, self.file()).envs(variables.iter().map(|name| (name, "1")));
+        Binary::spawn(command.stdin(OwnedFd::from(self.listener.try_clone().unwrap())), None)
+    }
+
+    fn pay(&self, operation: &str, version: i64, amount: i64) -> Said {
+        let headers = format!(
+            "Idempotency-Key: {operation}\r\nRedrive-Key: YW5uYQ==\r\nRedrive-Version: {version}\r\n"
+        );
+        self.client.call("POST /payments", &headers, &amount.to_string()).expect("an answer")
+    }
+
+    /// Of the one account, as another reader of the database sees it.
+    fn balance(&self) -> Option<i64> {
+        let database = Connection::open(self.file()).unwrap();
+        database.busy_timeout(PATIENCE).unwrap();
+        database.query_row("SELECT balance FROM accounts", [], |row| row.get(0)).ok()
+    }
+
+    fn url(&self) -> String {
+        format!("http://{}/payments", self.client.address())
+    }
+
+    fn file(&self) -> PathBuf {
+        self.folder.path().join("inbox.db")
+    }
+}
+
+#[tokio::main]
+async fn serve(file: &Path) {
+    let listener = TcpListener::from(io::stdin().as_fd().try_clone_to_owned().unwrap());
+    listener.set_nonblocking(true).unwrap();
+    let routes = example::routes(file).unwrap().layer(from_fn(|request: Request, next: Next| async {
+        let mute = request.method() == Method::POST && env::var_os(MUTE).is_some();
+        let answer = next.run(request).await;
+        if mute { pending().await } else { answer }
+    }));
+    axum::serve(tokio::net::TcpListener::from_std(listener).unwrap(), routes).await.unwrap();
+}
