@@ -7,6 +7,8 @@ use redrive_ledger as ledger;
 mod support;
 use support::found;
 
+#[path = "../support/bank.rs"]
+mod bank;
 #[path = "../support/binary.rs"]
 mod binary;
 #[path = "../soak/chaos/mod.rs"]
@@ -21,6 +23,8 @@ mod group;
 mod handler;
 #[path = "../support/leaders.rs"]
 mod leaders;
+#[path = "../support/payments.rs"]
+mod payments;
 #[path = "../support/probe.rs"]
 mod probe;
 #[path = "../support/process.rs"]
@@ -40,6 +44,9 @@ mod readback;
 mod rights;
 #[path = "../support/scene.rs"]
 mod scene;
+#[allow(dead_code, reason = "made for the tests of the HTTP handler, which use all of it")]
+#[path = "../it/handlers/server.rs"]
+mod server;
 #[path = "../support/size.rs"]
 mod size;
 #[path = "../support/small_disk.rs"]
@@ -54,6 +61,7 @@ mod watching;
 mod watermarks;
 
 mod bench;
+mod breaker;
 mod bytes_kept;
 mod clocks;
 mod control;
@@ -71,6 +79,7 @@ mod json;
 mod kill_points;
 mod killed;
 mod lateness;
+mod lethal;
 mod local_cluster;
 mod local_kafka;
 mod lost_verdict;
@@ -80,9 +89,11 @@ mod panics;
 mod parked;
 mod positions;
 mod protocols;
+mod rates;
 mod refused;
 mod refused_records;
 mod remade;
+mod scheduled;
 mod source_grows;
 mod stale;
 mod state_moves;
@@ -93,6 +104,7 @@ mod truncated;
 mod twins;
 mod unauthorised;
 mod under_chaos;
+mod unknown;
 mod versions;
 mod waiting;
 mod watched;

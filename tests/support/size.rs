@@ -56,6 +56,12 @@ pub(crate) fn is_full() -> bool {
     size() == Size::Full
 }
 
+/// The one for the size of this run.
+#[allow(dead_code, reason = "every test target takes what it needs")]
+pub(crate) fn either<T>(small: T, full: T) -> T {
+    if is_full() { full } else { small }
+}
+
 /// How long a wait may take that depends on how many records there are.
 pub(crate) fn patience() -> Duration {
     match size() {

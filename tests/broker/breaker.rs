@@ -1,0 +1,111 @@
+//! While the handler's service is away the breaker keeps records from using up their attempts, and afterwards work goes on at
+//! the full rate.
+
+use std::collections::BTreeMap;
+use std::thread;
+
+use crate::bank::{Bank, Outage, SOUND};
+use crate::binary::Binary;
+use crate::handler::now;
+use crate::payments::Payments;
+use crate::process::eventually;
+use crate::size;
+use crate::support::{Found, Kafka};
+use crate::topology::Draft;
+
+/// Of a call, in milliseconds.
+const TIMEOUT: i64 = 1_000;
+/// Calls at once, by default.
+const CONCURRENCY: i64 = 64;
+
+/// What follows a call without an answer. A service that goes down cuts some, too.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Unknown {
+    Retry,
+    Verify,
+}
+
+#[test]
+fn an_outage_makes_no_dead_letter_and_uses_no_attempts_but_probes() {
+    // Side by side, since they mostly wait.
+    thread::scope(|scope| {
+        scope.spawn(|| outlasts(Outage::Refused, Unknown::Retry));
+        scope.spawn(|| outlasts(Outage::Unavailable, Unknown::Retry));
+        scope.spawn(|| outlasts(Outage::Silent, Unknown::Retry));
+        scope.spawn(|| outlasts(Outage::Silent, Unknown::Verify));
+    });
+}
+
+fn outlasts(outage: Outage, unknown: Unknown) {
+    let (rate, lasts, probe_every) = size::either((50, 15_000, 2_000), (200, 60_000, 5_000));
+    let (mut bank, case) = (Bank::open(), format!("{outage:?} under {unknown:?}"));
+    let mut payments = Payments::of(&draft(&bank, unknown, rate, probe_every));
+    payments.send(rate * size::either(15, 30), |_| SOUND);
+    let (process, words) = Binary::heard_to(&payments.text, 0, "");
+    eventually(&format!("{case}: it is at work"), || bank.applied() >= rate * 2);
+
+    let gone = now();
+    bank.go_away(outage);
+    eventually(&format!("{case}: the breaker opens"), || {
+        words.said().rsplit_once("the breaker is ").is_some_and(|(_, last)| last.starts_with("open"))
+    });
+    // Calls that were under way then have ended by `quiet`.
+    let (opened, quiet) = (now(), now() + 2 * TIMEOUT);
+    eventually("the outage has lasted", || now() >= (gone + lasts).max(quiet + 3 * probe_every));
+    bank.come_back();
+    let back = now();
+    eventually(&format!("{case}: all are applied"), || bank.applied() == payments.sent);
+    payments.drain();
+    let report = payments.close([process]);
+
+    let mut attempts = BTreeMap::<String, i64>::new();
+    for copy in payments.copies(0).iter().filter(|copy| (quiet..back).contains(&failed_at(copy))) {
+        *attempts.entry(copy.text("redrive-event-id")).or_default() += 1;
+    }
+    let (used, most) = (attempts.values().sum::<i64>(), attempts.values().copied().max().unwrap_or(0));
+    // Until the end of the first second that has so many percent of the rate.
+    let seconds = bank.windows(back, 1_000);
+    let recovery = |percent| {
+        seconds.iter().find(|(_, calls)| calls * 100 >= rate * percent).map(|(from, _)| from + 1_000 - back)
+    };
+    println!(
+        "{case} for {} ms: open after {} ms; {} attempts failed, {used} while it was open, at most {most} of one record; \
+         {} dead letters; at {rate}/s again after {} ms",
+        back - gone,
+        opened - gone,
+        report.copies,
+        report.dead_letters(),
+        recovery(95).map_or("?".to_owned(), |took| took.to_string())
+    );
+    assert_eq!(report.output, payments.sent, "{case}: {report}");
+    assert!(most <= 1, "{case}: {attempts:?}");
+    // On a busy machine what was under way may end later.
+    assert!(used <= (back - opened) / probe_every + 1 + size::either(CONCURRENCY, 0), "{case}");
+    let (percent, within) = size::either((19, 50_000), (95, 10_000));
+    assert!(recovery(percent).is_some_and(|took| took <= within), "{case}");
+    if unknown == Unknown::Verify {
+        bank.assert_applied_once(payments.sent);
+    }
+}
+
+/// The last failure of its history. The copy may be written much later, behind a record that waits for the breaker.
+fn failed_at(copy: &Found) -> i64 {
+    let last = |entry: &str| entry.rsplit(' ').next().unwrap().parse().unwrap();
+    copy.text("redrive-history").split("; ").map(last).max().unwrap()
+}
+
+fn draft(bank: &Bank, unknown: Unknown, rate: usize, probe_every: i64) -> Draft {
+    let draft = Draft::new(Kafka::shared(), 2)
+        .tiers(&["1s"])
+        .retry("last-tier-repeats", "10")
+        .key("limits.rate", &format!("\"{rate}/s\""))
+        .key(
+            "limits.breaker",
+            &format!("{{ failing = \"50%\", over = \"5s\", probe-every = \"{probe_every}ms\" }}"),
+        );
+    let timeout = format!("{TIMEOUT}ms");
+    match unknown {
+        Unknown::Retry => draft.http_with(&bank.url(), &timeout, &[]).retry("unknown", "\"retry\""),
+        Unknown::Verify => draft.http_with(&bank.url(), &timeout, &[&bank.verify()]),
+    }
+}

@@ -1,0 +1,56 @@
+//! When a record is handled: at the time that it names, by the ladder of its rule, or never since it is too old.
+
+use crate::bank::{Bank, CONFLICTS, SOUND};
+use crate::handler::now;
+use crate::payments::Payments;
+use crate::process::eventually;
+use crate::produce::{RawRecord, produce_raw};
+use crate::support::{Found, Kafka};
+use crate::topology::Draft;
+
+const HOUR: i64 = 3_600_000;
+
+#[test]
+fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_expires() {
+    let (kafka, bank) = (Kafka::shared(), Bank::open());
+    let draft = Draft::new(kafka, 1)
+        .http(&bank.url())
+        .tiers(&["300ms", "2s"])
+        .key("due", "{ header = \"deliver-at\" }")
+        .key("expires-after", "\"1h\"")
+        .key("failure", r#"[{ status = [409], class = "transient", reason = "locked", tiers = ["2s"] }]"#);
+    let (payments, source) = (Payments::of(&draft), draft.source_topic());
+    let send = |value: &str, timestamp, headers| {
+        let record = RawRecord { timestamp, key: None, value: Some(value.into()), headers };
+        format!("{source}/0/{}", produce_raw(kafka, &source, 0, &record))
+    };
+    let process = payments.run(0);
+    let (old, locked) = (send(SOUND, now() - 2 * HOUR, vec![]), send(CONFLICTS, now(), vec![]));
+    eventually("it is at work", || payments.fates() > 0);
+    // Further away than the longest tier.
+    let due = now() + 5_000;
+    let later = send(SOUND, now(), vec![("deliver-at".into(), Some(due.to_string().into()))]);
+    eventually("every record has its fate", || payments.fates() == 3);
+    assert_eq!(process.end().code(), Some(0));
+
+    let all = bank.look(|books| books.calls.clone());
+    let calls = |id: &str| all.iter().filter(|call| call.operation == id).collect::<Vec<_>>();
+    let (&[], &[on_time], &[failed, again]) = (&calls(&old)[..], &calls(&later)[..], &calls(&locked)[..])
+    else {
+        panic!("{all:?}");
+    };
+    println!(
+        "{} ms after its due time; {} ms in the rule's tier of 2 s",
+        on_time.at - due,
+        again.at - failed.at
+    );
+    assert!(on_time.at >= due && on_time.attempt == Some(1), "due at {due}: {on_time:?}");
+    assert!(again.at - failed.at >= 2_000);
+    let reasons = |found: Vec<Found>, id: &str| -> Vec<String> {
+        let own = found.iter().filter(|found| found.text("redrive-event-id") == id);
+        own.map(|found| found.text("redrive-reason")).collect()
+    };
+    assert!(reasons(payments.copies(0), &locked).is_empty());
+    assert_eq!(reasons(payments.copies(1), &locked), ["locked"]);
+    assert_eq!(reasons(payments.dead_letters(), &old), ["expired"]);
+}

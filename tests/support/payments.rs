@@ -1,0 +1,76 @@
+//! A pipeline with any handler, and records that each have a key of their own, so that none waits for another.
+
+use redrive::topology::model::Pipeline;
+
+use crate::binary::Binary;
+use crate::ledger::{Cut, Report, Rules, audit};
+use crate::process::eventually;
+use crate::readback;
+use crate::support::{Found, Kafka};
+use crate::topology::Draft;
+
+/// A pipeline on the shared broker, and how much was sent to it.
+#[derive(Debug)]
+pub(crate) struct Payments {
+    pub(crate) pipeline: Pipeline,
+    pub(crate) text: String,
+    pub(crate) sent: usize,
+}
+
+impl Payments {
+    /// Makes its topics.
+    pub(crate) fn of(draft: &Draft) -> Self {
+        let kafka = Kafka::shared();
+        Self { pipeline: draft.made(kafka).pipelines.remove(0), text: draft.text(kafka), sent: 0 }
+    }
+
+    /// Writes records whose key and value are a word and their number.
+    pub(crate) fn send(&mut self, count: usize, word: impl Fn(usize) -> &'static str) {
+        let texts: Vec<_> =
+            (self.sent..).take(count).map(|number| format!("{} {number}", word(number))).collect();
+        let records: Vec<_> =
+            texts.iter().map(|text| (Some(text.as_bytes()), Some(text.as_bytes()))).collect();
+        Kafka::shared().produce(self.pipeline.source.as_str(), None, &records);
+        self.sent += count;
+    }
+
+    pub(crate) fn run(&self, instance: u32) -> Binary {
+        Binary::run(&self.text, instance)
+    }
+
+    /// Everything that was written to a tier.
+    pub(crate) fn copies(&self, tier: usize) -> Vec<Found> {
+        Kafka::shared().read(self.pipeline.tiers[tier].topic.name.as_str())
+    }
+
+    pub(crate) fn dead_letters(&self) -> Vec<Found> {
+        Kafka::shared().read(self.pipeline.dead_letter.name.as_str())
+    }
+
+    /// How many outputs and dead letters there are.
+    pub(crate) fn fates(&self) -> usize {
+        Kafka::shared().read(self.pipeline.output.as_ref().unwrap().as_str()).len()
+            + self.dead_letters().len()
+    }
+
+    pub(crate) fn drain(&self) {
+        eventually("every record has its fate", || self.fates() >= self.sent);
+    }
+
+    /// Ends the processes, and proves that every record is in exactly one place.
+    pub(crate) fn close(&self, processes: impl IntoIterator<Item = Binary>) -> Report {
+        for process in processes {
+            assert_eq!(process.end().code(), Some(0));
+        }
+        let topics = readback::topics(&self.pipeline).unwrap();
+        let history = readback::history(Kafka::shared().bootstrap(), &self.pipeline.group, &topics, None);
+        let rules = Rules { cut: Cut::Running, ..readback::rules(&self.pipeline) };
+        let mut report = audit(&rules, &history.expect("read everything back"));
+        if self.pipeline.policy.limits.breaker.is_some() && report.waiting == 0 {
+            // While the breaker is open a record that fails again keeps its attempt. A copy too many would have two fates by now.
+            report.findings.retain(|finding| !finding.to_string().contains("has two copies"));
+        }
+        assert!(report.is_clean() && report.balances() && report.source == self.sent, "{report}");
+        report
+    }
+}
