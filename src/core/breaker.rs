@@ -21,6 +21,10 @@ const LAST_STEP: u32 = 32;
 /// A step for which there are not enough calls within this time closes it too.
 const LONGEST_STEP: Duration = Duration::from_secs(30);
 
+/// For so long an open breaker blames the dependency alone. Records that fail by themselves look like an outage where no others
+/// come, and must get to the end of their ladders some time: what is parked behind them may be why no others come.
+const BENEFIT_OF_DOUBT: Duration = Duration::from_secs(10 * 60);
+
 /// How far calls go through.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BreakerState {
@@ -127,6 +131,7 @@ pub(crate) struct Breaker {
     flood: Option<Rate>,
     phase: Phase,
     period: Period,
+    opened: Monotonic,
     /// The calls of `over`, by when each slice began.
     slices: VecDeque<(Monotonic, Tally)>,
     /// When the dead letters were decided that count for the flood.
@@ -144,6 +149,11 @@ impl Breaker {
 
     pub(crate) fn is_flooded(&self) -> bool {
         self.state() == BreakerState::Open(Trip::Flood)
+    }
+
+    /// Whether a record that fails again now keeps the attempts that it has.
+    pub(crate) fn spares(&self, now: Monotonic) -> bool {
+        self.state().is_open() && now.since(self.opened) < BENEFIT_OF_DOUBT
     }
 
     pub(crate) const fn period(&self) -> Period {
@@ -189,6 +199,15 @@ impl Breaker {
         }
     }
 
+    /// A probe has ended without a word of whether work gets done: the next goes at once.
+    pub(crate) fn probe_again(&mut self, begun: Period, now: Monotonic) {
+        if let Phase::Open { probe_at, .. } = &mut self.phase
+            && begun == self.period
+        {
+            *probe_at = now;
+        }
+    }
+
     /// A call has ended.
     pub(crate) fn heard(&mut self, begun: Period, sign: Sign, now: Monotonic) {
         if begun != self.period {
@@ -227,6 +246,7 @@ impl Breaker {
 
     pub(crate) fn open(&mut self, trip: Trip, now: Monotonic) {
         if self.state() != BreakerState::Open(trip) {
+            self.opened = now;
             self.enter(Phase::Open { trip, probe_at: self.next_probe(trip, now) });
         }
     }

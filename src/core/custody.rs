@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::core::position::Offset;
+use crate::core::time::Monotonic;
 
 /// The part of a commit mark that tells of calls whose results may never be committed. Records are named by their offset in the
 /// source. Text form, each word only where it says something: ` starts=6 doubt=512 doubt-held=90 suspect=17 accused=17`.
@@ -29,14 +30,20 @@ pub enum Charge {
     Lethal(Offset),
 }
 
+impl Charge {
+    /// Whom it stands against.
+    pub const fn record(self) -> Offset {
+        let (Self::Accused(record) | Self::Lethal(record)) = self;
+        record
+    }
+}
+
 impl Custody {
     /// What stands against whom, now that the owner who wrote this is gone.
     pub(crate) fn charge_after(&self) -> Option<Charge> {
         match (self.suspect, self.charge) {
             (None, charge) => charge,
-            (Some(suspect), Some(Charge::Accused(known) | Charge::Lethal(known))) if known == suspect => {
-                Some(Charge::Lethal(suspect))
-            }
+            (Some(suspect), Some(charge)) if charge.record() == suspect => Some(Charge::Lethal(suspect)),
             (Some(suspect), _) => Some(Charge::Accused(suspect)),
         }
     }
@@ -83,6 +90,8 @@ pub(crate) struct Tenure {
     pub(crate) inherited: Custody,
     pub(crate) committed: Custody,
     pub(crate) claim: Claim,
+    /// When the last transaction was formed that the group has taken from this owner.
+    pub(crate) confirmed: Monotonic,
     pub(crate) standing: Standing,
     /// The record that is to be handled alone, or is.
     pub(crate) suspect: Option<Offset>,

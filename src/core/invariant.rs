@@ -26,6 +26,14 @@ pub enum InvariantId {
     R9,
     /// In = emitted + dropped + obeyed + dead + waiting + held, at every read_committed cut.
     R10,
+    /// With `verify`, the owner of a task executes nothing that is applied.
+    R11,
+    /// The owners of all tasks together keep to the rate.
+    R12,
+    /// A task that is paused calls no handler.
+    R13,
+    /// A suspect is handled alone, and only a record that two owners have left as their suspect is `lethal`.
+    R14,
 }
 
 impl fmt::Display for InvariantId {

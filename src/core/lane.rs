@@ -329,14 +329,20 @@ impl LaneState {
         self.unread.front()?.release.filter(|release| *release > now)
     }
 
-    /// Whether all is settled that was there when the task was taken over.
-    pub(crate) fn has_caught_up(&self) -> bool {
-        self.presence == Presence::Absent || self.offset_after(self.settled) >= self.inherited_to
+    /// Whether nothing that was there when the task was taken over stands behind the first `count` records.
+    pub(crate) fn has_caught_up(&self, count: usize) -> bool {
+        self.presence == Presence::Absent || self.offset_after(count) >= self.inherited_to
     }
 
     /// Whether the record at a place of the window, with this offset, is among the `first` of those that were there then.
     pub(crate) fn is_inherited(&self, place: usize, offset: Offset, first: usize) -> bool {
         offset < self.inherited_to && self.done.saturating_add(place) < first
+    }
+
+    /// Whether a record waits for a call before one that does not.
+    pub(crate) fn has_hole(&self) -> bool {
+        let waits = self.window.iter().skip(self.settled).map(|entry| entry.stage.waiting().is_some());
+        !waits.is_sorted()
     }
 
     /// Records that count against the window: admitted and not in the open transaction.

@@ -306,7 +306,7 @@ impl Processor {
             })
             .collect();
         task.lanes.iter_mut().zip(&found.ends).for_each(|(lane, end)| lane.inherited_to = *end);
-        task.catches_up = task.lanes.get(Lane::Control.index()).is_some_and(|lane| !lane.has_caught_up());
+        task.catches_up = task.lanes.get(Lane::Control.index()).is_some_and(|lane| !lane.has_caught_up(0));
         task.lanes
             .insert(Lane::Held.index().min(task.lanes.len()), LaneState::new(Offset(0), Some(now.mono)));
         let recommit = now.mono.plus(self.policy.flow.recommit);
@@ -376,7 +376,7 @@ impl Processor {
                 Timer::Clock(..) => self.note_clock(partition, now),
                 Timer::RollCall(..) => self.call_the_roll(partition),
                 Timer::Sweep(..) => self.sweep_by_time(partition, epoch, now),
-                Timer::GiveBack(..) => {}
+                Timer::GiveBack(..) => self.wind_down(partition, now),
             }
         }
     }

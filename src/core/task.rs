@@ -7,7 +7,7 @@ use hashbrown::HashMap;
 
 use crate::core::clock::Clock;
 use crate::core::closed::{self, Place};
-use crate::core::custody::Tenure;
+use crate::core::custody::{Standing, Tenure};
 use crate::core::envelope::DeliveryId;
 use crate::core::event::{Part, Target};
 use crate::core::forgetting::Forgetting;
@@ -31,6 +31,13 @@ pub(crate) enum Phase {
     Running,
     /// Kafka takes it back, or the worker stops: what runs may end until then.
     GivingBack { until: Monotonic },
+}
+
+/// The times of a task that is to go back, and finishes first what it has begun.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct WindDown {
+    pub(crate) calls_until: Monotonic,
+    pub(crate) until: Monotonic,
 }
 
 /// Why a part of a task does not go on by itself.
@@ -230,6 +237,7 @@ impl Guarded {
 pub(crate) struct Task {
     pub(crate) epoch: Epoch,
     pub(crate) phase: Phase,
+    pub(crate) winds_down: Option<WindDown>,
     /// By [`Lane::index`]; empty while restoring.
     pub(crate) lanes: Vec<LaneState>,
     /// The highest number that a transaction of this task has used.
@@ -269,6 +277,7 @@ impl Task {
         Self {
             epoch,
             phase: Phase::Restoring,
+            winds_down: None,
             lanes: Vec::new(),
             sequence: Sequence(0),
             founding: Founding::default(),
@@ -342,7 +351,11 @@ impl Task {
         let open = self.stale.is_none() && self.pause.is_none() && !self.catches_up || lane == Lane::Control;
         // There is room again once what is held is released, which waits for nothing behind the source.
         let full = lane == Lane::Source && self.is_full();
-        self.phase == Phase::Running && self.block_of(Part::of(lane)).is_none() && open && !full
+        self.executes()
+            && self.winds_down.is_none()
+            && self.block_of(Part::of(lane)).is_none()
+            && open
+            && !full
     }
 
     /// Whether its source is read no further until held records are released.
@@ -355,7 +368,13 @@ impl Task {
         // Each try of a transaction that is aborted would make room for another window.
         let is_known =
             |state: &LaneState| policy.most_in_doubt().is_none_or(|most| state.window.len() < most);
-        self.lanes.get(lane.index()).is_some_and(|state| state.at_gate == 0 && is_known(state))
+        // A lethal record behind one that is not settled could not be committed before the next one ends the process.
+        let is_next = |state: &LaneState| {
+            self.tenure.standing != Standing::OnTrial || state.settled == state.window.len()
+        };
+        self.lanes
+            .get(lane.index())
+            .is_some_and(|state| state.at_gate == 0 && is_known(state) && is_next(state))
             && self.room(lane, policy.flow.window) > 0
     }
 

@@ -208,7 +208,7 @@ fn a_flood_stops_after_its_count_says_so_and_is_resumed_after_the_fix() {
 
     let said = it.says(&["status"], 1, "PAUSED: the breaker of 1 of 1 workers is open: dead-letter-flood");
     assert!(said.contains(&format!("next: redrive resume {} -f ", it.pipeline.name)));
-    assert!(words.said().contains("dead-letter-flood"), "{}", words.said());
+    eventually("the log says so", || words.said().contains("dead-letter-flood"));
     let is_open = |line: &str| line.contains("state=\"dead-letter-flood\"") && line.ends_with(" 1");
     eventually("the metrics say so", || {
         probes.ask("/metrics").is_some_and(|said| said.text.lines().any(is_open))

@@ -101,12 +101,7 @@ impl Explanation {
                 if is_named && is_http {
                     return Self::Plain("impossible", "an HTTP handler names no class");
                 }
-                let mut course = course(failure);
-                if course.verifies && answer.retry_after.is_some() {
-                    // The question, too, waits as long as was asked.
-                    course.in_place.clear();
-                }
-                course
+                course(failure)
             }
             Call::Verification(answer) => {
                 let Some(verify) = pipeline.handler.verify() else {
@@ -178,8 +173,8 @@ impl Course {
     fn of(policy: &Policy, question: &Question, failure: Classified) -> Self {
         let (class, deadline) = (failure.verdict.class, Some(moment(policy.deadline)));
         let (mut at, mut steps) = (question.elapsed, Vec::new());
-        let has_time =
-            route::fits_in_place(&policy.in_place, Duration::ZERO, Duration::ZERO, moment(at), deadline);
+        let has_time = failure.retry_after.is_none()
+            && route::fits_in_place(&policy.in_place, Duration::ZERO, Duration::ZERO, moment(at), deadline);
         let in_place = (1..).map_while(|calls| match route::after_execution(policy, class, calls) {
             Next::InPlace { at_most } => has_time.then_some(at_most),
             Next::Over => None,
@@ -190,6 +185,11 @@ impl Course {
             match step {
                 Step::Tier { wait, .. } => at = at.saturating_add(wait),
                 Step::DeadLetter(_) => break,
+            }
+            // A record is at least as old as its first attempt.
+            if policy.failure.expires_after.is_some_and(|limit| at > limit) {
+                steps.push(Timed { attempt: None, at, step: Step::DeadLetter(Reason::Expired) });
+                break;
             }
         }
         Self {

@@ -210,7 +210,7 @@ impl Summary {
             let reason = format!(
                 "only partly, {paused} of {all} tasks: the others call the handler; pause again, or resume"
             );
-            (State::Paused, 0, reason, format!("pause {name}"))
+            (State::Paused, 1, reason, format!("pause {name}"))
         } else if self.backlog.as_ref().is_some_and(|backlog| backlog.late > 0) {
             (State::Behind, 0, format!("source records have waited for more than {BEHIND_SECONDS}s"), again)
         } else {

@@ -64,7 +64,7 @@ fn each_state_has_its_exit_code_and_its_next_command() {
         (summary(|_, status| status.source = Offset(50)), State::Ok, 0, "status pay"),
         (summary(|_, status| status.source = Offset(49)), State::Behind, 0, "status pay"),
         (summary(|_, status| status.pause = pause()), State::Paused, 0, "resume pay"),
-        (summary(|task, status| status.pause = pause().filter(|_| task > 0)), State::Paused, 0, "pause pay"),
+        (summary(|task, status| status.pause = pause().filter(|_| task > 0)), State::Paused, 1, "pause pay"),
         (breaker(BreakerState::Closing), State::Ok, 0, "status pay"),
         (breaker(BreakerState::Open(Trip::Failing)), State::Paused, 1, "status pay"),
         (breaker(BreakerState::Open(Trip::Flood)), State::Paused, 1, "resume pay"),

@@ -133,3 +133,17 @@ fn what_waits_in_a_tier_where_the_key_goes_is_still_waited_for() {
     assert_eq!(moved(OrderKey::Record, &[old, retrying.clone()]).unwrap(), [put(0, blockers_key(KEY), None)]);
     assert_eq!(moved(OrderKey::Record, &[held(0, 1, 0), retrying]), None);
 }
+
+#[test]
+fn new_partitions_of_a_paused_pipeline_are_paused() {
+    let policy = crate::core::policy::tests::policy(&[5]);
+    let (at, founding, topic) =
+        (Timestamp::from_millis(0), crate::core::position::Founding(2), policy.source.clone());
+    let noted = LanePosition { offset: Offset(9), standing: Standing::Exact, at, founding, topic, id: None };
+    let (mut census, pause) = (Census::default(), Pause::default().to_bytes());
+    census.take(Partition(0), &position_key("source"), Some(&noted.to_bytes()), Vec::new);
+    census.take(Partition(0), PAUSE_KEY, Some(&pause), Vec::new);
+    assert_eq!(census.beginnings(&policy, LAYOUT)[0], put(2, PAUSE_KEY.into(), Some(pause)));
+    census.take(Partition(0), PAUSE_KEY, None, Vec::new);
+    assert_eq!(census.beginnings(&policy, LAYOUT).len(), 1);
+}

@@ -26,7 +26,8 @@ impl Processor {
             return None;
         }
         let task = self.tasks.get(&id.partition)?;
-        let pending = task.waiting(id)?;
+        // Work that was done is neither lethal nor too old.
+        let pending = task.waiting(id).filter(|pending| !pending.asks_first(&self.policy))?;
         if task.tenure.suspect.is_some()
             && task.tenure.inherited.charge == Some(Charge::Lethal(pending.envelope.origin.offset))
         {
@@ -35,9 +36,9 @@ impl Processor {
                 "the process died twice while it handled this record and no other".to_owned(),
             ));
         }
-        // Work that was done does not expire. Kafka stamps a record without a time -1.
+        // Kafka stamps a record without a time -1.
         let born = pending.envelope.origin_timestamp;
-        let limit = expires_after.filter(|_| !pending.asks_first(&self.policy) && born.as_millis() >= 0)?;
+        let limit = expires_after.filter(|_| born.as_millis() >= 0)?;
         let detail =
             || format!("it is from {}, and `expires-after` is `{}`", born.to_rfc3339(), in_words(limit));
         (now.wall.since(born) > limit).then(|| (Reason::Expired, detail()))
@@ -120,8 +121,8 @@ impl Processor {
         let Some(mut pending) = self.answered(id) else { return };
         match finding {
             Finding::Applied(outcome) => {
-                // An endpoint that answers questions may still fail all work: only of a probe this counts as a success.
-                if self.gate.breaker.state().is_open() {
+                // An execution of this delivery has counted as a failure, and stays one: all of them may be timing out.
+                if pending.executions == 0 || self.gate.breaker.state().is_open() {
                     self.gate.breaker.heard(pending.period, Sign::Success, now.mono);
                 }
                 match self.checked(outcome) {
@@ -133,20 +134,9 @@ impl Processor {
                     }
                 }
             }
-            Finding::NotApplied => {
-                let inquiry = pending.inquiry.get_or_insert_default();
-                inquiry.not_applied = true;
-                match inquiry.after.take() {
-                    Some(failure)
-                        if !self.goes_on(&pending, Duration::ZERO, now)
-                            || pending.executions >= self.policy.in_place.executions =>
-                    {
-                        self.end_attempt(id, pending, failure, now);
-                    }
-                    Some(_) | None => self.execute_after_all(id, pending, now),
-                }
-            }
+            Finding::NotApplied => self.not_applied(id, pending, now),
             Finding::Pending => {
+                self.gate.breaker.probe_again(pending.period, now.mono);
                 let verdict = Verdict { class: Class::Unknown, reason: Reason::Pending };
                 self.note(
                     id,
@@ -172,6 +162,34 @@ impl Processor {
                 self.again_or_end(id, pending, classified, tries, now);
             }
         }
+    }
+
+    fn not_applied(&mut self, id: DeliveryId, mut pending: Pending, now: Now) {
+        let inquiry = pending.inquiry.get_or_insert_default();
+        inquiry.not_applied = true;
+        let (after, most) = (inquiry.after.take(), self.policy.in_place.executions);
+        let goes_on = pending.executions < most && self.goes_on(&pending, Duration::ZERO, now);
+        if let Some(failure) = after.filter(|failure| !goes_on || failure.retry_after.is_some()) {
+            self.gate.breaker.probe_again(pending.period, now.mono);
+            return self.end_attempt(id, pending, failure, now);
+        }
+        // What ends as pending is no attempt: without this, timeout, pending and not applied would take turns until the deadline.
+        let life = &pending.envelope.life;
+        if life.last_failure.as_ref().is_some_and(|last| last.reason == Reason::Pending)
+            && life.executions >= self.policy.ladder.most_attempts().saturating_mul(most)
+            && !self.gate.breaker.spares(now.mono)
+        {
+            let verdict = Verdict { class: Class::Unknown, reason: Reason::Exhausted };
+            self.note(
+                id,
+                &mut pending,
+                &verdict,
+                "`verify` says not applied, and no execution is left".to_owned(),
+                now,
+            );
+            return self.settle(id, pending, Disposition::DeadLetter(verdict), now);
+        }
+        self.execute_after_all(id, pending, now);
     }
 
     /// Where the verification was a probe, the execution is part of that probe. Its token is paid by the next call.
@@ -231,6 +249,7 @@ impl Processor {
         if breaker.is_flooded()
             && pending.period != breaker.period()
             && !may_be_done
+            && did_nothing(&failure)
             && failure.retry_after.is_none()
         {
             return self.undo(id, pending, now);
@@ -274,7 +293,7 @@ impl Processor {
         if let Next::InPlace { at_most } = route::after_execution(&self.policy, failure.verdict.class, tries)
         {
             let wait = self.random.up_to(at_most);
-            if self.goes_on(&pending, wait, now) {
+            if failure.retry_after.is_none() && self.goes_on(&pending, wait, now) {
                 return self.pause(id, pending, wait, now);
             }
         }
@@ -294,8 +313,8 @@ impl Processor {
         let life = &pending.envelope.life;
         let after =
             |attempt| route::after_attempt(&self.policy, failure, attempt, now.wall, life.deadline_at);
-        // While the breaker is open a record stays on its rung, or the probes of a long outage would exhaust it.
-        if self.gate.breaker.state().is_open()
+        // It stays on its rung, or the probes of an outage would exhaust it.
+        if self.gate.breaker.spares(now.mono)
             && life.attempt > 0
             && let step @ Step::Tier { .. } = after(life.attempt)
         {
@@ -329,6 +348,12 @@ impl Processor {
             self.timers.insert((now.mono.plus(wait), Timer::Execution(id)));
         }
     }
+}
+
+/// Whether a failure has no side effect by its nature: a rule may call a timeout permanent just so that it is never repeated.
+fn did_nothing(failure: &Failure) -> bool {
+    classify(&[], failure).verdict.class != Class::Unknown
+        && !matches!(failure.cause, Cause::Status { status: 200..300, .. })
 }
 
 const fn sign_of(class: Class) -> Sign {

@@ -31,6 +31,7 @@ use crate::core::time::{Monotonic, Now};
 #[derive(Debug, Default)]
 pub(super) struct Open {
     pub(super) id: TransactionId,
+    formed: Monotonic,
     pub(super) tasks: Vec<OpenTask>,
     /// Which part of which task wrote to which target.
     targets: BTreeSet<(Target, Partition, Part)>,
@@ -139,7 +140,7 @@ impl Processor {
         let id = self.next_transaction;
         let mut commits = Vec::with_capacity(partitions.len());
         let tasks = Vec::with_capacity(partitions.len());
-        let mut open = Open { id, tasks, tried, ..Open::default() };
+        let mut open = Open { id, formed: now.mono, tasks, tried, ..Open::default() };
         let mut taken: Vec<&Settled> = Vec::new();
         let stale = self.policy.flow.recommit / 2;
         let mut budget = Budget::of(&self.pace);
@@ -394,6 +395,7 @@ impl Processor {
             }
             written = true;
             (task.tenure.committed, task.pause_is_noted) = (mark.custody, mark.paused);
+            task.tenure.confirmed = open.formed;
             if claims {
                 task.tenure.claim = Claim::Made;
             }

@@ -45,8 +45,8 @@ impl Processor {
     }
 
     /// Whether records of a task may go to the handler beside others.
-    pub(super) fn may_call(&self, task: &Task) -> bool {
-        task.calls() && task.tenure.standing != Standing::OnTrial && !self.needs_claim(task)
+    pub(super) fn may_call(&self, task: &Task, now: Now) -> bool {
+        task.calls() && task.tenure.standing != Standing::OnTrial && !self.needs_claim(task, now)
     }
 
     /// Sees whether a task has made progress, and asks for a transaction where its mark is to change.
@@ -61,13 +61,14 @@ impl Processor {
         };
         if is_cleared && std::mem::take(&mut task.tenure.standing) == Standing::OnTrial {
             self.actions.push_back(Action::Report(Report::TrialOver { partition }));
+            self.touched.insert(partition);
         }
         // A call that a hand-over cuts off is no evidence either.
         if !task.executes() || !task.calls() && task.running == 0 {
             task.tenure.suspect = None;
         }
         let waits = task.calls() && Share::ALL.into_iter().any(|share| !task.at_gate.of(share).is_empty());
-        if waits && self.tasks.get(&partition).is_some_and(|task| self.needs_claim(task)) {
+        if waits && self.tasks.get(&partition).is_some_and(|task| self.needs_claim(task, now)) {
             self.tasks.entry(partition).and_modify(|task| task.tenure.claim = Claim::Wanted);
         }
         if self.tasks.get(&partition).is_some_and(|task| self.owes_a_mark(task)) {
@@ -87,7 +88,7 @@ impl Processor {
         let has_claimed = tenure.claim != Claim::None;
         let mut custody = Custody { suspect: tenure.suspect, ..tenure.inherited };
         // A rebalance proves nothing: processes that die in turn cause many.
-        if tenure.standing == Standing::Clear || self.mode == Mode::Draining && task.running == 0 {
+        if tenure.standing == Standing::Clear || self.mode == Mode::Draining && leaves && task.running == 0 {
             (custody.starts, custody.charge) = (0, None);
         } else if has_claimed && !(leaves && task.running == 0) {
             custody.starts = custody.starts.saturating_add(1);
@@ -112,24 +113,28 @@ impl Processor {
         custody
     }
 
-    fn needs_claim(&self, task: &Task) -> bool {
-        task.tenure.claim != Claim::Made
-            && (task.tenure.standing != Standing::Clear || self.policy.verifies())
+    /// With `verify` a claim lasts for a part of the session only: a worker that was frozen, or has lost its brokers, would
+    /// execute what the next owner has applied meanwhile.
+    fn needs_claim(&self, task: &Task, now: Now) -> bool {
+        let (tenure, verifies) = (&task.tenure, self.policy.verifies());
+        match tenure.claim {
+            Claim::None | Claim::Wanted => verifies || tenure.standing != Standing::Clear,
+            Claim::Made => verifies && now.mono.since(tenure.confirmed) > self.policy.flow.revoke,
+        }
     }
 }
 
-/// Whether each lane has settled so many records under this owner, or all that an earlier one can have died of. Progress of one
+/// Whether each lane has committed so many records under this owner, or all that an earlier one can have died of. Progress of one
 /// lane alone would hide a lethal record at the head of another for ever.
 fn has_survived(task: &Task, records: usize, now: Now) -> bool {
     let has_no_more = |lane: Lane, state: &LaneState| {
-        let is_settled = state.settled == state.window.len();
+        let is_empty = state.window.is_empty();
         match lane {
             Lane::Control => true,
-            Lane::Held => is_settled && task.guarded.as_ref().is_none_or(|guarded| guarded.held.rests()),
-            Lane::Source => state.has_caught_up() || is_settled && task.is_full(),
-            Lane::Tier(_) => state.has_caught_up() || is_settled && state.held_until(now.mono).is_some(),
+            Lane::Held => is_empty && task.guarded.as_ref().is_none_or(|guarded| guarded.held.rests()),
+            Lane::Source => state.has_caught_up(0) || is_empty && task.is_full(),
+            Lane::Tier(_) => state.has_caught_up(0) || is_empty && state.held_until(now.mono).is_some(),
         }
     };
-    task.lanes()
-        .all(|(lane, state)| state.done.saturating_add(state.settled) >= records || has_no_more(lane, state))
+    task.lanes().all(|(lane, state)| state.done >= records || has_no_more(lane, state))
 }

@@ -69,8 +69,9 @@ impl Processor {
                 self.catch_up(partition, now);
             }
         }
+        self.wind_down(partition, now);
         self.see_to_custody(partition, now);
-        self.line_up(partition);
+        self.line_up(partition, now);
     }
 
     /// The record at the front of a lane, if it is due and there is room for it.

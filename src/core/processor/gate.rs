@@ -31,6 +31,8 @@ pub(super) struct Gate {
     /// When the breaker came into the state that people were told.
     pub(super) since: Option<Timestamp>,
     told: BreakerState,
+    /// Whether records wait behind an open breaker. One that has nothing to probe with stays open, and holds nobody up.
+    pub(super) holds_back: bool,
     /// When a record that waits for a token or a probe can go.
     pub(super) opens_at: Option<Monotonic>,
     /// The tasks that have a record at the gate and may call.
@@ -66,6 +68,10 @@ impl Gate {
         Share::ALL.into_iter().any(|share| !self.lines.of(share).is_empty())
     }
 
+    pub(super) fn has_new_records(&self) -> bool {
+        !self.lines.new.is_empty()
+    }
+
     fn next_in_line(&mut self) -> Option<(Partition, Share)> {
         let wants = |share| !self.lines.of(share).is_empty();
         let share = if self.breaker.state() == BreakerState::Closed {
@@ -97,15 +103,15 @@ impl Processor {
     /// goes through the line too: here it would hand its key on, as deep in the stack as the window is long.
     pub(super) fn could_call(&self, id: DeliveryId, now: Now) -> bool {
         self.has_place()
-            && self.tasks.get(&id.partition).is_some_and(|task| self.may_call(task))
+            && self.tasks.get(&id.partition).is_some_and(|task| self.may_call(task, now))
             && self.ends_uncalled(id, now).is_none()
     }
 
     /// Puts a task into the lines in which it has records, or takes it out.
-    pub(super) fn line_up(&mut self, partition: Partition) {
+    pub(super) fn line_up(&mut self, partition: Partition, now: Now) {
         let Some(task) = self.tasks.get(&partition) else { return };
         for share in Share::ALL {
-            if !task.at_gate.of(share).is_empty() && self.may_call(task) {
+            if !task.at_gate.of(share).is_empty() && self.may_call(task, now) {
                 self.gate.lines.of_mut(share).insert(partition);
             } else {
                 self.gate.lines.of_mut(share).remove(&partition);
@@ -125,7 +131,11 @@ impl Processor {
         if self.gate.opens_at.is_none()
             && let Some((partition, share)) = self.gate.next_in_line()
         {
-            self.let_first_through(partition, share, now);
+            self.touched.insert(partition);
+            // Its claim may have run out in line.
+            if self.tasks.get(&partition).is_some_and(|task| self.may_call(task, now)) {
+                self.let_first_through(partition, share, now);
+            }
         }
     }
 
@@ -168,13 +178,16 @@ impl Processor {
             && self.policy.concurrency.into_iter().chain(step).all(|most| self.running < most)
     }
 
-    /// Tells of a change of the breaker, and stops the clocks of gaps while it is open.
+    /// Tells of a change of the breaker, and stops the clocks of gaps while records wait behind it.
     fn see_to_breaker(&mut self, now: Now) {
         self.gate.breaker.tick(now.mono);
         let state = self.gate.breaker.state();
         if std::mem::replace(&mut self.gate.told, state) != state {
             self.gate.since = Some(now.wall);
             self.actions.push_back(Action::Report(Report::Breaker(state)));
+        }
+        let holds_back = state.is_open() && self.gate.has_line();
+        if std::mem::replace(&mut self.gate.holds_back, holds_back) != holds_back {
             for partition in self.tasks().collect::<Vec<_>>() {
                 self.set_clock(partition, now);
                 self.touched.insert(partition);

@@ -7,7 +7,7 @@ use super::{Mode, Processor, Timer};
 use crate::core::event::{Action, StopReason};
 use crate::core::lane::LaneState;
 use crate::core::position::{Epoch, Lane, Partition};
-use crate::core::task::{Phase, Task};
+use crate::core::task::{Phase, Task, WindDown};
 use crate::core::time::{Monotonic, Now};
 
 impl Processor {
@@ -39,10 +39,40 @@ impl Processor {
 
     fn begin_to_give_back(&mut self, partition: Partition, within: Duration, now: Now) {
         let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let mut until = now.mono.plus(within);
+        let until = now.mono.plus(within);
         if let Phase::GivingBack { until: earlier } = task.phase {
-            until = until.min(earlier);
+            return self.give_back_by(partition, until.min(earlier), now);
         }
+        // The second half of the time is for the last calls to end.
+        let calls_until = now.mono.plus(within / 2);
+        let end = task.winds_down.get_or_insert(WindDown { calls_until, until });
+        *end = WindDown { calls_until: end.calls_until.min(calls_until), until: end.until.min(until) };
+        self.timers.insert((calls_until, Timer::GiveBack(partition, task.epoch)));
+        self.wind_down(partition, now);
+    }
+
+    /// Lets a task that is to go back call on while a record waits before one that was called. Otherwise:
+    ///
+    /// 1. two records of one key stand before one of another key, which is handled beside the first;
+    /// 2. the task goes back before the second is handled, and nothing behind that can be committed;
+    /// 3. the next owner handles the third again, though nobody has crashed.
+    pub(super) fn wind_down(&mut self, partition: Partition, now: Now) {
+        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(WindDown { calls_until, until }) = task.winds_down else { return };
+        let can = now.mono < calls_until
+            && task.calls()
+            && task.block.is_none()
+            && !self.gate.breaker.state().is_open();
+        if !(can && task.lanes.iter().any(LaneState::has_hole)) {
+            task.winds_down = None;
+            self.give_back_by(partition, until, now);
+            self.apportion(now);
+            self.note_before_giving_back();
+        }
+    }
+
+    fn give_back_by(&mut self, partition: Partition, until: Monotonic, now: Now) {
+        let Some(task) = self.tasks.get_mut(&partition) else { return };
         task.phase = Phase::GivingBack { until };
         self.leaving.insert(partition);
         self.touched.insert(partition);

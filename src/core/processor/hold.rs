@@ -122,8 +122,7 @@ impl Processor {
     /// Lets the clock of a task run, or stand.
     pub(super) fn set_clock(&mut self, partition: Partition, now: Now) {
         let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let (runs, may_note) =
-            (task.processes(Lane::Held) && !self.gate.breaker.state().is_open(), may_note(task));
+        let (runs, may_note) = (task.processes(Lane::Held) && !self.gate.holds_back, may_note(task));
         if let Some(guarded) = task.guarded.as_deref_mut()
             && guarded.clock.set(runs, now.mono)
         {

@@ -40,12 +40,14 @@ impl Processor {
     pub(super) fn look(&mut self, id: DeliveryId, record: Record, now: Now) -> Look {
         let kept = self.gate.breaker.is_flooded().then(|| record.clone());
         let mut look = self.look_at(id, record, now);
-        // A dead letter that needs no handler goes as a probe too, and only where no record waits that could succeed.
+        // A dead letter that needs no handler goes as a probe too, and only where no new record waits that could succeed.
         if let (Some(record), Look::Decided { fate, .. }) = (kept, &look)
             && floods(fate)
         {
-            if self.gate.has_line() || self.gate.breaker.shut_until(now.mono).is_some() {
-                return Look::Wait { record, remaining: LOOK_AGAIN };
+            let until_probe =
+                self.gate.breaker.shut_until(now.mono).map(|at| at.since(now.mono).min(LOOK_AGAIN));
+            if let Some(remaining) = until_probe.or(self.gate.has_new_records().then_some(LOOK_AGAIN)) {
+                return Look::Wait { record, remaining };
             }
             self.gate.breaker.pass(now.mono);
         }

@@ -104,7 +104,7 @@ fn suspects(task: &Task) -> impl Iterator<Item = (Share, Offset)> {
 fn next_suspect(task: &Task) -> Option<Offset> {
     let rank = |(share, suspect): &(Share, Offset)| {
         let lane = task.at_gate.of(*share).front().and_then(|id| task.lanes.get(id.lane.index()));
-        (task.tenure.inherited.charge != Some(Charge::Accused(*suspect)), lane.map(|lane| lane.done))
+        (task.tenure.inherited.charge.map(Charge::record) != Some(*suspect), lane.map(|lane| lane.done))
     };
     suspects(task).min_by_key(rank).map(|(_, suspect)| suspect)
 }

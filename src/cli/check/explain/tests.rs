@@ -112,3 +112,10 @@ fn parts_that_describe_no_call_are_refused() {
         assert!(told.contains(expected), "{question}\n{told}");
     }
 }
+
+#[test]
+fn a_record_that_is_too_old_for_its_next_attempt_expires() {
+    let topology = RULED.replace("3d", "15m");
+    let told = explained(&topology, "status=429 retry-after=90", Output::Text);
+    assert!(told.ends_with("no attempt   at 20m → dead letter (expired)\n"), "{told}");
+}

@@ -132,6 +132,8 @@ fn crossing() -> (Guarding, Delivery) {
 fn told_to_end_a_worker_does_not_wait_for_what_cannot_be_committed_without_what_it_does_not_begin() {
     let (mut guarding, runs) = crossing();
     guarding.worker.tell(Event::Drain);
+    // Too late for another call.
+    guarding.worker.wait(10_000);
     guarding.worker.tell(Event::Handled { delivery: runs.id, outcome: done() });
     while !guarding.worker.transactions.is_empty() {
         guarding.worker.end(TransactionResult::Committed);

@@ -329,7 +329,7 @@ pub(super) fn copy_in(transaction: &Transaction, offset: i64) -> Record {
     as_record(write, offset)
 }
 
-fn as_record(write: &Write, offset: i64) -> Record {
+pub(super) fn as_record(write: &Write, offset: i64) -> Record {
     Record {
         offset: Offset(offset),
         timestamp: write.timestamp.unwrap(),
