@@ -48,6 +48,13 @@ pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
     (0..random.below(4)).map(|_| (random.time(Duration::ZERO, until), fault(&mut random))).collect()
 }
 
+/// A request that can be read.
+pub(crate) fn asked(id: &str, command: Command, at: Duration) -> Record {
+    let at = Slot::new(0).wall(at);
+    let request = Request { id: id.parse().unwrap(), by: "ada".to_owned(), at, ticket: None, command };
+    record(Some(request.key()), Some(request.value()), at)
+}
+
 fn request(random: &mut Random, number: u64, at: Timestamp) -> Record {
     let id = format!("{number}-{:x}", random.next());
     let range = OffsetRange {
@@ -70,14 +77,17 @@ fn request(random: &mut Random, number: u64, at: Timestamp) -> Record {
         5 => (Some(request.key()), Some(Bytes::from(vec![b'['; 300]))),
         _ => (Some(request.key()), Some(request.value())),
     };
-    let unnamed_headers = usize::from(random.chance(5));
+    Record { unnamed_headers: usize::from(random.chance(5)), ..record(key, value, at) }
+}
+
+fn record(key: Option<Bytes>, value: Option<Bytes>, timestamp: Timestamp) -> Record {
     Record {
         offset: Offset(0),
-        timestamp: at,
+        timestamp,
         key,
         value,
         headers: Vec::new(),
-        unnamed_headers,
+        unnamed_headers: 0,
         decoded: None,
     }
 }

@@ -3,11 +3,13 @@
 use std::time::Duration;
 
 use redrive::core::event::{AbortCause, Event};
+use redrive::core::limits::Spread;
 use redrive::core::position::WriterId;
 
 use super::cluster::group::Shuffle;
 use super::machine::Machine;
 use super::plan::{Fault, Micro, SESSION, Strike};
+use super::planted::Bug;
 use super::random::mix;
 use super::reached::{Situation, word};
 use super::source::Mood;
@@ -30,7 +32,10 @@ impl World {
         }
         let life = self.slots[slot].life + 1;
         let writer = WriterId(mix(self.plan.seed ^ ((slot as u64) << 32) ^ u64::from(life)));
-        let machine = Machine::new(self.plan.seed, self.plan.policy_at(self.now), writer, self.bug);
+        let mut machine = Machine::new(self.plan.seed, self.plan.policy_at(self.now), writer, self.bug);
+        let all = if self.bug == Some(Bug::RateNotSplit) { 0 } else { self.plan.partitions as u32 };
+        machine
+            .handle(Event::Spread(Spread { pipeline: all, group: all }), self.slots[slot].clocks(self.now));
         let worker = &mut self.slots[slot];
         worker.life = life;
         worker.born = self.now;

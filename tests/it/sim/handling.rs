@@ -21,6 +21,10 @@ impl World {
         self.check(started);
         let id = delivery.id;
         let (outcome, takes) = source::answer(&self.plan, self.mood.0, &delivery, &mut self.random);
+        if self.plan.is_limited() && !self.survives(slot, &delivery, &outcome) {
+            self.end_process(slot);
+            return self.after(takes, Step::Start(slot));
+        }
         if self.bug == Some(Bug::AnswerBeforeEnd) {
             let event = Event::Handled { delivery: id, outcome: outcome.clone() };
             self.checker.handler_answers(process, id, &outcome);

@@ -18,9 +18,11 @@ use std::io::Write as _;
 mod asking;
 mod checker;
 mod cluster;
+mod dependency;
 mod faults;
 mod handling;
 mod holding;
+mod limited;
 mod lineage;
 mod machine;
 mod membership;
@@ -47,7 +49,7 @@ use self::run::{Kind, run, run_many};
 
 /// Every seed has at least so many faults that struck.
 const FAULTS: u64 = 20;
-/// Seeds of an ordinary test run: three of five have a guard.
+/// Seeds of an ordinary test run: three of five have a guard. A third as many run with a failure policy.
 const SEEDS: u64 = 900;
 
 #[expect(clippy::disallowed_methods, reason = "the test's own switches")]
@@ -94,6 +96,25 @@ fn every_invariant_holds_under_every_seed() {
 }
 
 #[test]
+fn a_failure_policy_holds_under_every_seed() {
+    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 3;
+    let (totals, failure) =
+        run_many(limited::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1), seeds, None);
+    let run::Totals { seeds, steps, counts, reached, .. } = totals;
+    let run::Counts { lethal, accused, condemned, .. } = counts;
+    let _ = writeln!(
+        std::io::stderr(),
+        "simulation with a failure policy: {seeds} seeds, {steps} steps, {lethal} lethal records found; of the innocent, faults \
+         left {accused} behind as suspects, and {condemned} twice",
+    );
+    if let Some(failure) = failure {
+        panic!("{failure}");
+    }
+    let missing: Vec<_> = reached::expected_under_limits().difference(&reached).copied().collect();
+    assert!(seeds < SEEDS / 3 || missing.is_empty(), "no seed leads to {missing:?}");
+}
+
+#[test]
 fn five_hundred_seeds_of_a_test_run_have_a_guard_and_twenty_thousand_of_a_soak() {
     for (seeds, least) in [(SEEDS, 500), (34_000, 20_000)] {
         let guarded = (1..=seeds).filter(|seed| plan::Plan::new(*seed).policy.order.is_guarded()).count();
@@ -125,7 +146,7 @@ fn the_same_seed_gives_the_same_trace() {
 fn every_planted_bug_is_found_and_named() {
     let mut missed = Vec::new();
     for (bug, expected) in Bug::ALL {
-        let (totals, failure) = run_many(1, SEEDS, Some(bug));
+        let (totals, failure) = run_many(bug.first_seed(), SEEDS, Some(bug));
         match failure {
             Some(failure) => {
                 let first_lines = failure.detail.chars().take(160).collect::<String>();

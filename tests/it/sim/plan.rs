@@ -236,7 +236,7 @@ impl Plan {
         faults.extend(super::asking::faults(seed, faults_end));
         faults.extend(super::versions::faults(seed, &policy.order, faults_end));
         faults.sort_by_key(|(at, _)| *at);
-        Self {
+        super::limited::add(Self {
             seed,
             update,
             policy: Arc::new(policy),
@@ -251,7 +251,12 @@ impl Plan {
             requests: super::asking::requests(seed, partitions, faults_end),
             strangers: if random.chance(20) { random.between(1, 4) } else { 0 },
             identities: Identities::Each,
-        }
+        })
+    }
+
+    /// Whether it has a failure policy.
+    pub(crate) fn is_limited(&self) -> bool {
+        self.policy.failure.crash_limit.is_some()
     }
 
     /// The policy of a process that starts now.
@@ -296,7 +301,8 @@ impl Plan {
         let one = (longest * ladder.most_attempts()).max(self.policy.deadline) + Duration::from_secs(1200);
         // Records of a key that parks go through the ladder one after another.
         let behind = if self.policy.order.holds() { 10 } else { 1 };
-        one * behind
+        // Probes and deaths take their time.
+        one * behind * if self.is_limited() { 10 } else { 1 }
     }
 }
 

@@ -1,7 +1,9 @@
 //! Bugs that a run can be told to have, so that a test can tell whether the checks see them.
 
 use redrive::core::event::Target;
-use redrive::core::invariant::InvariantId::{self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10};
+use redrive::core::invariant::InvariantId::{
+    self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14,
+};
 
 /// One planted bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -104,11 +106,19 @@ pub(crate) enum Bug {
     ClockWhileStopped,
     /// A hold whose transaction was aborted is not written again.
     HoldLostOnAbort,
+    /// A new owner takes nothing for in flight when the last one died.
+    DoubtForgotten,
+    /// Each worker has the whole rate.
+    RateNotSplit,
+    /// A new owner knows of no pause.
+    PauseForgotten,
+    /// A suspect is condemned by the first owner that leaves it behind.
+    CondemnedAtOnce,
 }
 
 impl Bug {
     /// Each with the invariants of which one must be named; none where only a standstill shows it.
-    pub(crate) const ALL: [(Self, &'static [InvariantId]); 48] = [
+    pub(crate) const ALL: [(Self, &'static [InvariantId]); 52] = [
         (Self::LaneMetadata, &[R2]),
         (Self::MetadataRefreshed, &[R2]),
         (Self::CommitBeforeProduce, &[R1]),
@@ -157,7 +167,21 @@ impl Bug {
         (Self::BlockerForgotten, &[R1, R9]),
         (Self::ClockWhileStopped, &[R1]),
         (Self::HoldLostOnAbort, &[R1, R10]),
+        (Self::DoubtForgotten, &[R11]),
+        (Self::RateNotSplit, &[R12]),
+        (Self::PauseForgotten, &[R13]),
+        (Self::CondemnedAtOnce, &[R14]),
     ];
+
+    /// Where the seeds begin that can show it.
+    pub(crate) const fn first_seed(self) -> u64 {
+        match self {
+            Self::DoubtForgotten | Self::RateNotSplit | Self::PauseForgotten | Self::CondemnedAtOnce => {
+                super::limited::FIRST
+            }
+            _ => 1,
+        }
+    }
 
     /// Whether a write goes out beside the transaction.
     pub(crate) fn puts_outside(self, target: Target) -> bool {

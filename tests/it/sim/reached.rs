@@ -27,6 +27,9 @@ pub(crate) enum Situation {
     Held,
     Recalled,
     Full,
+    Breaker(&'static str),
+    Found(&'static str),
+    Paused,
     Dead(&'static str),
     Dropped(Dropped),
     GivenBackWhileRunning,
@@ -89,10 +92,10 @@ fn of_report(report: &Report) -> Vec<Situation> {
                 })),
             })
             .collect(),
+        Report::Breaker(state) => vec![Situation::Breaker(state.as_str())],
+        Report::Pause { .. } => vec![Situation::Paused],
         Report::Full { .. } => vec![Situation::Full],
         Report::Forgotten { .. }
-        | Report::Breaker(_)
-        | Report::Pause { .. }
         | Report::Trial { .. }
         | Report::TrialOver { .. }
         | Report::Room { .. }
@@ -163,6 +166,15 @@ pub(crate) fn expected() -> Reached {
         Situation::Dropped(Dropped::Duplicate),
         Situation::GivenBackWhileRunning,
     ]);
+    expected
+}
+
+/// And after one with a failure policy.
+pub(crate) fn expected_under_limits() -> Reached {
+    let mut expected =
+        Reached::from([Situation::Paused, Situation::Dead("lethal"), Situation::Dead("expired")]);
+    expected.extend(["failing", "dead-letter-flood", "closing", "closed"].map(Situation::Breaker));
+    expected.extend(["applied", "not applied", "pending", "no answer"].map(Situation::Found));
     expected
 }
 

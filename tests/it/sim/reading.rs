@@ -38,7 +38,10 @@ impl World {
             .collect();
         let founding = Founding(self.plan.partitions as u32);
         let (mark, keys) = (self.mark(partition), self.keys(slot, partition));
-        let found = Restored { mark, founding, lanes, topics: Vec::new(), keys, ..Restored::default() };
+        let mut found = Restored { mark, founding, lanes, topics: Vec::new(), keys, ..Restored::default() };
+        if self.plan.is_limited() {
+            self.taken_over(slot, (partition, epoch), &places, &mut found);
+        }
         let partition = Partition(partition);
         let wait = self.latency();
         let event = Event::Restored { partition, epoch, found: Box::new(found) };

@@ -3,9 +3,13 @@
 /// They always run. Whoever changes what a plan draws changes what a seed does: such seeds have to be found anew.
 pub(super) const SEEDS: &[u64] = &[
     // A blocked task whose probe failed for another reason was never tried again.
-    352, 1394, 1403, 4499,
+    352,
+    1394,
+    1403,
+    4499,
     // A task that came back was blocked by the transaction of its last assignment.
-    2934, 3149,
+    2934,
+    3149,
     // A transaction had room for a part of what belongs together only, and took nothing, over and over.
     5103,
     // A success behind a refused output is taken back, and there is no room to hold its record.
@@ -13,5 +17,8 @@ pub(super) const SEEDS: &[u64] = &[
     6920,  // The probe of a blocked task has nothing to write.
     10696, // A worker opens a task that it has lost, while a gap lasts in its owner.
     12269, // Behind a refused output a record took the place of a released one of its version.
-    26114, 31254,
+    26114,
+    31254,
+    // Progress that was settled and never committed cleared the starts before a lethal record, for ever.
+    1_000_000_098,
 ];

@@ -11,7 +11,7 @@ use redrive::core::invariant::InvariantId;
 use super::plan::Plan;
 use super::planted::Bug;
 use super::reached::Reached;
-use super::world::{Behind, Counts, World};
+use super::world::{Behind, World};
 
 /// No seed takes as many steps.
 const MOST_STEPS: u64 = 3_000_000;
@@ -43,6 +43,20 @@ impl fmt::Display for Failure {
     }
 }
 
+/// Numbers of one run.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Counts {
+    pub(crate) faults: u64,
+    pub(crate) commits: u64,
+    pub(crate) aborts: u64,
+    pub(crate) handled: u64,
+    pub(crate) records: u64,
+    /// Lethal records that were found; innocent ones that were left behind as suspects; and those of them that were twice.
+    pub(crate) lethal: usize,
+    pub(crate) accused: usize,
+    pub(crate) condemned: usize,
+}
+
 /// A run that holds.
 #[derive(Clone, Debug)]
 pub(crate) struct Passed {
@@ -66,6 +80,12 @@ pub(crate) fn drive_plan(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> 
     let (kind, detail) = match ended {
         Ok(Ok(())) => {
             let (hash, steps) = (world.trace.hash(), world.trace.steps());
+            for (root, times) in world.checker.suspects() {
+                let is_lethal = super::source::is_lethal(&world.plan, root);
+                world.counts.lethal += usize::from(is_lethal && times > 1);
+                world.counts.accused += usize::from(!is_lethal);
+                world.counts.condemned += usize::from(!is_lethal && times > 1);
+            }
             let twins_ended = world.twins_ended;
             return Ok(Passed { hash, steps, counts: world.counts, reached: world.reached, twins_ended });
         }
@@ -127,7 +147,7 @@ pub(crate) struct Totals {
 impl Totals {
     fn add(&mut self, passed: &Passed) {
         self.reached.extend(&passed.reached);
-        let Counts { faults, commits, aborts, handled, records } = passed.counts;
+        let Counts { faults, commits, aborts, handled, records, lethal, accused, condemned } = passed.counts;
         self.fewest_faults = if self.seeds == 0 { faults } else { self.fewest_faults.min(faults) };
         self.seeds += 1;
         self.steps += passed.steps;
@@ -136,6 +156,9 @@ impl Totals {
         self.counts.aborts += aborts;
         self.counts.handled += handled;
         self.counts.records += records;
+        self.counts.lethal += lethal;
+        self.counts.accused += accused;
+        self.counts.condemned += condemned;
     }
 }
 

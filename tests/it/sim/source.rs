@@ -49,6 +49,10 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
             headers.push(Header { name: HeaderName::from_static(name), value: Some(Bytes::from(value)) });
         }
     }
+    if let Some(name) = plan.policy.due.clone().filter(|_| random.chance(30)) {
+        let due = timestamp.plus(random.millis(0, 90_000));
+        headers.push(Header { name, value: Some(Bytes::from(due.to_string())) });
+    }
     let now = timestamp;
     // Whoever writes the source may stamp it as they like.
     let timestamp = match random.below(20) {
@@ -73,6 +77,14 @@ pub(crate) fn outputs_of(seed: u64, source: Root) -> usize {
         1 => 2,
         _ => 1,
     }
+}
+
+/// Whether the process dies when a record is executed. None of a siege does.
+pub(crate) fn is_lethal(plan: &Plan, source: Root) -> bool {
+    plan.is_limited()
+        && plan.seed.is_multiple_of(2)
+        && source.offset < plan.records as i64
+        && temper(plan.seed, source, 9).is_multiple_of(50)
 }
 
 pub(crate) fn temper(seed: u64, source: Root, salt: u64) -> u64 {
@@ -141,7 +153,7 @@ fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
     Outcome::Failed(Failure { cause, detail: String::new(), retry_after })
 }
 
-fn done(seed: u64, source: Root, delivery: &Delivery) -> Outcome {
+pub(crate) fn done(seed: u64, source: Root, delivery: &Delivery) -> Outcome {
     let outputs = (0..outputs_of(seed, source))
         .map(|index| Output {
             to: OutputName::Main,

@@ -16,12 +16,14 @@ use super::cluster::group::{MemberId, Shuffle};
 use super::cluster::log::Isolation;
 use super::cluster::transactions::{Ending, ProducerEpoch, Serial, TransactionalId};
 use super::cluster::{Cluster, Place};
+use super::dependency::Dependency;
 use super::holding::Counters;
 use super::machine::describe;
 use super::plan::{Fault, Identities, Micro, Plan};
 use super::planted::Bug;
 use super::random::{Random, mix};
 use super::reached::{Reached, Situation};
+use super::run::Counts;
 use super::slot::{Doubt, Slot};
 use super::source::{self, Mood};
 use super::trace::Trace;
@@ -83,16 +85,6 @@ pub(crate) enum Behind {
     Records,
 }
 
-/// Numbers of one run.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Counts {
-    pub(crate) faults: u64,
-    pub(crate) commits: u64,
-    pub(crate) aborts: u64,
-    pub(crate) handled: u64,
-    pub(crate) records: u64,
-}
-
 /// Whether anything still goes wrong.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Faults {
@@ -111,6 +103,7 @@ pub(crate) struct World {
     pub(crate) cluster: Cluster,
     pub(crate) slots: Vec<Slot>,
     pub(crate) checker: Checker,
+    pub(crate) dependency: Dependency,
     pub(crate) trace: Trace,
     pub(crate) counts: Counts,
     pub(crate) reached: Reached,
@@ -144,6 +137,7 @@ impl World {
             cluster: Cluster::new(plan.partitions, tiers),
             slots: (0..plan.workers).map(Slot::new).collect(),
             checker: Checker::new(&plan),
+            dependency: Dependency::default(),
             trace: Trace::new(lines),
             counts: Counts::default(),
             reached: Reached::new(),
@@ -380,7 +374,7 @@ impl World {
             }
             Action::FindEnd { partition, epoch, lane } => self.find_end(slot, partition, epoch, lane),
             Action::Sweep(_) => unreachable!("no order here forgets keys"),
-            Action::Verify(_) => unreachable!("no handler here verifies"),
+            Action::Verify(delivery) => self.verify(slot, &delivery),
             Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, *delivery),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redrive::core::envelope::DeliveryId;
 use redrive::core::event::Delivery;
 use redrive::core::invariant::{Breach, InvariantId};
-use redrive::core::outcome::Outcome;
+use redrive::core::outcome::{Finding, Outcome};
 use redrive::core::position::{Epoch, Lane};
 
 use super::super::cluster::group::Process;
@@ -22,7 +22,7 @@ use super::{Author, Checker, Holding, broken};
 pub(super) type CallKey = (Process, i32, Lane, i64, Epoch);
 
 /// All executions of one delivery.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default)]
 pub(super) struct Call {
     executions: u32,
     pub(super) is_running: bool,
@@ -37,6 +37,8 @@ pub(super) enum Answer {
     Failed,
     /// With a time before which it is of no use.
     FailedUntil,
+    /// Asked, it said that it is not decided yet.
+    Pending,
 }
 
 fn key_of(process: Process, id: DeliveryId) -> CallKey {
@@ -54,6 +56,7 @@ impl Checker {
         let id = delivery.id;
         let process = slot.process();
         let holding = (process, id.partition.0, id.epoch);
+        self.calling.insert(holding);
         let origin = &delivery.envelope.origin;
         let root = Root::new(origin.topic.as_str(), origin.partition.0.into(), origin.offset.0);
         let found = match (id.lane, root) {
@@ -140,12 +143,18 @@ impl Checker {
             let detail = format!("{id:?} is handled again after its transaction was formed");
             return broken(InvariantId::R6, detail);
         }
-        let call = self.calls.entry(key_of(process, id)).or_insert_with(|| Call {
-            executions: 0,
-            is_running: false,
-            answer: None,
-            key: self.policy.order.key_of(&delivery.envelope).map(<[u8]>::to_vec),
-        });
+        let call = self.calls.entry(key_of(process, id)).or_default();
+        call.key = self.policy.order.key_of(&delivery.envelope).map(<[u8]>::to_vec);
+        // What fails behind a flood does not count.
+        if self.policy.limits.flood.is_some()
+            && call.answer == Some(Answer::Failed)
+            && delivery.execution == call.executions
+        {
+            call.executions -= 1;
+            self.last_started.retain(|(of, lane, _), (offset, _)| {
+                (*of, *lane, *offset) != (holding, id.lane, id.offset.0)
+            });
+        }
         // Where versions are counted, one that was handled is handled again behind another record of the version before it, whose
         // first one is dead: its output was refused.
         let again = call.answer == Some(Answer::Done) && delivery.execution == 1 && !call.is_running;
@@ -195,6 +204,20 @@ impl Checker {
                 Outcome::Failed(_) => Answer::Failed,
             });
         }
+    }
+
+    pub(crate) fn verified(&mut self, process: Process, delivery: &Delivery, root: Root, finding: &Finding) {
+        let id = delivery.id;
+        if id.lane == Lane::Held {
+            self.holds.calls.insert((process, id.partition.0, id.epoch, root), key_of(process, id));
+        }
+        let answer = match finding {
+            Finding::Applied(_) => Answer::Done,
+            Finding::NotApplied => return,
+            Finding::Pending => Answer::Pending,
+            Finding::NoAnswer(_) => Answer::Failed,
+        };
+        self.calls.entry(key_of(process, id)).or_default().answer = Some(answer);
     }
 
     pub(crate) fn handler_ends(&mut self, process: Process, id: DeliveryId) {

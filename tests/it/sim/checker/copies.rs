@@ -96,9 +96,12 @@ impl Checker {
             lineage::text(headers, "redrive-gap-due").or(lineage::text(headers, "redrive-case")).is_some();
         let taken_back = self.policy.order.gap_timeout().is_some() && is_deferred && attempt == before;
         let answer = consumed.answer.filter(|answer| !(taken_back && *answer == Answer::Done));
-        let expected = before + i64::from(answer.is_some());
+        let expected = before + i64::from(answer.is_some_and(|answer| answer != Answer::Pending));
+        // Behind an open breaker a record keeps its rung; one that ends at the gate may not have been executed.
+        let is_spared = self.policy.limits.breaker.is_some() && before > 0
+            || matches!(lineage::text(headers, "redrive-reason"), Some("expired" | "lethal"));
         let most = i64::from(self.policy.ladder.most_attempts());
-        if attempt != expected || attempt > most {
+        if attempt != expected && !(is_spared && attempt == before) || attempt > most {
             let detail =
                 format!("{source:?} counts {attempt} attempts after {before} and {answer:?}, most {most}");
             return broken(InvariantId::R4, detail);
@@ -120,7 +123,15 @@ impl Checker {
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
         self.tells_why(source, answer, place, headers)?;
-        if self.is_put_aside(answer, copy) {
+        let asked = self.policy.due.as_ref().and_then(|name| lineage::number(headers, name.as_str()));
+        let scheduled = asked.filter(|_| answer.is_none() && attempt == 0);
+        if scheduled.is_some()
+            && consumed.place.topic == Topic::Source
+            && lineage::number(headers, "redrive-due") < scheduled
+        {
+            return broken(InvariantId::R3, format!("{source:?} is due before {scheduled:?}"));
+        }
+        if scheduled.is_some() || self.is_put_aside(answer, copy) {
             let due = lineage::number(headers, "redrive-due").unwrap_or_default();
             self.due_skews.insert((place, offset), skew);
             self.put_aside(source, by.now);
@@ -149,7 +160,7 @@ impl Checker {
             (Some(Answer::Done), _) => {
                 return broken(InvariantId::R1, format!("{source:?} was handled and is retried"));
             }
-            (Some(Answer::Failed | Answer::FailedUntil), _) => {
+            (Some(Answer::Failed | Answer::FailedUntil | Answer::Pending), _) => {
                 self.holds.aside.remove(&source);
                 skew
             }
@@ -199,9 +210,23 @@ impl Checker {
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
         let reason = lineage::text(headers, "redrive-reason");
-        let most = i64::from(by.policy.ladder.most_attempts());
+        let mut most = i64::from(by.policy.ladder.most_attempts());
+        if answer == Some(Answer::FailedUntil) && !by.policy.failure.rules.is_empty() {
+            most = 1 + i64::from(by.policy.ladder.last_tier_repeats);
+        }
+        let is_spent = lineage::number(headers, "redrive-executions")
+            >= Some(most * i64::from(by.policy.in_place.executions));
+        if reason == Some("lethal") && self.suspects.get(&source).is_none_or(|marks| marks.len() < 2) {
+            return broken(
+                InvariantId::R14,
+                format!("{source:?} is lethal after {:?}", self.suspects.get(&source)),
+            );
+        }
         self.tells_why(source, answer, place, headers)?;
-        if reason == Some("exhausted") && attempt < most {
+        if reason == Some("exhausted")
+            && attempt < most
+            && !(by.policy.verifies() && answer.is_none() && is_spent)
+        {
             let detail = format!("{source:?} is exhausted after {attempt} attempts of {most}");
             return broken(InvariantId::R4, detail);
         }

@@ -214,6 +214,9 @@ impl Checker {
         }
         let outputs = cluster.written(serial, Topic::Output).filter_map(|(.., stored)| stored.origin);
         for root in outputs.filter(|root| root.place.topic == Topic::Source) {
+            if self.is_scheduled(cluster, root) {
+                continue;
+            }
             let Some(original) = cluster.log(root.place).at(root.offset) else { continue };
             let Some(key) = order_key(&self.policy.order, &original.record) else { continue };
             let last = self.holds.emitted.insert((root.place.partition, key), root);
@@ -222,6 +225,14 @@ impl Checker {
             }
         }
         Ok(())
+    }
+
+    /// Whether a record says when it is due: it takes its place among those of its key then.
+    fn is_scheduled(&self, cluster: &Cluster, root: Root) -> bool {
+        let (original, due) = (cluster.log(root.place).at(root.offset), self.policy.due.as_ref());
+        original
+            .zip(due)
+            .is_some_and(|(original, due)| lineage::text(&original.record.headers, due.as_str()).is_some())
     }
 
     /// R1 of a dead letter that follows another: there is one before it.
@@ -233,7 +244,9 @@ impl Checker {
         let own = key(follower);
         self.tales.iter().any(|(root, tale)| {
             *root != follower
-                && (root.place != follower.place || root.offset < follower.offset)
+                && (root.place != follower.place
+                    || root.offset < follower.offset
+                    || self.is_scheduled(cluster, follower))
                 && root.place.partition == follower.place.partition
                 && tale.state == State::Dead
                 && key(*root) == own

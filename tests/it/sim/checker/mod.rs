@@ -17,6 +17,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use redrive::core::custody::Custody;
 use redrive::core::event::Transaction;
 use redrive::core::guard::Version;
 use redrive::core::invariant::{Breach, InvariantId};
@@ -105,6 +106,12 @@ pub(crate) struct Checker {
     /// What is applied of each key.
     versions: Versions,
     holds: Holds,
+    /// Owners that have executed a record.
+    calling: BTreeSet<Holding>,
+    /// The marks with a suspect that each owner has formed.
+    named: BTreeSet<(Holding, String)>,
+    /// Those that an owner has left behind.
+    suspects: BTreeMap<Root, BTreeSet<String>>,
     /// The most that two clocks can differ, in milliseconds.
     widest_skew: i64,
 }
@@ -132,6 +139,9 @@ impl Checker {
             due_skews: BTreeMap::new(),
             refusals: BTreeMap::new(),
             versions: Versions::default(),
+            named: BTreeSet::new(),
+            suspects: BTreeMap::new(),
+            calling: BTreeSet::new(),
             holds: Holds::default(),
             widest_skew: plan.clock_jumps().map(i64::abs).sum(),
         }
@@ -185,7 +195,15 @@ impl Checker {
             }
             let source = cluster.committed(Place::lane(Lane::Source, task.partition.0));
             let mark = source.and_then(|known| known.metadata.parse::<CommitMark>().ok());
-            changes |= mark.is_some_and(|mark| mark.going != task.mark.going);
+            changes |=
+                mark.is_some_and(|mark| (mark.going, mark.custody) != (task.mark.going, task.mark.custody));
+            // An owner commits before its first call, even what the one before it has; and a mark may still be on its way.
+            changes |= task.mark.custody != Custody::default() && !self.calling.contains(&holding);
+            changes |= self.policy.failure.crash_limit.is_some()
+                && cluster.has_pending_offsets(Place::lane(Lane::Source, task.partition.0));
+            // With `verify`, again before a call that comes long after the last commit.
+            changes |= task.mark.custody.doubt > 0;
+            self.named.extend(task.mark.custody.suspect.map(|_| (holding, task.mark.to_string())));
             for (lane, offset) in &task.offsets {
                 let formed = self.formed.entry((holding, *lane)).or_insert(0);
                 *formed = offset.0.max(*formed);
@@ -216,6 +234,19 @@ impl Checker {
             self.recommitted.insert(task.partition.0, now);
         }
         Ok(())
+    }
+
+    pub(crate) fn has_formed(&self, holding: Holding, mark: &CommitMark) -> bool {
+        mark.custody.suspect.is_some() && self.named.contains(&(holding, mark.to_string()))
+    }
+
+    pub(crate) fn left_as_suspect(&mut self, root: Root, mark: &CommitMark) {
+        self.suspects.entry(root).or_default().insert(mark.to_string());
+    }
+
+    /// How often each record was left behind as a suspect.
+    pub(crate) fn suspects(&self) -> impl Iterator<Item = (Root, usize)> {
+        self.suspects.iter().map(|(root, marks)| (*root, marks.len()))
     }
 
     /// The lanes of a task are read from now on.

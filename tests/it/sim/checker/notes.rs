@@ -18,6 +18,7 @@ impl Checker {
                 matches!(
                     entry,
                     StateEntry::Applied { .. }
+                        | StateEntry::Pause(_)
                         | StateEntry::Held { .. }
                         | StateEntry::Blockers { .. }
                         | StateEntry::Clock(Some(_))

@@ -14,6 +14,7 @@ use bytes::Bytes;
 use redrive::core::event::{
     Action, Delivery, Event, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
+use redrive::core::floor::Floor;
 use redrive::core::policy::Policy;
 use redrive::core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive::core::processor::Processor;
@@ -99,6 +100,10 @@ impl Machine {
             return;
         }
         self.processor.handle(event, now);
+        // The only worker of its process.
+        if self.processor.stance().wants {
+            self.processor.handle(Event::Floor(Floor::Ours), now);
+        }
     }
 
     pub(crate) fn poll_action(&mut self) -> Option<Action> {
