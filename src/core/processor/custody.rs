@@ -78,7 +78,7 @@ impl Processor {
 
     /// Whether the mark of a task is to be committed even if nothing else is.
     pub(super) fn owes_a_mark(&self, task: &Task) -> bool {
-        let claims = task.tenure.claim == Claim::Wanted && task.executes();
+        let claims = task.tenure.claim == Claim::Wanted && task.executes() && self.must_claim(task);
         task.notes.begun && (claims || self.custody_after(task, &[]) != task.tenure.committed)
     }
 
@@ -116,11 +116,17 @@ impl Processor {
     /// With `verify` a claim lasts for a part of the session only: a worker that was frozen, or has lost its brokers, would
     /// execute what the next owner has applied meanwhile.
     fn needs_claim(&self, task: &Task, now: Now) -> bool {
-        let (tenure, verifies) = (&task.tenure, self.policy.verifies());
-        match tenure.claim {
-            Claim::None | Claim::Wanted => verifies || tenure.standing != Standing::Clear,
-            Claim::Made => verifies && now.mono.since(tenure.confirmed) > self.policy.flow.revoke,
+        match task.tenure.claim {
+            Claim::None | Claim::Wanted => self.must_claim(task),
+            Claim::Made => {
+                self.policy.verifies() && now.mono.since(task.tenure.confirmed) > self.policy.flow.revoke
+            }
         }
+    }
+
+    /// Whether the next owner would have to know that this one has called.
+    fn must_claim(&self, task: &Task) -> bool {
+        self.policy.verifies() || task.tenure.standing != Standing::Clear
     }
 }
 
