@@ -120,15 +120,10 @@ fn scene(point: FailPoint) -> Scene {
             let add = |draft: Draft| draft.tiers(&[TIER]).workers("transaction-timeout", timeout);
             Scene::on(&Proxy::shared().kafka, add)
         }
-        (
-            Scenario::Working
-            | Scenario::TakingOver
-            | Scenario::Joined
-            | Scenario::Expelled
-            | Scenario::Ending
-            | Scenario::Refused,
-            _,
-        ) => Scene::set(TIER),
+        (Scenario::Working | Scenario::TakingOver, _) => {
+            Scene::with(|draft| draft.uncounted().tiers(&[TIER]))
+        }
+        (Scenario::Joined | Scenario::Expelled | Scenario::Ending | Scenario::Refused, _) => Scene::set(TIER),
     }
 }
 

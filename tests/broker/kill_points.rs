@@ -52,8 +52,7 @@ fn killed_while_a_transaction_is_open_whose_records_nobody_reads() {
                 return false;
             }
             process.freeze();
-            // What it had sent before has arrived by then.
-            let open = (0..20).all(|_| outputs.is_open());
+            let open = outputs.stays_open();
             if !open {
                 process.thaw();
             }

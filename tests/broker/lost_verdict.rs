@@ -18,7 +18,7 @@ const LOAD: usize = 400;
 /// A pipeline whose clients reach the broker through the proxy. A commit is in doubt after twice the timeout.
 fn scene() -> (&'static Proxy, Scene) {
     let proxy = Proxy::shared();
-    let add = |draft: Draft| draft.tiers(&["300ms"]).workers("transaction-timeout", "\"2s\"");
+    let add = |draft: Draft| draft.uncounted().tiers(&["300ms"]).workers("transaction-timeout", "\"2s\"");
     (proxy, Scene::on(&proxy.kafka, add))
 }
 

@@ -73,7 +73,7 @@ fn killed_and_started(kind: impl FnOnce(Draft) -> Draft) -> (f64, f64) {
             return false;
         }
         process.freeze();
-        let open = (0..20).all(|_| outputs.is_open());
+        let open = outputs.stays_open();
         if !open {
             process.thaw();
         }

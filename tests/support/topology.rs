@@ -94,6 +94,11 @@ impl Draft {
         self
     }
 
+    /// No transaction counts a start: for tests that find one with records by its number.
+    pub(crate) fn uncounted(self) -> Self {
+        self.retry("crash-limit", "\"off\"")
+    }
+
     /// A further key of the pipeline itself, with its value as TOML.
     pub(crate) fn key(mut self, key: &str, value: &str) -> Self {
         self.keys.push(format!("{key} = {value}\n"));

@@ -31,6 +31,14 @@ impl Watermarks {
         })
     }
 
+    /// Whether that is so for a second: a commit that a frozen process had sent has arrived by then.
+    pub(crate) fn stays_open(&self) -> bool {
+        (0..10).all(|_| {
+            std::thread::sleep(std::time::Duration::from_millis(100));
+            self.is_open()
+        })
+    }
+
     fn end(&self, client: &BaseConsumer, partition: i32) -> i64 {
         client.fetch_watermarks(&self.topic, partition, PATIENCE).expect("the ends of a partition").1
     }
