@@ -349,13 +349,11 @@ impl Task {
     /// Whether records of a lane may be taken on.
     pub(crate) fn processes(&self, lane: Lane) -> bool {
         let open = self.stale.is_none() && self.pause.is_none() && !self.catches_up || lane == Lane::Control;
+        // What was asked before is read even while it cannot be answered: records wait for that.
+        let unblocked = self.block_of(Part::of(lane)).is_none() || self.catches_up;
         // There is room again once what is held is released, which waits for nothing behind the source.
         let full = lane == Lane::Source && self.is_full();
-        self.executes()
-            && self.winds_down.is_none()
-            && self.block_of(Part::of(lane)).is_none()
-            && open
-            && !full
+        self.executes() && self.winds_down.is_none() && unblocked && open && !full
     }
 
     /// Whether its source is read no further until held records are released.

@@ -61,8 +61,7 @@ impl Processor {
     pub(super) fn catch_up(&mut self, partition: Partition, now: Now) {
         let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.catches_up) else { return };
         let Some(control) = task.lanes.get(Lane::Control.index()) else { return };
-        // Where requests cannot be answered, records go on all the same.
-        if control.has_caught_up(control.settled) || task.mute.is_some() {
+        if control.has_caught_up(control.settled) {
             task.catches_up = false;
             self.set_clock(partition, now);
         }

@@ -21,4 +21,6 @@ pub(super) const SEEDS: &[u64] = &[
     31254,
     // Progress that was settled and never committed cleared the starts before a lethal record, for ever.
     1_000_000_098,
+    // A pause that was queued was passed by while no request could be answered.
+    1_000_000_609,
 ];

@@ -58,6 +58,16 @@ fn two_lethal_records_behind_one_that_waits_in_place_do_not_cover_for_each_other
 }
 
 #[test]
+fn a_fate_that_is_not_committed_is_no_progress() {
+    let mut deployment = mortal(1, |delivery| delivery.id.offset == Offset(41));
+    deployment.run(1_000);
+    deployment.append(P, Lane::Source, Record { unnamed_headers: 1, ..record(0, "") });
+    deployment.send(1);
+    deployment.run(1_000);
+    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["bad-header-name", "lethal"]);
+}
+
+#[test]
 fn progress_of_the_source_does_not_hide_a_lethal_record_in_a_tier() {
     let mut deployment = mortal(1, |_| false);
     deployment.worker.millis = 6_000;

@@ -136,7 +136,8 @@ impl Checker {
         let id = delivery.id;
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
         // One that a guard dropped for an output that was refused may be handled after all.
-        let first = self.policy.order.keeps_state() && !self.calls.contains_key(&key_of(process, id));
+        let first = self.policy.order.keeps_state()
+            && self.calls.get(&key_of(process, id)).is_none_or(|call| call.executions == 0);
         if id.offset.0 < formed && first {
             self.formed.insert((holding, id.lane), id.offset.0);
         } else if id.offset.0 < formed {
