@@ -92,6 +92,8 @@ pub(crate) struct Tenure {
     pub(crate) claim: Claim,
     /// When the last transaction was formed that the group has taken from this owner.
     pub(crate) confirmed: Monotonic,
+    /// The owner before has died with a lethal record once more, so of its verification.
+    pub(crate) asking_kills: bool,
     pub(crate) standing: Standing,
     /// The record that is to be handled alone, or is.
     pub(crate) suspect: Option<Offset>,

@@ -339,10 +339,10 @@ impl LaneState {
         offset < self.inherited_to && self.done.saturating_add(place) < first
     }
 
-    /// Whether a record waits for a call before one that does not.
-    pub(crate) fn has_hole(&self) -> bool {
-        let waits = self.window.iter().skip(self.settled).map(|entry| entry.stage.waiting().is_some());
-        !waits.is_sorted()
+    /// Whether a record that waits for a call, or may come to wait for another in place, stands before one that was called.
+    pub(crate) fn has_hole(&self, policy: &Policy) -> bool {
+        let mut waits = self.window.iter().skip(self.settled).map(|entry| entry.stage.waiting().is_some());
+        waits.any(|waits| waits || policy.in_place.executions > 1) && waits.any(|waits| !waits)
     }
 
     /// Records that count against the window: admitted and not in the open transaction.

@@ -27,8 +27,10 @@ impl Processor {
         }
         let task = self.tasks.get(&id.partition)?;
         // Work that was done is neither lethal nor too old.
-        let pending = task.waiting(id).filter(|pending| !pending.asks_first(&self.policy))?;
+        let pending = task.waiting(id)?;
+        let asks = pending.asks_first(&self.policy);
         if task.tenure.suspect.is_some()
+            && (!asks || task.tenure.asking_kills)
             && task.tenure.inherited.charge == Some(Charge::Lethal(pending.envelope.origin.offset))
         {
             return Some((
@@ -38,7 +40,7 @@ impl Processor {
         }
         // Kafka stamps a record without a time -1.
         let born = pending.envelope.origin_timestamp;
-        let limit = expires_after.filter(|_| born.as_millis() >= 0)?;
+        let limit = expires_after.filter(|_| !asks && born.as_millis() >= 0)?;
         let detail =
             || format!("it is from {}, and `expires-after` is `{}`", born.to_rfc3339(), in_words(limit));
         (now.wall.since(born) > limit).then(|| (Reason::Expired, detail()))

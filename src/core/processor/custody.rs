@@ -36,6 +36,7 @@ impl Processor {
             (inherited.starts, task.tenure.standing) = (left.starts, Standing::Unproven);
             if left.starts >= limit {
                 (inherited.charge, task.tenure.standing) = (left.charge_after(), Standing::OnTrial);
+                task.tenure.asking_kills = left.suspect.is_some() && left.charge == inherited.charge;
                 self.trials.tasks.insert(partition);
                 let Custody { starts, charge, .. } = inherited;
                 self.actions.push_back(Action::Report(Report::Trial { partition, starts, charge }));

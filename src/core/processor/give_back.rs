@@ -63,7 +63,7 @@ impl Processor {
             && task.calls()
             && task.block.is_none()
             && !self.gate.breaker.state().is_open();
-        if !(can && task.lanes.iter().any(LaneState::has_hole)) {
+        if !(can && task.lanes.iter().any(|lane| lane.has_hole(&self.policy))) {
             task.winds_down = None;
             self.give_back_by(partition, until, now);
             self.apportion(now);

@@ -80,6 +80,17 @@ fn a_hand_over_finishes_what_stands_before_a_record_that_was_called() {
 }
 
 #[test]
+fn and_a_record_that_fails_meanwhile_is_repeated_in_place() {
+    let mut deployment = Deployment::new(policy(&[5]), 1);
+    deployment.handler =
+        Box::new(|delivery| Some(if delivery.id.offset == Offset(0) { status(500) } else { done() }));
+    deployment.send(5);
+    deployment.run(0);
+    deployment.restart_in_order();
+    assert_eq!((deployment.to(TIER).len(), deployment.to(Target::Output).len()), (1, 4));
+}
+
+#[test]
 fn it_begins_no_call_in_the_second_half_of_its_time() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
     deployment.takes = 1_000;
@@ -92,7 +103,7 @@ fn it_begins_no_call_in_the_second_half_of_its_time() {
 
 #[test]
 fn a_stop_under_backlog_begins_no_call_and_repeats_none() {
-    let mut deployment = Deployment::new(Policy { concurrency: Some(3), ..policy(&[5]) }, 2);
+    let mut deployment = Deployment::new(Policy { concurrency: Some(3), ..once(policy(&[5])) }, 2);
     deployment.takes = 100;
     deployment.send(50);
     assert_eq!(deployment.run(250).len(), 9);

@@ -123,15 +123,18 @@ fn a_worker_that_was_frozen_calls_only_once_it_has_committed_again() {
 }
 
 #[test]
-fn work_that_was_done_is_not_lethal() {
-    let mut deployment = verifying(1);
-    deployment.policy.failure.crash_limit = Some(1);
-    deployment.send(1);
-    for _ in 0..4 {
-        deployment.run(0);
+fn work_that_was_done_is_not_lethal_unless_asking_for_it_is() {
+    for (deaths, target) in [(3, Target::Output), (4, Target::DeadLetter)] {
+        let mut deployment = verifying(1);
+        deployment.policy.failure.crash_limit = Some(1);
+        deployment.send(1);
         deployment.restart();
+        for _ in 0..deaths {
+            deployment.run(0);
+            deployment.restart();
+        }
+        deployment.findings = [Finding::Applied(done())].into();
+        deployment.run(100);
+        assert_eq!(deployment.to(target).len(), 1);
     }
-    deployment.findings = [Finding::Applied(done())].into();
-    deployment.run(100);
-    assert_eq!(deployment.to(Target::Output).len(), 1);
 }
