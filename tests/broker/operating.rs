@@ -188,7 +188,7 @@ fn a_worker_that_gets_no_new_partition_has_less_of_the_rate_when_the_source_grow
     it.says(&PAUSE, 1, "obeyed by 2 of 3 tasks\ntask 2  not asked: ");
     draft.apply(Kafka::shared());
     it.rates_are(&[20.0, 40.0]);
-    it.says(&["status"], 0, "PAUSED: only partly, 2 of 3 tasks");
+    it.says(&["status"], 1, "PAUSED: only partly, 2 of 3 tasks");
 }
 
 #[test]
