@@ -74,6 +74,11 @@ impl Processor {
             }
             Decision::Returns(place) => {
                 guarded.held.unrelease(key, place);
+                // Its entry does not say that it may have been executed since: the mark does.
+                if policy.verifies() && pending.envelope.life.in_doubt {
+                    let before = &mut task.tenure.inherited.doubt_held;
+                    *before = (*before).max(Some(pending.envelope.origin.offset.next()));
+                }
                 if let Some(timeout) = policy.order.gap_timeout()
                     && guarded.held.gaps.is_over((key, place))
                 {

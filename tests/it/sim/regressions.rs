@@ -23,4 +23,6 @@ pub(super) const SEEDS: &[u64] = &[
     1_000_000_098,
     // A pause that was queued was passed by while no request could be answered.
     1_000_000_609,
+    // A record that was executed and held again was not verified at its next release.
+    1_000_004_636,
 ];
