@@ -42,6 +42,7 @@ impl World {
         if self.plan.is_limited() {
             self.taken_over(slot, (partition, epoch), &places, &mut found);
         }
+        self.checker.restored.insert((self.slots[slot].process(), partition, epoch), self.now);
         let partition = Partition(partition);
         let wait = self.latency();
         let event = Event::Restored { partition, epoch, found: Box::new(found) };

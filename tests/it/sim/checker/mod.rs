@@ -91,6 +91,8 @@ pub(crate) struct Checker {
     noted: BTreeMap<Place, LanePosition>,
     /// When a task's offsets were last committed without any change.
     recommitted: BTreeMap<i32, Duration>,
+    /// When a task was restored: its offsets are committed again by the time since then.
+    pub(crate) restored: BTreeMap<Holding, Duration>,
     /// When the lanes of a task were opened.
     opened: BTreeMap<Holding, Duration>,
     calls: BTreeMap<CallKey, Call>,
@@ -130,6 +132,7 @@ impl Checker {
             committed: BTreeMap::new(),
             noted: BTreeMap::new(),
             recommitted: BTreeMap::new(),
+            restored: BTreeMap::new(),
             opened: BTreeMap::new(),
             calls: BTreeMap::new(),
             running_keys: BTreeSet::new(),
@@ -225,6 +228,7 @@ impl Checker {
             if self.opened.iter().any(|((_, of, _), at)| *of == task.partition.0 && *at > first) {
                 return Ok(());
             }
+            let first = self.restored[&holding];
             let last = self.recommitted.get(&task.partition.0).copied();
             if now < last.map_or(first, |last: Duration| last.max(first)) + self.policy.flow.recommit / 2 {
                 let detail =
