@@ -366,9 +366,9 @@ impl Task {
         // Each try of a transaction that is aborted would make room for another window.
         let is_known =
             |state: &LaneState| policy.most_in_doubt().is_none_or(|most| state.window.len() < most);
-        // A lethal record behind one that is not settled could not be committed before the next one ends the process.
+        // A lethal record must be committed before the next one ends the process: the mark names only one.
         let is_next = |state: &LaneState| {
-            self.tenure.standing != Standing::OnTrial || state.settled == state.window.len()
+            self.tenure.standing != Standing::OnTrial || lane == Lane::Control || state.window.is_empty()
         };
         self.lanes
             .get(lane.index())

@@ -82,9 +82,11 @@ impl Processor {
         {
             (self.gate.opens_at, next) = (Some(until), None);
         }
-        self.trials.wants_floor = next.is_some() || marked().next().is_some();
+        let is_unmarked = marked().next().is_none();
+        self.trials.wants_floor = next.is_some() || !is_unmarked;
+        // Task after task: taking turns, kills at a fixed time after each start would hit the same suspect again.
         if let Some((partition, suspect)) =
-            next.filter(|_| self.trials.floor == Floor::Ours && self.running == 0)
+            next.filter(|_| is_unmarked && self.trials.floor == Floor::Ours && self.running == 0)
         {
             self.tasks.entry(partition).and_modify(|task| task.tenure.suspect = Some(suspect));
             self.touched.insert(partition);

@@ -25,4 +25,6 @@ pub(super) const SEEDS: &[u64] = &[
     1_000_000_609,
     // A record that was executed and held again was not verified at its next release.
     1_000_004_636,
+    // The dead letter of a lethal record was refused once, and the next record ended the process before the second try.
+    1_000_007_842,
 ];
