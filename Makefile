@@ -4,14 +4,16 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test verify soak bench clean
+.PHONY: help setup demo test verify soak bench bench-quick clean
 
 cargo_demo = cargo build --locked --features broker-tests --bin redrive --example demo
-cargo_bench = cargo build --locked --features broker-tests --bin redrive --example demo --example bench
+bench_target = $${CARGO_TARGET_DIR:-target}/bench
+cargo_bench = cargo build --locked --features broker-tests --bin redrive --example bench --release --target-dir $(bench_target)
+run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/examples/bench
 cargo_soak = cargo build --locked --features broker-tests --bin redrive --example soak
 
 help: ## this list
-	@sed -n 's/^\([a-z]*\):.*## /\1\t/p' Makefile | while IFS=$$'\t' read -r name text; do printf 'make %-8s %s\n' "$$name" "$$text"; done
+	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | while IFS=$$'\t' read -r name text; do printf 'make %-12s %s\n' "$$name" "$$text"; done
 
 setup: ## check what the build needs; install it where that may be done
 	@scripts/setup kafka
@@ -31,10 +33,13 @@ soak: setup ## the simulation with 34,000 seeds, the broker tests at full size, 
 	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
 	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
 
-bench: setup ## records per second through an HTTP handler that never fails; what a guard costs, and a restore; optimised build
-	$(cargo_bench) --release --target-dir $${CARGO_TARGET_DIR:-target}/bench
-	REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" cargo run --quiet --locked --release --target-dir $${CARGO_TARGET_DIR:-target}/bench --features broker-tests --example demo -- --calm --records 200000 $(DEMO)
-	REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $${CARGO_TARGET_DIR:-target}/bench/release/examples/bench $(BENCH)
+bench: setup ## redrive beside bare loops of the same clients, and at scale; BENCH=--help tells what can be chosen
+	@$(cargo_bench)
+	@$(run_bench) $(BENCH)
+
+bench-quick: setup ## the five workloads of that, once and with fewer records
+	@$(cargo_bench)
+	@$(run_bench) w1 w2 w3 w4 w5 --records 300000 --rounds 1 $(BENCH)
 
 clean: ## remove what was built; Kafka's fetched jars stay in the user's cache
 	cargo clean

@@ -1,15 +1,20 @@
-//! What a guard costs: records per second with and without it and beside a bare loop, and how long its keys take to be
-//! restored.
+//! redrive beside what bounds it: bare loops of the same clients, on the same broker, in one run.
 //!
-//! `make bench` runs it. It starts a Kafka of its own, unless it is told of one. A comparison is made of runs that alternate
-//! on the same brokers, so that what the machine does meanwhile strikes all of them.
+//! `make bench` and `make bench-quick` run it; docs/performance.md says what is measured, and how. It starts a Kafka of its
+//! own, unless it is told of one. A wrong result fails the run; a goal that is missed is told and does not.
 
 mod bare;
+mod check;
+mod endpoint;
+mod latency;
+mod lateness;
 mod load;
-mod rates;
+mod process;
+mod report;
 mod restore;
+mod scale;
 mod stage;
-mod worker;
+mod throughput;
 
 #[allow(dead_code, reason = "a benchmark keeps nothing")]
 #[path = "../demo/broker.rs"]
@@ -17,42 +22,83 @@ mod broker;
 #[allow(dead_code, reason = "a benchmark reads what is committed only")]
 #[path = "../support/found.rs"]
 mod found;
+#[allow(dead_code, clippy::expect_used, reason = "a benchmark asks for metrics only")]
+#[path = "../support/probe.rs"]
+mod probe;
 
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use clap::Parser;
+use clap::{Parser, ValueEnum};
 
 use crate::broker::Broker;
-use crate::load::Load;
+use crate::report::Table;
 use crate::stage::Stage;
 
-/// What a guard costs, and how long its keys take to be restored.
+/// redrive beside bare loops of the same clients.
 #[derive(Parser, Debug)]
+#[command(args_override_self = true)]
 struct Options {
-    /// How many records, each with a key of its own.
-    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(100..=20_000_000))]
+    /// What is measured; everything where nothing is named.
+    parts: Vec<Part>,
+    /// Records of W1. Other loads are parts of it, and timed runs are shorter with fewer.
+    #[arg(long, default_value_t = 1_000_000, value_parser = clap::value_parser!(u32).range(1_000..=20_000_000))]
     records: u32,
-    /// Partitions of every topic.
-    #[arg(long, default_value_t = 4, value_parser = clap::value_parser!(i32).range(1..=1_000))]
-    partitions: i32,
-    /// How often each of the three is run.
-    #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u32).range(1..=100))]
+    /// How often each is run; figures are medians.
+    #[arg(long, default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100))]
     rounds: u32,
-    /// How many partitions without any state are taken over; 0: that is left out.
-    #[arg(long, default_value_t = 60, value_parser = clap::value_parser!(i32).range(0..=1_000))]
-    empty_partitions: i32,
-    /// Records of a task that may be in flight, and so in a transaction. Ten times what a topology has that says nothing: there
-    /// the time of a commit counts, and a guard costs nearly nothing.
-    #[arg(long, default_value_t = 2_500, value_parser = clap::value_parser!(u32).range(1..=100_000))]
-    window: u32,
+    /// The form of what goes to stdout.
+    #[arg(long, default_value = "text")]
+    output: Output,
     /// `host:port` of brokers that run already.
     #[arg(long)]
     bootstrap: Option<String>,
+    /// Another redrive than the one that was built with this program.
+    #[arg(long)]
+    redrive: Option<PathBuf>,
+    /// Be this bare loop.
+    #[arg(long, hide = true)]
+    bare: Option<String>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Part {
+    /// None fails.
+    W1,
+    /// A tenth fail their first attempt.
+    W2,
+    /// All fail their first attempt.
+    W3,
+    /// An HTTP handler.
+    W4,
+    /// Latency at 1,000 records per second.
+    W5,
+    /// How late waiting records are handled.
+    Lateness,
+    /// What `guard = "latest"` costs.
+    Guard,
+    /// How long its keys take to be restored.
+    Restore,
+    /// Scale: 60 and 600 partitions.
+    Partitions,
+    /// Scale: 2 and 4 workers.
+    Workers,
+    /// Scale: few and many waiting records.
+    Waiting,
+    /// Scale: 3 and 16 tiers.
+    Tiers,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum Output {
+    Text,
+    Json,
 }
 
 fn main() -> ExitCode {
-    match run(&Options::parse()) {
+    let options = Options::parse();
+    match options.bare.as_deref().map_or_else(|| run(&options), bare::run) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error:#}");
@@ -71,14 +117,33 @@ fn run(options: &Options) -> Result<()> {
             &broker.bootstrap
         }
     };
-    let stage = Stage::new(bootstrap, folder.path())?;
-    let load = Load { records: options.records, partitions: options.partitions };
-    let source = stage.topic("source", load.partitions)?;
-    load.send(bootstrap, &source)?;
-    let guarded = rates::compare(&stage, &source, load, options)?;
-    restore::of_keys(&stage, &guarded, load)?;
-    if options.empty_partitions > 0 {
-        restore::of_nothing(&stage, options.empty_partitions)?;
+    let stage = Stage::new(bootstrap, folder.path(), options)?;
+    let parts = if options.parts.is_empty() { Part::value_variants() } else { &options.parts };
+    let mut tables = Vec::new();
+    let mut tell = |table: Table| match options.output {
+        Output::Text => println!("{table}"),
+        Output::Json => tables.push(table.to_json()),
+    };
+    let mut axes = Vec::new();
+    for part in parts {
+        match part {
+            Part::W1 => tell(throughput::none_fails(&stage)?),
+            Part::W2 => tell(throughput::retried(&stage, "W2: a tenth fail once", load::TENTH)?),
+            Part::W3 => tell(throughput::retried(&stage, "W3: all fail once", load::ALL)?),
+            Part::W4 => tell(throughput::over_http(&stage)?),
+            Part::W5 => tell(latency::at_rest(&stage)?),
+            Part::Lateness => tell(lateness::of_waiting(&stage)?),
+            Part::Guard => tell(throughput::guarded(&stage)?),
+            Part::Restore => tell(restore::of_keys(&stage)?),
+            Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => axes.push(*part),
+        }
+    }
+    if !axes.is_empty() {
+        tell(scale::along(&stage, &axes)?);
+    }
+    if options.output == Output::Json {
+        let Options { records, rounds, .. } = options;
+        println!("{:#}", serde_json::json!({ "records": records, "rounds": rounds, "tables": tables }));
     }
     Ok(())
 }

@@ -1,4 +1,4 @@
-//! Topics, topologies and what a group has committed.
+//! The brokers, with topics and topologies that last as long as one measurement.
 
 use std::cell::Cell;
 use std::path::{Path, PathBuf};
@@ -6,183 +6,216 @@ use std::process::Command;
 use std::time::Duration;
 
 use anyhow::{Context, Result, anyhow, ensure};
-use rdkafka::TopicPartitionList;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
-use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::{Offset, TopicPartitionList};
 use tokio::runtime::Runtime;
 
-use crate::found;
-use crate::load::VERSION;
-use crate::worker::now;
+use crate::load::{self, Guard, VERSION};
+use crate::probe::Probes;
+use crate::process::{Process, now};
+use crate::{Options, found};
 
-/// Nothing here takes longer.
-const PATIENCE: Duration = Duration::from_secs(60);
+/// Nothing here stands still for so long.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(120);
 
-/// Whether a pipeline has a guard.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Guard {
-    Latest,
-    Without,
-}
+/// Of every topic, but where that is what varies.
+pub(crate) const PARTITIONS: i32 = 6;
 
-/// The brokers, and a folder for what is written to files.
+/// Why records fail.
+pub(crate) const REASON: &str = "flaky";
+
+/// The brokers, the sizes, and a folder for what is written to files.
 pub(crate) struct Stage {
     pub(crate) bootstrap: String,
-    folder: PathBuf,
-    runtime: Runtime,
+    pub(crate) records: u32,
+    pub(crate) rounds: u32,
+    pub(crate) folder: PathBuf,
+    pub(crate) runtime: Runtime,
+    redrive: PathBuf,
+    admin: AdminClient<DefaultClientContext>,
     named: Cell<u32>,
 }
 
-/// A pipeline that passes everything through.
-#[derive(Clone, Debug)]
-pub(crate) struct Pipeline {
+/// A topic with a name of its own. It is deleted when dropped, with all topics that are named after it.
+pub(crate) struct Topic<'a> {
+    stage: &'a Stage,
     pub(crate) name: String,
-    pub(crate) source: String,
-    pub(crate) file: PathBuf,
+    pub(crate) partitions: i32,
 }
 
-impl Pipeline {
-    pub(crate) fn group(&self) -> String {
-        format!("bench.{}", self.name)
+/// What a topology says; everything else is left at its default.
+#[derive(Clone, Debug)]
+pub(crate) struct Shape {
+    /// Of an HTTP handler; else the value is passed through.
+    pub(crate) url: Option<String>,
+    /// Keys that begin like this fail their first attempt.
+    pub(crate) failing: Option<&'static str>,
+    pub(crate) tiers: Vec<String>,
+    pub(crate) guard: Guard,
+    pub(crate) workers: u32,
+}
+
+impl Default for Shape {
+    fn default() -> Self {
+        Self { url: None, failing: None, tiers: vec!["1s".to_owned()], guard: Guard::Without, workers: 1 }
     }
 }
 
 impl Stage {
-    pub(crate) fn new(bootstrap: &str, folder: &Path) -> Result<Self> {
-        let runtime = Runtime::new().context("starting a runtime")?;
-        Ok(Self { bootstrap: bootstrap.to_owned(), folder: folder.to_owned(), runtime, named: Cell::new(0) })
+    pub(crate) fn new(bootstrap: &str, folder: &Path, options: &Options) -> Result<Self> {
+        let own = std::env::current_exe().context("finding this program")?;
+        let beside = own.ancestors().nth(2).unwrap_or(&own).join("redrive");
+        let redrive = options.redrive.clone().unwrap_or(beside);
+        ensure!(redrive.exists(), "`{}` is missing; `make bench` builds it", redrive.display());
+        Ok(Self {
+            bootstrap: bootstrap.to_owned(),
+            records: options.records,
+            rounds: options.rounds,
+            folder: folder.to_owned(),
+            runtime: Runtime::new().context("starting a runtime")?,
+            redrive,
+            admin: found::client(bootstrap).create().context("creating an admin client")?,
+            named: Cell::new(0),
+        })
     }
 
-    /// A name that nothing else has.
-    pub(crate) fn name(&self, what: &str) -> String {
+    /// How many records a run takes that gets 1,000 a second.
+    pub(crate) fn timed_records(&self) -> u32 {
+        (self.records / 125).max(500)
+    }
+
+    pub(crate) fn topic(&self, partitions: i32) -> Result<Topic<'_>> {
         self.named.set(self.named.get() + 1);
-        format!("{what}-{}-{}", std::process::id(), self.named.get())
-    }
-
-    /// Makes a topic with a name of its own.
-    pub(crate) fn topic(&self, what: &str, partitions: i32) -> Result<String> {
-        let name = self.name(what);
-        let admin: AdminClient<DefaultClientContext> =
-            found::client(&self.bootstrap).create().context("creating an admin client")?;
+        let name = format!("bench-{}-{}", std::process::id(), self.named.get());
         let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
-        let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
-        let made = self.runtime.block_on(admin.create_topics([&topic], &options));
+        let made = self.runtime.block_on(self.admin.create_topics([&topic], &patiently()));
         for made in made.context("creating a topic")? {
             made.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
         }
-        // The controller has made it; the broker that others ask learns of it a moment later.
-        let begun = now();
-        let known = || {
-            let found = admin.inner().fetch_metadata(Some(&name), PATIENCE).context("asking for metadata")?;
-            let led = found.topics().iter().flat_map(|topic| topic.partitions()).filter(|p| p.leader() >= 0);
-            Ok::<bool, anyhow::Error>(i32::try_from(led.count()) == Ok(partitions))
-        };
-        while !known()? {
-            ensure!(begun.elapsed() < PATIENCE, "topic `{name}` is not known");
-            std::thread::sleep(Duration::from_millis(20));
-        }
-        Ok(name)
+        self.until_led(&name, partitions)?;
+        Ok(Topic { stage: self, name, partitions })
     }
 
-    /// Makes a pipeline that reads a topic of so many partitions, with its own topics.
-    pub(crate) fn pipeline(
-        &self,
-        source: &str,
-        partitions: i32,
-        guard: Guard,
-        window: u32,
-    ) -> Result<Pipeline> {
-        let name = self.name(match guard {
-            Guard::Latest => "guarded",
-            Guard::Without => "plain",
-        });
-        let output = self.topic(&format!("{name}-out"), partitions)?;
+    /// A topic with so many records.
+    pub(crate) fn source(&self, records: u32, guard: Guard) -> Result<Topic<'_>> {
+        let source = self.topic(PARTITIONS)?;
+        load::prepare(&self.bootstrap, &source.name, records, guard)?.commit()?;
+        Ok(source)
+    }
+
+    /// Writes the topology of a pipeline, whose app is named after its output, and makes its topics.
+    pub(crate) fn declare(&self, source: &Topic<'_>, output: &Topic<'_>, shape: &Shape) -> Result<()> {
+        let Shape { url, failing, tiers, guard, workers } = shape;
+        let handler = match (url, failing) {
+            (Some(url), _) => format!("http.url = {url:?}"),
+            (None, Some(keys)) => {
+                format!("passthrough.fail = [{{ key-prefix = {keys:?}, attempts = 1, reason = {REASON:?} }}]")
+            }
+            (None, None) => "passthrough = {}".to_owned(),
+        };
         let order = match guard {
-            Guard::Latest => format!("guard = \"latest\"\nversion = {{ header = \"{VERSION}\" }}\n"),
+            Guard::Latest => format!("order = {{ guard = \"latest\", version.header = {VERSION:?} }}"),
             Guard::Without => String::new(),
         };
-        let Self { bootstrap, .. } = self;
+        // Workers learn of each other five times a session: they must have their parts before the records come.
+        let session = if *workers > 1 { "workers.session-timeout = \"5s\"" } else { "" };
+        let (bootstrap, source, app) = (&self.bootstrap, &source.name, &output.name);
         let text = format!(
-            r#"app = "bench"
+            r#"app = "{app}"
+kafka.bootstrap = ["{bootstrap}"]
+http.listen = {{ env = "LISTEN" }}
 
-[kafka]
-bootstrap = ["{bootstrap}"]
-
-[http]
-listen = "127.0.0.1:0"
-
-[pipeline.{name}]
+[pipeline.work]
 source = "{source}"
 start = "earliest"
-output = "{output}"
-handler.passthrough = {{}}
-
-[pipeline.{name}.retry]
-tiers = ["1s"]
-deadline = "1h"
-
-[pipeline.{name}.order]
+output = "{app}"
+handler.{handler}
+retry.tiers = {tiers:?}
+topics.replication = 1
+workers.threads = {workers}
+{session}
 {order}
-[pipeline.{name}.workers]
-window = {window}
-
-[pipeline.{name}.topics]
-replication = 1
 "#
         );
-        let file = self.folder.join(format!("{name}.toml"));
-        std::fs::write(&file, text).context("writing a topology")?;
-        let pipeline = Pipeline { name, source: source.to_owned(), file };
-        let applied = redrive()?.args(["topics", "apply", "-f"]).arg(&pipeline.file).output();
-        let applied = applied.context("running redrive")?;
+        std::fs::write(self.folder.join(app), text).context("writing a topology")?;
+        let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
+        let applied = apply.output().context("running redrive")?;
         let told = [applied.stdout, applied.stderr].concat();
         let told = String::from_utf8_lossy(&told);
         ensure!(applied.status.success(), "redrive topics apply failed ({})\n{told}", applied.status);
-        Ok(pipeline)
+        tiers.iter().try_for_each(|delay| self.until_led(&output.tier(delay), output.partitions))
     }
 
-    /// Asks how far a group has come in a topic.
-    pub(crate) fn committed(&self, group: &str, topic: &str, partitions: i32) -> Result<Committed> {
-        let client =
-            found::client(&self.bootstrap).set("group.id", group).create().context("creating a consumer")?;
-        let mut wanted = TopicPartitionList::new();
-        wanted.add_partition_range(topic, 0, partitions - 1);
-        Ok(Committed { client, wanted })
+    /// Starts redrive with the topology that was declared for this output.
+    pub(crate) fn redrive(&self, output: &Topic<'_>) -> Result<Process> {
+        let probes = Probes::somewhere();
+        Process::start(
+            self.command(&["run", "--instance", "0"], output, probes.address()),
+            probes,
+            &self.folder,
+        )
     }
-}
 
-/// How far a group has come in a topic.
-pub(crate) struct Committed {
-    client: BaseConsumer,
-    wanted: TopicPartitionList,
-}
+    fn command(&self, words: &[&str], output: &Topic<'_>, listen: &str) -> Command {
+        let mut command = Command::new(&self.redrive);
+        command.args(words).arg("-f").arg(self.folder.join(&output.name)).env("LISTEN", listen);
+        command
+    }
 
-impl Committed {
-    /// The committed offsets of all partitions together.
-    pub(crate) fn sum(&self) -> Result<i64> {
-        let begun = now();
-        // A coordinator may be on its way.
-        let found = loop {
-            match self.client.committed_offsets(self.wanted.clone(), PATIENCE) {
-                Ok(found) => break found,
-                Err(error) if begun.elapsed() > PATIENCE => {
-                    return Err(error).context("asking for committed offsets");
-                }
-                Err(_) => std::thread::sleep(Duration::from_millis(20)),
-            }
+    /// The controller has made a topic; the broker makes its logs a moment later.
+    fn until_led(&self, topic: &str, partitions: i32) -> Result<()> {
+        let (client, begun) = (self.admin.inner(), now());
+        let answers = |partition| client.fetch_watermarks(topic, partition, Duration::from_secs(1)).is_ok();
+        let is_known = || {
+            let found = client.fetch_metadata(Some(topic), PATIENCE);
+            found.is_ok_and(|found| found.topics().iter().all(|topic| topic.error().is_none()))
         };
-        Ok(found.elements().iter().filter_map(|found| found.offset().to_raw()).map(|at| at.max(0)).sum())
+        while !(is_known() && (0..partitions).all(answers)) {
+            ensure!(begun.elapsed() < PATIENCE, "topic `{topic}` has no leader");
+            std::thread::sleep(Duration::from_millis(20));
+        }
+        Ok(())
     }
 }
 
-/// The redrive that was built beside this program.
-pub(crate) fn redrive() -> Result<Command> {
-    let own = std::env::current_exe().context("finding this program")?;
-    let built =
-        own.ancestors().nth(2).context("this program is not where examples are built")?.join("redrive");
-    ensure!(built.exists(), "`{}` is missing; `make bench` builds it", built.display());
-    let mut command = Command::new(built);
-    command.current_dir(env!("CARGO_MANIFEST_DIR"));
-    Ok(command)
+impl Topic<'_> {
+    /// A tier of the pipeline that has this output.
+    pub(crate) fn tier(&self, delay: &str) -> String {
+        format!("{}.work.retry.{delay}", self.name)
+    }
+
+    /// Its state topic.
+    pub(crate) fn state(&self) -> String {
+        format!("{}.work.state", self.name)
+    }
+
+    /// Deletes all its records.
+    pub(crate) fn clear(&self) -> Result<()> {
+        let mut ends = TopicPartitionList::new();
+        ends.add_partition_range(&self.name, 0, self.partitions - 1);
+        ends.set_all_offsets(Offset::End)?;
+        let Stage { runtime, admin, .. } = self.stage;
+        runtime.block_on(admin.delete_records(&ends, &patiently())).map(drop).context("deleting records")
+    }
+
+    fn delete(&self) -> Result<()> {
+        let Stage { runtime, admin, .. } = self.stage;
+        let all = admin.inner().fetch_metadata(None, PATIENCE)?;
+        let names = all.topics().iter().map(|topic| topic.name());
+        let names: Vec<_> = names.filter(|name| name.split('.').next() == Some(&self.name)).collect();
+        Ok(runtime.block_on(admin.delete_topics(&names, &patiently())).map(drop)?)
+    }
+}
+
+impl Drop for Topic<'_> {
+    fn drop(&mut self) {
+        if let Err(error) = self.delete() {
+            eprintln!("bench: the topics of `{}` are left: {error}", self.name);
+        }
+    }
+}
+
+fn patiently() -> AdminOptions {
+    AdminOptions::new().operation_timeout(Some(PATIENCE))
 }

@@ -1,0 +1,62 @@
+//! What a run has committed is what it should have: each record once, with its value and the same headers whoever wrote it.
+
+use anyhow::{Context, Result, ensure};
+use rdkafka::error::KafkaError;
+use rdkafka::message::{BorrowedMessage, Headers, Message};
+
+use crate::bare::writes::{self, COPY, RESULT};
+use crate::found::{self, Isolation};
+use crate::load::{self, VALUE, VERSION};
+use crate::stage::{PATIENCE, Stage, Topic};
+
+/// Checks the results of so many records; when each was written, by its number.
+pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
+    each_once(stage, &output.name, (records, load::ALL), &RESULT, |record| record.timestamp().to_millis())
+}
+
+/// Checks the copies of the records that failed; the milliseconds from when each was due until its result was written.
+pub(crate) fn copies(stage: &Stage, tier: &str, failing: &str, results: &[Option<i64>]) -> Result<Vec<f64>> {
+    let dues = each_once(stage, tier, (u32::try_from(results.len())?, failing), &COPY, writes::due)?;
+    let late = dues.iter().zip(results).filter_map(|(due, written)| Some((*written)? - (*due)?));
+    late.map(|late| {
+        u32::try_from(late).map(f64::from).with_context(|| format!("a record is `{}` ms early", -late))
+    })
+    .collect()
+}
+
+fn each_once(
+    stage: &Stage,
+    topic: &str,
+    (records, prefix): (u32, &str),
+    headers: &[&str],
+    time: fn(&BorrowedMessage<'_>) -> Option<i64>,
+) -> Result<Vec<Option<i64>>> {
+    let reader = found::reader(&stage.bootstrap, &[topic], Isolation::Committed)?;
+    let mut open = found::partitions(&reader, topic)?;
+    let (mut times, mut count) = (vec![None; usize::try_from(records)?], 0);
+    let wanted = load::beginning_with(prefix, records);
+    // The marker of the last commit may be on its way when the end is first reached.
+    while !open.is_empty() || count < wanted {
+        let polled = reader.poll(PATIENCE / 4);
+        let record =
+            match polled.with_context(|| format!("`{topic}` holds `{count}` of `{wanted}` records"))? {
+                Err(KafkaError::PartitionEOF(ended)) => {
+                    open.retain(|partition| *partition != ended);
+                    continue;
+                }
+                record => record.with_context(|| format!("reading `{topic}`"))?,
+            };
+        let place = || format!("`{topic}/{}/{}`", record.partition(), record.offset());
+        let number = record.key().filter(|key| key.starts_with(prefix.as_bytes())).and_then(load::number);
+        let known = number.and_then(|number| times.get_mut(number));
+        let known = known.with_context(|| format!("{} has a key that does not belong there", place()))?;
+        let time = time(&record).with_context(|| format!("{} has no time", place()))?;
+        ensure!(known.replace(time).is_none(), "{} is a double", place());
+        ensure!(record.payload() == Some(VALUE), "{} has another value", place());
+        let names = record.headers().into_iter().flat_map(Headers::iter).map(|header| header.key);
+        let alike = names.filter(|name| *name != VERSION).eq(headers.iter().copied());
+        ensure!(alike, "{} has other headers than {headers:?}", place());
+        count += 1;
+    }
+    Ok(times)
+}

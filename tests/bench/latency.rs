@@ -1,0 +1,86 @@
+//! W5: from the sending of a record until a reader of what is committed has its result, at 1,000 records a second.
+
+use std::ops::Range;
+use std::thread;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, Result, anyhow};
+use rdkafka::consumer::BaseConsumer;
+use rdkafka::error::KafkaError;
+use rdkafka::message::Message;
+use rdkafka::producer::BaseRecord;
+
+use crate::bare::{Bare, Loop, ONE, TWO};
+use crate::check;
+use crate::found::{self, Isolation};
+use crate::load::{self, Sender, VALUE};
+use crate::process::{EMITTED, now};
+use crate::report::Figure::{P50Ms, P99Ms};
+use crate::report::Wanted::AtMost;
+use crate::report::{Run, Table, percentiles};
+use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
+use crate::throughput::REDRIVE;
+
+/// So many records go first and are not counted: they wait for the process to start.
+const FIRST: u32 = 500;
+
+const APART: Duration = Duration::from_millis(1);
+
+pub(crate) fn at_rest(stage: &Stage) -> Result<Table> {
+    let mut table = Table::new(format!("W5: latency at 1000 records/s, {} records", stage.timed_records()));
+    for _ in 0..stage.rounds {
+        for (name, producers) in [(REDRIVE, None), (ONE, Some(1)), (TWO, Some(2))] {
+            table.add(name, run(stage, producers).context(name)?);
+        }
+    }
+    for bare in [ONE, TWO] {
+        table.ratio(REDRIVE, bare, &[(P50Ms, AtMost(1.5)), (P99Ms, AtMost(2.0))]);
+    }
+    Ok(table)
+}
+
+fn run(stage: &Stage, producers: Option<u32>) -> Result<Run> {
+    let (source, output, shape) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?, Shape::default());
+    stage.declare(&source, &output, &shape)?;
+    let mut process = match producers {
+        Some(producers) => {
+            Bare::Kafka(Loop::like(stage, [&source, &output], &shape, producers)).start(stage)?
+        }
+        None => stage.redrive(&output)?,
+    };
+    let sender = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "0"))?;
+    let reader = found::reader(&stage.bootstrap, &[&output.name], Isolation::Committed)?;
+    let all = FIRST + stage.timed_records();
+    time(&sender, &source.name, &reader, 0..FIRST)?;
+    let first = process.until(EMITTED, FIRST)?;
+    let mut run = percentiles(time(&sender, &source.name, &reader, FIRST..all)?);
+    let last = process.until(EMITTED, all)?;
+    run.extend(process.between(&first, &last)?);
+    process.end()?;
+    check::results(stage, &output, all)?;
+    Ok(run)
+}
+
+/// Milliseconds of each record, from when it was to be sent: a sender that is held up hides nothing.
+fn time(sender: &Sender, source: &str, reader: &BaseConsumer, numbers: Range<u32>) -> Result<Vec<f64>> {
+    let begun = now();
+    let sent_at = |number: u32| -> Instant { begun + APART * number.saturating_sub(numbers.start) };
+    let send = |number| {
+        thread::sleep(sent_at(number) - now());
+        sender.send(BaseRecord::to(source).key(load::key(number).as_slice()).payload(VALUE))
+    };
+    thread::scope(|scope| {
+        let sending = scope.spawn(|| numbers.clone().try_for_each(send));
+        let mut times = Vec::new();
+        while times.len() < numbers.len() {
+            let record = match reader.poll(PATIENCE).context("no more results come")? {
+                Err(KafkaError::PartitionEOF(_)) => continue,
+                record => record.context("reading results")?,
+            };
+            let number = record.key().and_then(load::number).context("a result has no number")?;
+            times.push(sent_at(u32::try_from(number)?).elapsed().as_secs_f64() * 1e3);
+        }
+        sending.join().map_err(|_| anyhow!("the sender panicked"))??;
+        Ok(times)
+    })
+}

@@ -1,0 +1,62 @@
+//! How long after it is due a waiting record reaches an HTTP handler, while many wait and 1,000 a second come due.
+
+use anyhow::{Context, Result, ensure};
+use rdkafka::producer::BaseRecord;
+
+use crate::bare::writes;
+use crate::endpoint::Endpoint;
+use crate::load::{self, Sender, VALUE};
+use crate::process::{EMITTED, wall_millis};
+use crate::report::{Figure, Run, Table, Wanted, percentiles};
+use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
+use crate::throughput::REDRIVE;
+use crate::{check, found};
+
+/// Of the tier, in milliseconds.
+const DELAY: i64 = 3_600_000;
+
+/// Until the first is due: time to write the tier and to start.
+const LEAD: i64 = 4_000;
+
+pub(crate) fn of_waiting(stage: &Stage) -> Result<Table> {
+    let (due, waiting) = (stage.timed_records(), stage.records / 10);
+    let mut table = Table::new(format!("Lateness: {due} records due at 1000/s, {waiting} more waiting"));
+    let endpoint = Endpoint::start(stage)?;
+    for _ in 0..stage.rounds {
+        table.add(REDRIVE, run(stage, &endpoint, due, waiting)?);
+    }
+    table.want(REDRIVE, &[(Figure::P99Ms, Wanted::AtMost(20.0))]);
+    Ok(table)
+}
+
+fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run> {
+    let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
+    let shape = Shape { url: Some(endpoint.url.clone()), tiers: vec!["1h".to_owned()], ..Shape::default() };
+    stage.declare(&source, &output, &shape)?;
+    let bulk = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "50"))?;
+    // Batches as small as those of a redrive that fails 1,000 a second: large ones would all be fetched before the first is due.
+    let (sender, tier) =
+        (Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?, output.tier("1h"));
+    let begun = wall_millis();
+    for (number, partition) in (0..due + waiting).zip((0..PARTITIONS).cycle()) {
+        let at = if number < due { begun - DELAY + LEAD + i64::from(number) } else { begun };
+        let headers = writes::of_copy((&source.name, partition, number.into()), at, at + DELAY);
+        let copy = BaseRecord::to(&tier).partition(partition).timestamp(at).headers(headers);
+        if number == due {
+            sender.wait();
+        }
+        let sender = if number < due { &sender } else { &bulk };
+        sender.send(copy.key(load::key(number).as_slice()).payload(VALUE))?;
+    }
+    bulk.wait();
+    let mut process = stage.redrive(&output)?;
+    let times = (0..due).map(|_| endpoint.lateness.recv_timeout(PATIENCE));
+    let times = times.collect::<Result<Vec<f64>, _>>().context("waiting for calls")?;
+    process.until(EMITTED, due)?;
+    process.end()?;
+    endpoint.had(due)?;
+    check::results(stage, &output, due)?;
+    let least = times.iter().copied().fold(0.0, f64::min);
+    ensure!(least >= 0.0, "a record is `{}` ms early", -least);
+    Ok(percentiles(times))
+}

@@ -1,0 +1,175 @@
+//! A process that is measured, redrive or a bare loop alike: by its metrics, and by what Linux tells of it.
+
+use std::fs::{self, File};
+use std::path::{Path, PathBuf};
+use std::process::{Child, Command, Stdio};
+use std::thread;
+use std::time::{Duration, Instant, SystemTime};
+
+use anyhow::{Context, Result, bail, ensure};
+
+use crate::probe::Probes;
+use crate::report::{Figure, Run};
+use crate::stage::PATIENCE;
+
+/// Between two looks at the metrics, which cost the process something, too.
+const LOOK: Duration = Duration::from_millis(40);
+
+/// Metrics by their name and a part of their labels.
+pub(crate) type Series = (&'static str, &'static str);
+pub(crate) const EMITTED: Series = ("redrive_records_total", "fate=\"emit\"");
+pub(crate) const RETRIED: Series = ("redrive_records_total", "fate=\"retry\"");
+pub(crate) const TRANSACTIONS: Series = ("redrive_transactions_total", "result=\"committed\"");
+pub(crate) const TASKS: Series = ("redrive_tasks", "state=\"running\"");
+
+/// Killed when dropped, if it still runs.
+pub(crate) struct Process {
+    child: Child,
+    probes: Probes,
+    log: PathBuf,
+}
+
+/// What a process has done until some moment.
+pub(crate) struct Sample {
+    pub(crate) at: Instant,
+    /// Seconds of a processor.
+    pub(crate) cpu: f64,
+    metrics: String,
+}
+
+impl Sample {
+    pub(crate) fn sum(&self, (name, label): Series) -> f64 {
+        let lines = self.metrics.lines().filter(|line| line.starts_with(name) && line.contains(label));
+        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+    }
+
+    fn fates(&self) -> f64 {
+        self.sum(EMITTED) + self.sum(RETRIED)
+    }
+}
+
+impl Process {
+    pub(crate) fn start(mut command: Command, probes: Probes, folder: &Path) -> Result<Self> {
+        let log = folder.join("log");
+        let told = File::create(&log).context("opening a log")?;
+        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(told).spawn();
+        Ok(Self { child: child.with_context(|| format!("starting {command:?}"))?, probes, log })
+    }
+
+    /// Fails where it ended by itself.
+    pub(crate) fn sample(&mut self) -> Result<Sample> {
+        if let Some(status) = self.child.try_wait().context("looking at a process")? {
+            bail!("the process ended by itself ({status})\n{}", self.last_words());
+        }
+        let metrics = self.probes.ask("/metrics").map(|said| said.text).unwrap_or_default();
+        let stat = self.read("stat")?;
+        // The name stands in brackets and may hold anything. Times are in hundredths of a second.
+        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
+        let ticks: f64 = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum();
+        Ok(Sample { at: now(), cpu: ticks / 100.0, metrics })
+    }
+
+    /// Waits until a count is reached.
+    pub(crate) fn until(&mut self, series: Series, count: impl Into<f64>) -> Result<Sample> {
+        let count = count.into();
+        let reached = self.watch(|sample| sample.sum(series) >= count);
+        reached.map(|(_, after)| after).with_context(|| format!("waiting for `{count}` of {series:?}"))
+    }
+
+    /// Watches it until so many records are done. Time counts from the last look before its first record is committed, so
+    /// neither joining a group nor finding topics does; processor time counts from its start.
+    pub(crate) fn work(&mut self, records: u32) -> Result<Run> {
+        let (first, _) = self.watch(|sample| sample.fates() > 0.0)?;
+        let last = self.until(EMITTED, records)?;
+        self.between(&Sample { cpu: 0.0, ..first }, &last)
+    }
+
+    /// The figures of what it did between two moments.
+    pub(crate) fn between(&self, first: &Sample, last: &Sample) -> Result<Run> {
+        let seconds = (last.at - first.at).as_secs_f64();
+        let [records, transactions] =
+            [EMITTED, TRANSACTIONS].map(|series| last.sum(series) - first.sum(series));
+        let mut run = Run::from([
+            (Figure::RecordsPerSecond, records / seconds),
+            (Figure::CpuSecondsPerMillion, (last.cpu - first.cpu) * 1e6 / records),
+            (Figure::PeakRssMb, self.megabytes("VmHWM:")?),
+        ]);
+        if transactions > 0.0 {
+            run.insert(Figure::TransactionsPerSecond, transactions / seconds);
+            run.insert(Figure::RecordsPerTransaction, (last.fates() - first.fates()) / transactions);
+        }
+        Ok(run)
+    }
+
+    /// A size in its `status`.
+    pub(crate) fn megabytes(&self, name: &str) -> Result<f64> {
+        let status = self.read("status")?;
+        let line = status.lines().find_map(|line| line.strip_prefix(name));
+        let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<f64>().ok());
+        kib.map(|kib| kib * 1024.0 / 1e6).with_context(|| format!("Linux tells no {name}"))
+    }
+
+    /// Sends SIGTERM and waits.
+    pub(crate) fn end(mut self) -> Result<()> {
+        let sent =
+            Command::new("sh").args(["-c", "kill -TERM \"$0\"", &self.child.id().to_string()]).status();
+        ensure!(sent.context("sending SIGTERM")?.success(), "the process is gone");
+        let status = self.child.wait().context("waiting for a process")?;
+        ensure!(status.success(), "the process stopped with {status}\n{}", self.last_words());
+        Ok(())
+    }
+
+    /// The looks just before and after something came to hold.
+    fn watch(&mut self, holds: impl Fn(&Sample) -> bool) -> Result<(Sample, Sample)> {
+        let (mut before, mut moved) = (Sample { at: now(), cpu: 0.0, metrics: String::new() }, now());
+        loop {
+            let after = self.sample()?;
+            if holds(&after) {
+                return Ok((before, after));
+            }
+            if after.fates() > before.fates() {
+                moved = after.at;
+            }
+            ensure!(
+                moved.elapsed() < PATIENCE,
+                "it stands at `{}` fates\n{}",
+                after.fates(),
+                self.last_words()
+            );
+            before = after;
+            thread::sleep(LOOK);
+        }
+    }
+
+    fn last_words(&self) -> String {
+        let log = fs::read_to_string(&self.log).unwrap_or_default();
+        log.lines().skip(log.lines().count().saturating_sub(15)).collect::<Vec<_>>().join("\n")
+    }
+
+    fn read(&self, file: &str) -> Result<String> {
+        let path = format!("/proc/{}/{file}", self.child.id());
+        fs::read_to_string(&path).with_context(|| format!("reading `{path}`, which only Linux has"))
+    }
+}
+
+impl Drop for Process {
+    fn drop(&mut self) {
+        let _ = self.child.kill();
+        let _ = self.child.wait();
+    }
+}
+
+#[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]
+pub(crate) fn now() -> Instant {
+    Instant::now()
+}
+
+/// The time since 1970.
+pub(crate) fn wall() -> Duration {
+    SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default()
+}
+
+/// As Kafka counts it.
+pub(crate) fn wall_millis() -> i64 {
+    i64::try_from(wall().as_millis()).unwrap_or(i64::MAX)
+}

@@ -1,0 +1,193 @@
+//! Figures of runs, their medians and ratios, and whether they meet their goals.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+/// What is measured; named in JSON with its unit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Figure {
+    Seconds,
+    RecordsPerSecond,
+    CpuSecondsPerMillion,
+    PeakRssMb,
+    TransactionsPerSecond,
+    RecordsPerTransaction,
+    P50Ms,
+    P99Ms,
+    MaxMs,
+    IdleRssMb,
+    IdleCpuPercent,
+}
+
+impl Figure {
+    /// For people, with its decimals.
+    const fn heading(self) -> (&'static str, usize) {
+        match self {
+            Self::Seconds => ("seconds", 2),
+            Self::RecordsPerSecond => ("records/s", 0),
+            Self::CpuSecondsPerMillion => ("CPU s/million", 2),
+            Self::PeakRssMb => ("peak RSS MB", 0),
+            Self::TransactionsPerSecond => ("transactions/s", 1),
+            Self::RecordsPerTransaction => ("records each", 0),
+            Self::P50Ms => ("p50 ms", 1),
+            Self::P99Ms => ("p99 ms", 1),
+            Self::MaxMs => ("max ms", 1),
+            Self::IdleRssMb => ("idle RSS MB", 1),
+            Self::IdleCpuPercent => ("idle CPU %", 1),
+        }
+    }
+}
+
+/// The figures of one run.
+pub(crate) type Run = BTreeMap<Figure, f64>;
+
+/// The middle, the 99th hundredth and the largest of times in milliseconds.
+pub(crate) fn percentiles(mut times: Vec<f64>) -> Run {
+    times.sort_unstable_by(f64::total_cmp);
+    let at = |(figure, percent): (Figure, usize)| {
+        Some((figure, *times.get((times.len() * percent).div_ceil(100).checked_sub(1)?)?))
+    };
+    [(Figure::P50Ms, 50), (Figure::P99Ms, 99), (Figure::MaxMs, 100)].into_iter().filter_map(at).collect()
+}
+
+/// What a figure should be.
+#[derive(Clone, Copy, Debug, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Wanted {
+    AtLeast(f64),
+    AtMost(f64),
+}
+
+/// Runs that belong together, by row and round.
+pub(crate) struct Table {
+    title: String,
+    rows: Vec<Row>,
+    goals: Vec<Goal>,
+}
+
+struct Row {
+    name: String,
+    runs: Vec<Run>,
+    /// Of a row that is made of two others.
+    decimals: Option<usize>,
+}
+
+#[derive(Serialize)]
+struct Goal {
+    row: String,
+    figure: Figure,
+    wanted: Wanted,
+    found: f64,
+    met: bool,
+}
+
+impl Table {
+    pub(crate) fn new(title: impl Into<String>) -> Self {
+        let title = title.into();
+        eprintln!("bench: {title}");
+        Self { title, rows: Vec::new(), goals: Vec::new() }
+    }
+
+    /// The next round of a row.
+    pub(crate) fn add(&mut self, name: &str, run: Run) {
+        let told = run.iter().map(|(figure, value)| {
+            let (heading, decimals) = figure.heading();
+            format!("{value:.decimals$} {heading}")
+        });
+        eprintln!("bench:   {name}: {}", told.collect::<Vec<_>>().join(", "));
+        match self.rows.iter_mut().find(|row| row.name == name) {
+            Some(row) => row.runs.push(run),
+            None => self.rows.push(Row { name: name.to_owned(), runs: vec![run], decimals: None }),
+        }
+    }
+
+    /// A row of one over another, round by round, with its goals.
+    pub(crate) fn ratio(&mut self, one: &str, other: &str, goals: &[(Figure, Wanted)]) {
+        self.derive([one, "/", other], |one, other| one / other, goals);
+    }
+
+    /// A row of one less another.
+    pub(crate) fn difference(&mut self, one: &str, other: &str, goals: &[(Figure, Wanted)]) {
+        self.derive([one, "−", other], |one, other| one - other, goals);
+    }
+
+    /// Holds the medians of a row against goals. What was not measured meets none.
+    pub(crate) fn want(&mut self, row: &str, goals: &[(Figure, Wanted)]) {
+        for (figure, wanted) in goals.iter().copied() {
+            let found = medians(self.runs(row)).get(&figure).copied().unwrap_or(f64::NAN);
+            let met = match wanted {
+                Wanted::AtLeast(least) => found >= least,
+                Wanted::AtMost(most) => found <= most,
+            };
+            self.goals.push(Goal { row: row.to_owned(), figure, wanted, found, met });
+        }
+    }
+
+    pub(crate) fn to_json(&self) -> Value {
+        let row =
+            |Row { name, runs, .. }: &Row| json!({ "name": name, "median": medians(runs), "runs": runs });
+        json!({ "title": self.title, "rows": self.rows.iter().map(row).collect::<Value>(), "goals": self.goals })
+    }
+
+    fn derive(&mut self, words: [&str; 3], by: fn(f64, f64) -> f64, goals: &[(Figure, Wanted)]) {
+        let ([one, _, other], name) = (words, words.join(" "));
+        let round = |(one, other): (&Run, &Run)| {
+            let both = one.iter().filter_map(|(figure, one)| Some((*figure, by(*one, *other.get(figure)?))));
+            both.filter(|(_, value)| value.is_finite()).collect()
+        };
+        let runs = self.runs(one).iter().zip(self.runs(other)).map(round).collect();
+        self.rows.push(Row { name: name.clone(), runs, decimals: Some(2) });
+        self.want(&name, goals);
+    }
+
+    fn runs(&self, name: &str) -> &[Run] {
+        self.rows.iter().find(|row| row.name == name).map_or(&[], |row| &row.runs)
+    }
+}
+
+/// As Markdown.
+impl fmt::Display for Table {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let figures: BTreeSet<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(Run::keys).collect();
+        let first = self.rows.iter().map(|row| row.name.chars().count()).max().unwrap_or(0);
+        writeln!(f, "### {}\n", self.title)?;
+        let mut line = |name: &str, cell: &dyn Fn(Figure) -> String| {
+            write!(f, "| {name:first$} |")?;
+            for figure in &figures {
+                write!(f, " {:>1$} |", cell(**figure), figure.heading().0.len())?;
+            }
+            writeln!(f)
+        };
+        line("", &|figure| figure.heading().0.to_owned())?;
+        line("---", &|_| "---:".to_owned())?;
+        for row in &self.rows {
+            let medians = medians(&row.runs);
+            line(&row.name, &|figure| {
+                let decimals = row.decimals.unwrap_or(figure.heading().1);
+                medians.get(&figure).map(|value| format!("{value:.decimals$}")).unwrap_or_default()
+            })?;
+        }
+        writeln!(f)?;
+        self.goals.iter().try_for_each(|Goal { row, figure, wanted, found, met }| {
+            let (side, bound) = match wanted {
+                Wanted::AtLeast(least) => ("at least", least),
+                Wanted::AtMost(most) => ("at most", most),
+            };
+            let met = if *met { "met" } else { "MISSED" };
+            writeln!(f, "- {met}: {} of {row} is {found:.2}, wanted {side} {bound}", figure.heading().0)
+        })
+    }
+}
+
+fn medians(runs: &[Run]) -> Run {
+    let median = |figure: &Figure| {
+        let mut all: Vec<f64> = runs.iter().filter_map(|run| run.get(figure).copied()).collect();
+        all.sort_unstable_by(f64::total_cmp);
+        Some((*figure, all.get((all.len() - 1) / 2)?.midpoint(*all.get(all.len() / 2)?)))
+    };
+    runs.iter().flat_map(Run::keys).filter_map(median).collect()
+}

@@ -1,0 +1,107 @@
+//! What a record costs, and what a process costs that has nothing to do, along one axis at a time.
+
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::load::{self, Guard};
+use crate::process::{EMITTED, RETRIED, TASKS, now};
+use crate::report::Figure::{CpuSecondsPerMillion, IdleCpuPercent, IdleRssMb, Seconds};
+use crate::report::Wanted::AtMost;
+use crate::report::{Run, Table};
+use crate::stage::{PARTITIONS, Shape, Stage, Topic};
+use crate::{Part, check};
+
+/// From when all tasks run until what follows a start is over.
+const SETTLE: Duration = Duration::from_secs(1);
+/// How long an idle process is watched.
+const IDLE: Duration = Duration::from_secs(2);
+
+#[derive(Clone, Copy)]
+struct Point {
+    partitions: i32,
+    workers: u32,
+    tiers: u32,
+    /// The records with such keys wait in the first tier.
+    waiting: Option<&'static str>,
+}
+
+const BASE: Point = Point { partitions: PARTITIONS, workers: 1, tiers: 1, waiting: None };
+
+pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
+    let mut table = Table::new(format!(
+        "Scale: {} records; base is 6 partitions, 1 worker, 1 tier, none waiting; seconds to start",
+        stage.records
+    ));
+    let mut add = |axis, name: &str, point| match axis {
+        Some(axis) if !axes.contains(&axis) => Ok(()),
+        Some(_) | None => measure(stage, &mut table, name, point).context(name.to_owned()),
+    };
+    add(None, "base", BASE)?;
+    for workers in [2, 4] {
+        add(Some(Part::Workers), &format!("{workers} workers"), Point { workers, ..BASE })?;
+    }
+    let waiting = |keys| format!("{} waiting", load::beginning_with(keys, stage.records));
+    for keys in [load::THOUSANDTH, load::ALL] {
+        add(Some(Part::Waiting), &waiting(keys), Point { waiting: Some(keys), ..BASE })?;
+    }
+    for tiers in [3, 16] {
+        add(Some(Part::Tiers), &format!("{tiers} tiers"), Point { tiers, ..BASE })?;
+    }
+    // Last: the broker is busy for a while with deleting so many. The lanes are source, control and two tiers.
+    let widest = "600 partitions × 4 lanes";
+    add(Some(Part::Partitions), "60 partitions", Point { partitions: 60, ..BASE })?;
+    add(Some(Part::Partitions), widest, Point { partitions: 600, tiers: 2, ..BASE })?;
+
+    if axes.contains(&Part::Waiting) {
+        table.difference(&waiting(load::ALL), &waiting(load::THOUSANDTH), &[(IdleRssMb, AtMost(10.0))]);
+    }
+    if axes.contains(&Part::Partitions) {
+        table.want(widest, &[(IdleCpuPercent, AtMost(10.0)), (IdleRssMb, AtMost(250.0))]);
+        table.ratio(widest, "base", &[(CpuSecondsPerMillion, AtMost(1.5))]);
+    }
+    Ok(table)
+}
+
+fn measure(stage: &Stage, table: &mut Table, name: &str, point: Point) -> Result<()> {
+    let (source, output) = (stage.topic(point.partitions)?, stage.topic(point.partitions)?);
+    let tiers = (1..=point.tiers).map(|hours| format!("{hours}h")).collect();
+    let shape = Shape { tiers, workers: point.workers, ..Shape::default() };
+    if let Some(keys) = point.waiting {
+        stage.declare(&source, &output, &Shape { failing: Some(keys), ..shape.clone() })?;
+        load::prepare(&stage.bootstrap, &source.name, stage.records, Guard::Without)?.commit()?;
+        let (mut process, waiting) = (stage.redrive(&output)?, load::beginning_with(keys, stage.records));
+        process.until(RETRIED, waiting)?;
+        process.until(EMITTED, stage.records - waiting)?;
+        process.end()?;
+    }
+    stage.declare(&source, &output, &shape)?;
+    for _ in 0..stage.rounds {
+        output.clear()?;
+        table.add(name, run(stage, &source, &output)?);
+    }
+    Ok(())
+}
+
+/// A process that has its tasks and is idle gets all records at once.
+fn run(stage: &Stage, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
+    let (begun, mut process) = (now(), stage.redrive(output)?);
+    let start = process.until(TASKS, source.partitions)?.at - begun;
+    thread::sleep(SETTLE);
+    let load = load::prepare(&stage.bootstrap, &source.name, stage.records, Guard::Without)?;
+    let first = process.sample()?;
+    thread::sleep(IDLE);
+    let last = process.sample()?;
+    let mut run = Run::from([
+        (Seconds, start.as_secs_f64()),
+        (IdleCpuPercent, (last.cpu - first.cpu) * 100.0 / (last.at - first.at).as_secs_f64()),
+        (IdleRssMb, process.megabytes("VmRSS:")?),
+    ]);
+    load.commit()?;
+    let done = process.until(EMITTED, stage.records)?;
+    run.extend(process.between(&last, &done)?);
+    process.end()?;
+    check::results(stage, output, stage.records)?;
+    Ok(run)
+}

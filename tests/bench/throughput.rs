@@ -1,0 +1,121 @@
+//! W1 to W4 and the guard: a source that is loaded before, worked off by redrive and by bare loops in turn.
+
+use std::time::Duration;
+
+use anyhow::{Context, Result};
+
+use crate::bare::{Bare, Loop, ONE, THREE, TWO};
+use crate::check;
+use crate::endpoint::Endpoint;
+use crate::load::Guard;
+use crate::process::Process;
+use crate::report::Figure::{CpuSecondsPerMillion, RecordsPerSecond, RecordsPerTransaction};
+use crate::report::Wanted::{AtLeast, AtMost};
+use crate::report::{Run, Table, percentiles};
+use crate::stage::{PARTITIONS, Shape, Stage, Topic};
+
+pub(crate) const REDRIVE: &str = "redrive";
+
+/// The default of `commit-interval`.
+const INTERVAL: Duration = Duration::from_millis(50);
+
+pub(crate) fn none_fails(stage: &Stage) -> Result<Table> {
+    let mut table = Table::new(format!("W1: none fails, {} records", stage.records));
+    let work = Work::load(stage, stage.records, Shape::default())?;
+    // Not counted: the broker compiles its code first.
+    work.by_redrive(&work.shape)?;
+    for _ in 0..stage.rounds {
+        work.round(&mut table, &[ONE, TWO, THREE])?;
+    }
+    table.ratio(REDRIVE, ONE, &[(RecordsPerSecond, AtLeast(1.0))]);
+    table.ratio(REDRIVE, TWO, &[(RecordsPerSecond, AtLeast(0.9)), (CpuSecondsPerMillion, AtMost(1.25))]);
+    table.ratio(THREE, TWO, &[]);
+    Ok(table)
+}
+
+pub(crate) fn retried(stage: &Stage, title: &str, failing: &'static str) -> Result<Table> {
+    let mut table = Table::new(format!("{title}, {} records; ms from due to result", stage.records));
+    let work = Work::load(stage, stage.records, Shape { failing: Some(failing), ..Shape::default() })?;
+    for _ in 0..stage.rounds {
+        work.round(&mut table, &[ONE, TWO])?;
+    }
+    table.ratio(REDRIVE, ONE, &[]);
+    table.ratio(REDRIVE, TWO, &[(RecordsPerSecond, AtLeast(0.85))]);
+    Ok(table)
+}
+
+pub(crate) fn over_http(stage: &Stage) -> Result<Table> {
+    const BARE: &str = "bare HTTP loop";
+    let (records, endpoint) = (stage.records / 5, Endpoint::start(stage)?);
+    let mut table = Table::new(format!("W4: HTTP handler, {records} records, 64 at a time"));
+    let work = Work::load(stage, records, Shape { url: Some(endpoint.url.clone()), ..Shape::default() })?;
+    for _ in 0..stage.rounds {
+        table.add(REDRIVE, work.by_redrive(&work.shape)?);
+        endpoint.had(records)?;
+        let bare = Bare::Http { url: endpoint.url.clone(), source: work.source.name.clone(), records };
+        table.add(BARE, bare.start(stage)?.work(records)?);
+        endpoint.had(records)?;
+    }
+    table.ratio(REDRIVE, BARE, &[(RecordsPerSecond, AtLeast(0.9))]);
+    Ok(table)
+}
+
+pub(crate) fn guarded(stage: &Stage) -> Result<Table> {
+    const WITHOUT: &str = "without a guard";
+    let mut table = Table::new(format!("Guard: `latest`, {} keys", stage.records));
+    let work = Work::load(stage, stage.records, Shape { guard: Guard::Latest, ..Shape::default() })?;
+    for _ in 0..stage.rounds {
+        work.round(&mut table, &[ONE])?;
+        table.add(WITHOUT, work.by_redrive(&Shape::default())?);
+    }
+    table.ratio(REDRIVE, ONE, &[(RecordsPerSecond, AtLeast(0.85))]);
+    table.ratio(REDRIVE, WITHOUT, &[(RecordsPerSecond, AtLeast(0.55))]);
+    Ok(table)
+}
+
+/// A loaded source, and what is to be done with it.
+struct Work<'a> {
+    stage: &'a Stage,
+    source: Topic<'a>,
+    records: u32,
+    shape: Shape,
+}
+
+impl<'a> Work<'a> {
+    fn load(stage: &'a Stage, records: u32, shape: Shape) -> Result<Self> {
+        Ok(Self { stage, source: stage.source(records, shape.guard)?, records, shape })
+    }
+
+    /// redrive, and then the loops with transactions as large as its own were.
+    fn round(&self, table: &mut Table, loops: &[&str]) -> Result<()> {
+        let run = self.by_redrive(&self.shape)?;
+        let batch = *run.get(&RecordsPerTransaction).context("redrive counts no transactions")?;
+        table.add(REDRIVE, run);
+        for (name, producers) in loops.iter().zip(1..) {
+            let start = |output: &Topic<'_>| {
+                let mut turns = Loop::like(self.stage, [&self.source, output], &self.shape, producers);
+                (turns.batch, turns.interval) = (batch, INTERVAL);
+                Bare::Kafka(turns).start(self.stage)
+            };
+            table.add(name, self.by(&self.shape, start).context(name.to_string())?);
+        }
+        Ok(())
+    }
+
+    fn by_redrive(&self, shape: &Shape) -> Result<Run> {
+        self.by(shape, |output| self.stage.redrive(output)).context(REDRIVE)
+    }
+
+    fn by(&self, shape: &Shape, start: impl Fn(&Topic<'_>) -> Result<Process>) -> Result<Run> {
+        let output = self.stage.topic(PARTITIONS)?;
+        self.stage.declare(&self.source, &output, shape)?;
+        let mut process = start(&output)?;
+        let mut run = process.work(self.records)?;
+        process.end()?;
+        let results = check::results(self.stage, &output, self.records)?;
+        if let Some(failing) = shape.failing {
+            run.extend(percentiles(check::copies(self.stage, &output.tier("1s"), failing, &results)?));
+        }
+        Ok(run)
+    }
+}
