@@ -33,7 +33,7 @@ soak: setup ## the simulation with 34,000 seeds, the broker tests at full size, 
 	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
 	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
 
-bench: setup ## redrive beside bare loops of the same clients, and at scale; BENCH=--help tells what can be chosen
+bench: setup ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen
 	@$(cargo_bench)
 	@$(run_bench) $(BENCH)
 

@@ -48,7 +48,7 @@ pub struct Identity {
 impl Envelope {
     /// The event id: as configured, else the origin.
     pub fn event_id(&self) -> Bytes {
-        self.identity.event_id.clone().unwrap_or_else(|| Bytes::from(self.origin.to_string()))
+        self.identity.event_id.clone().unwrap_or_else(|| self.origin.spelled(|parts| parts.concat().into()))
     }
 
     /// About how many bytes of memory it takes.

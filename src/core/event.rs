@@ -7,10 +7,11 @@ use bytes::Bytes;
 
 use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::floor::Floor;
+use crate::core::headers::Packed;
 use crate::core::limits::{Limits, Spread};
 use crate::core::outcome::{Finding, Outcome};
 use crate::core::position::{CommitMark, Epoch, Lane, Offset, Partition, TierIndex, TopicId};
-use crate::core::record::{Header, Record};
+use crate::core::record::Record;
 use crate::core::sweep::{Sweep, Swept};
 use crate::core::time::Timestamp;
 
@@ -326,9 +327,9 @@ pub enum Action {
     /// Look for keys to forget; runs beside the worker's loop. At most one is open per task.
     Sweep(Box<Sweep>),
     /// Run the handler once.
-    Handle(Box<Delivery>),
+    Handle(Delivery),
     /// Ask the handler whether the work of a record was done.
-    Verify(Box<Delivery>),
+    Verify(Delivery),
     /// Carry out one transaction, whole. At most one is open per worker.
     Transact(Box<Transaction>),
     /// A commit was sent and no verdict came: make a new producer with the same id, **then** fetch the stable
@@ -414,7 +415,7 @@ pub struct Write {
     /// The value.
     pub value: Option<Bytes>,
     /// All headers, in order.
-    pub headers: Vec<Header>,
+    pub headers: Packed,
 }
 
 /// The parts of a task that go on without each other where a topic cannot be written.

@@ -8,14 +8,15 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::core::decoded::{Decoded, Found};
-use crate::core::envelope::{Envelope, FirstFailure, Identity, LastFailure, Life};
-use crate::core::outcome::Verdict;
+use crate::core::envelope::{Envelope, Identity, Life};
 use crate::core::policy::{IdentityPolicy, Source};
 use crate::core::position::Origin;
-use crate::core::record::{Header, HeaderName, Record};
-use crate::core::time::Timestamp;
+use crate::core::record::{Header, Record};
 
+mod packed;
 mod read;
+mod write;
+pub use packed::{Packed, Packer};
 pub use read::{BadControlHeader, Waiting, due_of, lenient, read_held, read_waiting};
 
 /// What every control header begins with.
@@ -32,6 +33,8 @@ pub mod name {
     macro_rules! names {
         ($($constant:ident = $text:literal;)*) => {
             $(#[doc = concat!("`", $text, "`")] pub const $constant: HeaderName = HeaderName::from_static($text);)*
+            /// All of them.
+            pub const ALL: &[HeaderName] = &[$($constant),*];
         };
     }
 
@@ -127,69 +130,19 @@ fn id(headers: &[Header], in_value: Option<&Found>, source: &Source) -> Option<B
 
 /// The headers that are not redrive's, in order.
 pub fn foreign(mut headers: Vec<Header>) -> Vec<Header> {
-    headers.retain(|header| !header.name.as_str().starts_with(PREFIX));
+    headers.retain(is_foreign);
     headers
 }
 
-/// The headers of an output record: the handler's, then the identity.
-pub fn of_output(given: &[Header], envelope: &Envelope) -> Vec<Header> {
-    let mut headers = Headers::after(given);
-    let event_id = envelope.event_id();
-    let operation_id = envelope.identity.operation_id.clone().unwrap_or_else(|| event_id.clone());
-    headers.add(name::EVENT_ID, event_id);
-    headers.add(name::OPERATION_ID, operation_id);
-    headers.list
-}
-
-/// The headers of a record that is stale: its own, identity, origin, version, and what has happened to it.
-pub fn of_stale(envelope: &Envelope) -> Vec<Header> {
-    Headers::of(envelope).list
-}
-
-fn version(envelope: &Envelope) -> Option<Header> {
-    let version = envelope.version?.to_string();
-    Some(Header { name: name::VERSION, value: Some(Bytes::from(version)) })
-}
-
-/// The headers of a copy in a tier that is due at `due`.
-pub fn of_waiting(envelope: &Envelope, due: Timestamp) -> Vec<Header> {
-    let mut headers = of_held(envelope);
-    headers.push(Header { name: name::DUE, value: Some(Bytes::from(due.as_millis().to_string())) });
-    headers
-}
-
-/// The headers of a record that is held: as of a copy in a tier, but for when it is due.
-pub fn of_held(envelope: &Envelope) -> Vec<Header> {
-    let mut headers = Headers::of(envelope);
-    let life = &envelope.life;
-    headers.number(name::ATTEMPT, i64::from(life.attempt));
-    headers.number(name::EXECUTIONS, i64::from(life.executions));
-    if let Some(failure) = &life.last_failure {
-        headers.verdict(&Verdict { class: failure.class, reason: failure.reason.clone() });
-    }
-    headers.list
-}
-
-/// The headers of a dead letter that ends with `verdict`.
-pub fn of_dead_letter(envelope: &Envelope, verdict: &Verdict, payload: Payload) -> Vec<Header> {
-    let mut headers = Headers::of(envelope);
-    let life = &envelope.life;
-    if life.executions > 0 {
-        headers.number(name::ATTEMPT, i64::from(life.attempt));
-        headers.number(name::EXECUTIONS, i64::from(life.executions));
-    }
-    headers.verdict(verdict);
-    headers.text(name::CASE, format!("{}#1", envelope.origin));
-    match payload {
-        Payload::Carried => {}
-        Payload::AtOrigin => headers.text(name::PAYLOAD_REF, envelope.origin.to_string()),
-    }
-    headers.list
+fn is_foreign(header: &Header) -> bool {
+    !header.name.as_str().starts_with(PREFIX)
 }
 
 /// Leaves out what a copy can do without: the texts that tell people of its failures.
-pub fn strip(headers: &mut Vec<Header>) {
+pub fn stripped(headers: &Packed) -> Packed {
+    let mut headers = headers.to_vec();
     headers.retain(|header| header.name != name::DETAIL && header.name != name::HISTORY);
+    headers.into()
 }
 
 /// Whether a dead letter holds everything of its record.
@@ -207,77 +160,6 @@ pub fn cut_detail(mut detail: String) -> String {
         detail.truncate(detail.floor_char_boundary(LONGEST_DETAIL));
     }
     detail
-}
-
-/// Headers in the making: foreign ones first.
-struct Headers {
-    list: Vec<Header>,
-}
-
-impl Headers {
-    fn after(given: &[Header]) -> Self {
-        let mut list = Vec::with_capacity(given.len().saturating_add(20));
-        list.extend(given.iter().filter(|header| !header.name.as_str().starts_with(PREFIX)).cloned());
-        Self { list }
-    }
-
-    /// Foreign headers, identity, origin, first and last failure, as tiers and the dead letter topic share them.
-    fn of(envelope: &Envelope) -> Self {
-        let mut headers = Self::after(&envelope.foreign);
-        headers.add(name::EVENT_ID, envelope.event_id());
-        headers.add(name::OPERATION_ID, envelope.operation_id());
-        let origin = &envelope.origin;
-        headers.text(name::ORIGIN_TOPIC, origin.topic.to_string());
-        headers.number(name::ORIGIN_PARTITION, i64::from(origin.partition.0));
-        headers.number(name::ORIGIN_OFFSET, origin.offset.0);
-        headers.number(name::ORIGIN_TIMESTAMP, envelope.origin_timestamp.as_millis());
-        headers.list.extend(version(envelope));
-        if let Some(due) = envelope.gap_due {
-            headers.text(name::GAP_DUE, due.as_millis().to_string());
-        }
-        let life = &envelope.life;
-        if life.in_doubt {
-            headers.add(name::IN_DOUBT, Bytes::from_static(b"true"));
-        }
-        if let Some(at) = life.first_attempt_at {
-            headers.number(name::FIRST_ATTEMPT_AT, at.as_millis());
-        }
-        if let Some(FirstFailure { at, class, reason, lane }) = &life.first_failure {
-            headers.number(name::FIRST_FAILED_AT, at.as_millis());
-            headers.add(name::FIRST_CLASS, Bytes::from_static(class.as_str().as_bytes()));
-            headers.text(name::FIRST_REASON, reason.to_string());
-            headers.add(name::FIRST_LANE, lane.clone());
-        }
-        if let Some(at) = life.deadline_at {
-            headers.number(name::DEADLINE_AT, at.as_millis());
-        }
-        if let Some(LastFailure { detail, .. }) = &life.last_failure
-            && !detail.is_empty()
-        {
-            headers.text(name::DETAIL, cut_detail(detail.clone()));
-        }
-        if !life.history.is_empty() {
-            headers.text(name::HISTORY, life.history.to_string());
-        }
-        headers
-    }
-
-    fn add(&mut self, name: HeaderName, value: Bytes) {
-        self.list.push(Header { name, value: Some(value) });
-    }
-
-    fn text(&mut self, name: HeaderName, value: String) {
-        self.add(name, Bytes::from(value));
-    }
-
-    fn number(&mut self, name: HeaderName, value: i64) {
-        self.text(name, value.to_string());
-    }
-
-    fn verdict(&mut self, Verdict { class, reason }: &Verdict) {
-        self.add(name::CLASS, Bytes::from_static(class.as_str().as_bytes()));
-        self.text(name::REASON, reason.to_string());
-    }
 }
 
 #[cfg(test)]

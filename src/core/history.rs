@@ -10,6 +10,9 @@ use crate::core::time::Timestamp;
 /// The longest text form, in bytes: with the other bounds, all control headers of a record stay within 4 KiB.
 pub const LONGEST: usize = 1024;
 
+/// No entry takes more bytes beside its lane: class, reason, three numbers, separators, and a count of the rest behind it.
+const BESIDE_LANE: usize = 170;
+
 /// Failures that share lane, class and reason, in the order of their first.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Entry {
@@ -39,10 +42,12 @@ impl History {
             return;
         }
         let verdict = verdict.clone();
+        self.entries.reserve_exact(1);
         self.entries.push(Entry { lane: lane.to_owned(), verdict, count: 1, first: at, last: at });
         // Room for every count and the rest to grow to the longest number: the text never grows past the bound later.
         let digits = self.entries.len().saturating_add(1).saturating_mul(20);
-        if self.to_string().len().saturating_add(digits) > LONGEST {
+        let at_most: usize = self.entries.iter().map(|entry| entry.lane.len() + BESIDE_LANE).sum();
+        if at_most + digits > LONGEST && self.to_string().len().saturating_add(digits) > LONGEST {
             self.entries.pop();
             self.uncounted = self.uncounted.saturating_add(1);
         }

@@ -263,6 +263,17 @@ pub(crate) enum Presence {
     Absent,
 }
 
+/// Whether records that wait for nothing but the next transaction leave their room in the window to others.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Lead {
+    Granted,
+    Withheld,
+}
+
+/// Among records that an earlier owner may have died of, a lane earns its lead: one record for so many that this owner has
+/// committed. A lethal one is so approached in ever smaller transactions, and is within the window of a trial after a few starts.
+const DONE_PER_LEAD: usize = 8;
+
 /// One lane of a task.
 #[derive(Clone, Debug)]
 pub(crate) struct LaneState {
@@ -345,9 +356,14 @@ impl LaneState {
         waits.any(|waits| waits || policy.in_place.executions > 1) && waits.any(|waits| !waits)
     }
 
-    /// Records that count against the window: admitted and not in the open transaction.
-    pub(crate) fn in_flight(&self) -> usize {
-        self.window.len().saturating_sub(self.in_transaction)
+    /// Records that count against the window: admitted, not in the open transaction, and no part of its lead.
+    pub(crate) fn in_flight(&self, lead: Lead) -> usize {
+        let ahead = match (lead, self.presence) {
+            (Lead::Granted, Presence::There) if self.committed >= self.inherited_to => self.ready(),
+            (Lead::Granted, Presence::There) => self.ready().min(self.done / DONE_PER_LEAD),
+            (Lead::Withheld, _) | (_, Presence::Absent) => 0,
+        };
+        self.window.len().saturating_sub(self.in_transaction).saturating_sub(ahead)
     }
 
     /// Records that the next transaction can take.
@@ -418,6 +434,16 @@ impl LaneState {
     pub(crate) fn ready_records(&self) -> impl Iterator<Item = &Settled> {
         let ready = self.window.range(self.in_transaction.min(self.settled)..self.settled);
         ready.filter_map(|entry| entry.stage.settled())
+    }
+
+    /// Gives back the memory of a burst, which every lane of a worker would otherwise keep for ever.
+    pub(crate) fn shrink(&mut self) {
+        /// Room for what a transaction at rest holds.
+        const KEPT: usize = 16;
+        if self.window.is_empty() && self.unread.is_empty() {
+            self.window.shrink_to(KEPT);
+            self.unread.shrink_to(KEPT);
+        }
     }
 
     /// Takes the entries of the open transaction out: it was committed up to `offset`.

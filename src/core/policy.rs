@@ -407,9 +407,12 @@ pub enum Twins {
 /// The bounds of what is in flight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
-    /// Records of one task that are being handled or wait for their commit to begin.
+    /// Records of one task that are being handled or wait for their commit to begin, but see `batch`.
     pub window: usize,
-    /// The oldest settled record waits no longer than this for its transaction.
+    /// Settled records of a worker that are enough for a transaction. Until there are so many they may leave their room in the
+    /// windows to others; with 0 they never do.
+    pub batch: usize,
+    /// The oldest settled record waits no longer than this for others to share its transaction.
     pub commit_interval: Duration,
     /// How long running handlers may take to end when the worker is told to stop.
     pub drain: Duration,

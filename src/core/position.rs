@@ -123,9 +123,23 @@ pub struct Origin {
     pub offset: Offset,
 }
 
+impl Origin {
+    /// Lends the parts of the text form.
+    pub(crate) fn spelled<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
+        let (mut partition, mut offset) = (itoa::Buffer::new(), itoa::Buffer::new());
+        take([
+            self.topic.as_str(),
+            "/",
+            partition.format(self.partition.0),
+            "/",
+            offset.format(self.offset.0),
+        ])
+    }
+}
+
 impl fmt::Display for Origin {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.topic, self.partition, self.offset)
+        self.spelled(|parts| parts.into_iter().try_for_each(|part| f.write_str(part)))
     }
 }
 

@@ -8,10 +8,12 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::core::envelope::DeliveryId;
+use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::event::{Action, Event, LaneStart, Report, Restored, StopReason, TransactionId};
+use crate::core::headers::Packer;
 use crate::core::invariant::{Breach, InvariantId};
-use crate::core::lane::{LaneState, Presence};
+use crate::core::lane::{Disposition, LaneState, Presence};
+use crate::core::outcome::Outcome;
 use crate::core::policy::Policy;
 use crate::core::position::{Epoch, Lane, Offset, Partition, WriterId};
 use crate::core::random::Random;
@@ -78,6 +80,9 @@ pub struct Processor {
     blocked: BTreeSet<Partition>,
     open: Option<Open>,
     pace: Pace,
+    packer: Packer,
+    /// Of records that are committed: freed once the shell has the next transaction, which would wait for that.
+    spent: Vec<(Arc<Envelope>, Disposition)>,
     search: Search,
     gate: Gate,
     trials: Trials,
@@ -163,6 +168,8 @@ impl Processor {
             blocked: BTreeSet::new(),
             open: None,
             pace: Pace::default(),
+            packer: Packer::default(),
+            spent: Vec::new(),
             search: Search::default(),
             next_transaction: TransactionId(1),
             settled: 0,
@@ -236,8 +243,19 @@ impl Processor {
         self.give_back_what_is_done(now);
     }
 
+    /// Takes in what many [`Event::Handled`] would tell. Each task is looked at once for all of them.
+    pub fn handle_outcomes(&mut self, outcomes: impl IntoIterator<Item = (DeliveryId, Outcome)>, now: Now) {
+        if self.mode != Mode::Stopped {
+            outcomes.into_iter().for_each(|(delivery, outcome)| self.handled(delivery, outcome, now));
+            self.handle(Event::Tick, now);
+        }
+    }
+
     /// The next thing for the shell to do, until `None`. The shell carries actions out in this order.
     pub fn poll_action(&mut self) -> Option<Action> {
+        if self.actions.is_empty() {
+            self.spent.clear();
+        }
         self.actions.pop_front()
     }
 

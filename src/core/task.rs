@@ -13,7 +13,7 @@ use crate::core::event::{Part, Target};
 use crate::core::forgetting::Forgetting;
 use crate::core::guard::{Entry, KeyHash, KeyHasher, VersionTable};
 use crate::core::held::Held;
-use crate::core::lane::{Effect, LaneState, Pending, Presence, Settled, Stage};
+use crate::core::lane::{Effect, LaneState, Lead, Pending, Presence, Settled, Stage};
 use crate::core::limits::ByShare;
 use crate::core::policy::{Guard, OrderPolicy, Policy};
 use crate::core::position::{Epoch, Founding, Lane, OffsetRange, Sequence, TierIndex, TopicId};
@@ -303,7 +303,7 @@ impl Task {
     pub(crate) fn hash(&self, key: &[u8]) -> KeyHash {
         match &self.guarded {
             Some(guarded) => guarded.applied.hash(key),
-            None => self.hasher.hash(key),
+            None => self.hasher.hash_for_turns(key),
         }
     }
 
@@ -362,7 +362,7 @@ impl Task {
     }
 
     /// Whether a lane that is processed has room for one more record now.
-    pub(crate) fn admits(&self, lane: Lane, policy: &Policy) -> bool {
+    pub(crate) fn admits(&self, lane: Lane, policy: &Policy, lead: Lead) -> bool {
         // Each try of a transaction that is aborted would make room for another window.
         let is_known =
             |state: &LaneState| policy.most_in_doubt().is_none_or(|most| state.window.len() < most);
@@ -373,7 +373,7 @@ impl Task {
         self.lanes
             .get(lane.index())
             .is_some_and(|state| state.at_gate == 0 && is_known(state) && is_next(state))
-            && self.room(lane, policy.flow.window) > 0
+            && self.room(lane, policy.flow.window, lead) > 0
     }
 
     /// Whether records that are admitted may go to the handler.
@@ -388,13 +388,17 @@ impl Task {
 
     /// How many more records a lane may have in flight. Source and tiers each leave a quarter of the window to the
     /// other, so that neither new records nor retries that hang stop the rest.
-    pub(crate) fn room(&self, lane: Lane, window: usize) -> usize {
-        let in_flight = |lane: Lane| self.lanes.get(lane.index()).map_or(0, LaneState::in_flight);
+    pub(crate) fn room(&self, lane: Lane, window: usize, lead: Lead) -> usize {
+        // What follows a record of another lane may have to wait for long.
+        let lead = if self.crosses() { Lead::Withheld } else { lead };
+        let in_flight = |lane: Lane| self.lanes.get(lane.index()).map_or(0, |state| state.in_flight(lead));
         let tiers = self.lanes.get(Lane::Tier(TierIndex(0)).index()..).unwrap_or_default();
         let share = if tiers.is_empty() { window } else { window.saturating_sub(window / 4) };
         // What was held has waited, like what comes from the tiers.
-        let waited = tiers.iter().map(LaneState::in_flight).sum::<usize>();
-        let (source, tiers) = (in_flight(Lane::Source), waited.saturating_add(in_flight(Lane::Held)));
+        let waited = tiers.iter().map(|state| state.in_flight(lead)).sum::<usize>();
+        // It has no lead: an earlier owner may have died of any held record.
+        let held = self.lanes.get(Lane::Held.index()).map_or(0, |held| held.in_flight(Lead::Withheld));
+        let (source, tiers) = (in_flight(Lane::Source), waited.saturating_add(held));
         let own = match lane {
             Lane::Source => source,
             Lane::Tier(_) | Lane::Held => tiers,
@@ -416,6 +420,11 @@ impl Task {
         let mut counts: Vec<usize> = self.lanes.iter().map(|lane| lane.settled).collect();
         self.close(&mut counts);
         counts.iter().sum()
+    }
+
+    /// Whether a lane has a settled record at its front that is in no transaction.
+    pub(crate) fn has_ready(&self) -> bool {
+        self.lanes.iter().any(|lane| lane.ready() > 0)
     }
 
     /// Records that the next transaction can take.

@@ -4,7 +4,9 @@
 //! dead letters are the core's.
 
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 
 use futures_util::future::BoxFuture;
 
@@ -82,18 +84,60 @@ impl AnyHandler {
         Arc::clone(&self.0).handle(delivery)
     }
 
+    /// For one thread that begins many executions.
+    pub(crate) fn caller(&self) -> Caller {
+        Arc::clone(&self.0).caller()
+    }
+
     /// Says whether the work of a record was done.
     pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, Finding> {
         Arc::clone(&self.0).verify(delivery)
     }
 }
 
+/// Begins executions on the thread that has it. Those that end at their first poll share one allocation.
+pub(crate) struct Caller(Box<dyn FnMut(Delivery) -> Begun + Send>);
+
+/// An execution after its first poll.
+pub(crate) enum Begun {
+    Ended(Outcome),
+    /// Nobody is woken for it until it is polled again.
+    Runs(BoxFuture<'static, Outcome>),
+}
+
+impl Caller {
+    pub(crate) fn begin(&mut self, delivery: Delivery) -> Begun {
+        (self.0)(delivery)
+    }
+}
+
+impl std::fmt::Debug for Caller {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Caller")
+    }
+}
+
 trait Erased: Send + Sync {
+    fn caller(self: Arc<Self>) -> Caller;
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome>;
     fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Finding>;
 }
 
 impl<H: Handler> Erased for H {
+    fn caller(self: Arc<Self>) -> Caller {
+        let mut spare = None;
+        Caller(Box::new(move |delivery| {
+            let handler = Arc::clone(&self);
+            let next = async move { Handler::handle(&*handler, delivery).await };
+            let mut work = pinned(next, spare.take());
+            let Poll::Ready(outcome) = work.as_mut().poll(&mut Context::from_waker(Waker::noop())) else {
+                return Begun::Runs(work);
+            };
+            spare = Some(work);
+            Begun::Ended(outcome)
+        }))
+    }
+
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome> {
         Box::pin(async move { Handler::handle(&*self, delivery).await })
     }
@@ -101,4 +145,11 @@ impl<H: Handler> Erased for H {
     fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Finding> {
         Box::pin(async move { Handler::verify(&*self, delivery).await })
     }
+}
+
+/// Pins work in the place of some that has ended, where there is one.
+fn pinned<F>(work: F, spare: Option<Pin<Box<F>>>) -> Pin<Box<F>> {
+    let Some(mut spare) = spare else { return Box::pin(work) };
+    spare.set(work);
+    spare
 }

@@ -1,81 +1,92 @@
 //! Records of the client, copied into records of the core.
 
-use std::ops::Range;
-
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use rdkafka::message::{BorrowedMessage, Message};
 
+use crate::core::headers;
+use crate::core::policy::Policy;
 use crate::core::position::Offset;
 use crate::core::record::{Header, HeaderName, Record};
 use crate::core::time::Timestamp;
 use crate::kafka::raw;
 
 /// How many header names a converter remembers: more than a topic's producers commonly use, few enough to scan.
-const REMEMBERED_NAMES: usize = 32;
+const REMEMBERED_NAMES: usize = 64;
 
 /// The time of a record that carries none: Kafka's own number for that, so nothing is made up.
 const NO_TIMESTAMP: i64 = -1;
 
+/// Small records share allocations of this many bytes.
+const PIECE: usize = 16 << 10;
+
 /// Copies records out of the client's buffers, which must not be held.
 ///
-/// All bytes of one record share one allocation. Header names that come again are shared.
+/// All bytes of one record are in one allocation. Header names that come again are shared.
 #[derive(Debug, Default)]
 pub(super) struct Converter {
+    /// The least that is allocated at a time; by default no more than one record takes.
+    piece: usize,
+    /// What is left of the last allocation.
+    room: BytesMut,
     names: Vec<HeaderName>,
-    /// Bytes of header values that the last record had: a guess for the next.
-    header_bytes: usize,
 }
 
 impl Converter {
+    /// For the lanes of a pipeline. Where records are held, one would keep the memory of all its neighbours for hours.
+    pub(super) fn of_lanes(policy: &Policy) -> Self {
+        Self { piece: if policy.order.holds() { 0 } else { PIECE }, ..Self::default() }
+    }
+
     /// Copies one record. Null and empty, repeated headers and their order are kept; headers whose names are not UTF-8
     /// are counted and left out.
     pub(super) fn record(&mut self, from: &BorrowedMessage<'_>) -> Record {
-        let (key, value) = (from.key(), from.payload());
-        let known = key.map_or(0, <[u8]>::len).saturating_add(value.map_or(0, <[u8]>::len));
-        let mut copied = Copied(BytesMut::with_capacity(known.saturating_add(self.header_bytes)));
-        let (key, value) = (copied.add(key), copied.add(value));
-        let mut unnamed_headers = 0_usize;
-        let mut headers = Vec::new();
-        for header in raw::headers(from) {
-            match str::from_utf8(header.name) {
-                Ok(name) => headers.push((self.name(name), copied.add(header.value))),
-                Err(_) => unnamed_headers = unnamed_headers.saturating_add(1),
+        let (key, value, given) = (from.key(), from.payload(), raw::headers(from));
+        let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
+        let (mut count, mut bytes) = (0, length(key) + length(value));
+        for header in given.clone() {
+            (count, bytes) = (count + 1, bytes + length(header.value));
+        }
+        if self.room.capacity() < bytes {
+            self.room = BytesMut::with_capacity(bytes.max(self.piece));
+        }
+        let (key, value) = (self.copy(key), self.copy(value));
+        let (mut headers, mut next) = (Vec::with_capacity(count), 0);
+        for header in given {
+            if let Some(name) = self.name(header.name, &mut next) {
+                headers.push(Header { name, value: self.copy(header.value) });
             }
         }
-        self.header_bytes = copied.0.len().saturating_sub(known);
-        let bytes = copied.0.freeze();
-        let slice = |range: Option<Range<usize>>| range.map(|range| bytes.slice(range));
         Record {
             offset: Offset(from.offset()),
             timestamp: Timestamp::from_millis(from.timestamp().to_millis().unwrap_or(NO_TIMESTAMP)),
-            key: slice(key),
-            value: slice(value),
-            headers: headers.into_iter().map(|(name, value)| Header { name, value: slice(value) }).collect(),
-            unnamed_headers,
+            key,
+            value,
+            unnamed_headers: count - headers.len(),
+            headers,
             decoded: None,
         }
     }
 
-    fn name(&mut self, name: &str) -> HeaderName {
-        if let Some(known) = self.names.iter().find(|known| known.as_str() == name) {
-            return known.clone();
+    fn copy(&mut self, part: Option<&[u8]>) -> Option<Bytes> {
+        self.room.extend_from_slice(part?);
+        Some(self.room.split().freeze())
+    }
+
+    /// `None` where it is not UTF-8. Names mostly come in the order in which they came before: the search goes on at `next`.
+    fn name(&mut self, name: &[u8], next: &mut usize) -> Option<HeaderName> {
+        let names = || self.names.iter().enumerate();
+        let mut around = names().skip(*next).chain(names().take(*next));
+        if let Some((place, known)) = around.find(|(_, known)| known.as_str().as_bytes() == name) {
+            *next = place + 1;
+            return Some(known.clone());
         }
-        let new = HeaderName::new(name);
+        let name = str::from_utf8(name).ok()?;
+        // Those of redrive need not be counted when they are shared.
+        let own = headers::name::ALL.iter().find(|own| own.as_str() == name);
+        let new = own.cloned().unwrap_or_else(|| HeaderName::new(name));
         if self.names.len() < REMEMBERED_NAMES {
             self.names.push(new.clone());
         }
-        new
-    }
-}
-
-/// The bytes of one record, one part behind the other.
-struct Copied(BytesMut);
-
-impl Copied {
-    fn add(&mut self, part: Option<&[u8]>) -> Option<Range<usize>> {
-        let part = part?;
-        let start = self.0.len();
-        self.0.extend_from_slice(part);
-        Some(start..self.0.len())
+        Some(new)
     }
 }

@@ -14,6 +14,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::control::{Answer, BadAnswer, Request, RequestId};
 use crate::core::event::{Target, Write};
+use crate::core::headers::Packed;
 use crate::core::position::{Offset, Partition, TopicName};
 use crate::core::time::Timestamp;
 use crate::kafka::admin::AdminError;
@@ -178,7 +179,7 @@ impl<'a> Desk<'a> {
                 timestamp: Some(request.at),
                 key: Some(request.key()),
                 value: Some(request.value()),
-                headers: Vec::new(),
+                headers: Packed::default(),
             };
             let sent = self.producer.send(topic.as_str(), Some(*partition), index, &write);
             sent.map_err(|error| match error {

@@ -1,7 +1,7 @@
 //! Which tasks this worker owns at this moment, as the worker's thread says and the transactor's thread reads.
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::core::position::{Epoch, Partition};
 
@@ -32,14 +32,45 @@ impl Epochs {
         self.lock().get(&partition) == Some(&epoch)
     }
 
-    /// Whether a task has a valid epoch: it was taken over, and since then neither given back nor lost.
-    pub(crate) fn owns(&self, partition: Partition) -> bool {
-        self.lock().contains_key(&partition)
-    }
-
     /// Every step under the lock is whole, so a thread that panicked while it held it left nothing half done.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, Epoch>> {
         self.valid.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The worker's side of its [`Epochs`]. Only it changes them, so it reads a copy of its own and records cost no lock.
+#[derive(Debug)]
+pub(crate) struct Owned {
+    valid: BTreeMap<Partition, Epoch>,
+    shared: Arc<Epochs>,
+}
+
+impl Owned {
+    /// Of a worker without tasks.
+    pub(crate) const fn new(shared: Arc<Epochs>) -> Self {
+        Self { valid: BTreeMap::new(), shared }
+    }
+
+    /// See [`Epochs::set`].
+    pub(crate) fn set(&mut self, partition: Partition, epoch: Epoch) {
+        self.valid.insert(partition, epoch);
+        self.shared.set(partition, epoch);
+    }
+
+    /// See [`Epochs::invalidate`].
+    pub(crate) fn invalidate(&mut self, partition: Partition) {
+        self.valid.remove(&partition);
+        self.shared.invalidate(partition);
+    }
+
+    /// See [`Epochs::is_current`].
+    pub(crate) fn is_current(&self, partition: Partition, epoch: Epoch) -> bool {
+        self.valid.get(&partition) == Some(&epoch)
+    }
+
+    /// Whether a task has a valid epoch: it was taken over, and since then neither given back nor lost.
+    pub(crate) fn owns(&self, partition: Partition) -> bool {
+        self.valid.contains_key(&partition)
     }
 }
 

@@ -70,6 +70,7 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
             handler_timeout: Duration::ZERO,
             flow: Flow {
                 window: 256,
+                batch: 5_000,
                 commit_interval: Duration::from_millis(50),
                 drain: Duration::from_secs(20),
                 revoke: Duration::from_secs(5),

@@ -46,8 +46,14 @@ impl<'a> Mover<'a> {
         self.producer.begin().map_err(trouble)?;
         fail_point!(AfterBegin);
         for (index, Put { partition, key, value, headers }) in puts.into_iter().enumerate() {
-            let write =
-                Write { target: Target::State, partition, timestamp: None, key: Some(key), value, headers };
+            let write = Write {
+                target: Target::State,
+                partition,
+                timestamp: None,
+                key: Some(key),
+                value,
+                headers: headers.into(),
+            };
             while let Err(error) = self.producer.send(self.topic, Some(partition), index, &write) {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),

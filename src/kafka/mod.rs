@@ -18,6 +18,7 @@ pub(crate) mod error;
 pub(crate) mod fixture;
 pub(crate) mod group;
 pub(crate) mod grow;
+pub(crate) mod lanes;
 pub(crate) mod lookup;
 pub(crate) mod onlooker;
 mod producer;

@@ -11,6 +11,7 @@ use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
 use crate::core::event::Write;
 use crate::core::position::{Offset, Partition};
 use crate::kafka::group::GroupMetadata;
+use crate::kafka::raw;
 use crate::kafka::settings::{self, SettingsError};
 use crate::topology::model::Kafka;
 
@@ -18,7 +19,7 @@ mod ledger;
 mod topic;
 
 use ledger::Ledger;
-pub(super) use ledger::{DeliveryFailure, StillInFlight, flaw_of};
+pub(super) use ledger::{DeliveryFailure, flaw_of};
 pub(super) use topic::TopicState;
 
 /// A transactional producer, or one for records outside of transactions. Dropped with an open transaction, it leaves that to the next one of the same id.
@@ -64,6 +65,10 @@ pub(super) enum SendError {
     /// The client refuses it.
     Failed(RDKafkaErrorCode),
 }
+
+/// Records were still in flight when the time was over.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct StillInFlight(pub(super) i32);
 
 /// Why a producer could not be initialised.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -123,9 +128,10 @@ impl Producer {
         // Entries of the state topic have none, and there are as many of them as outputs.
         let headers = (!write.headers.is_empty()).then(|| {
             let headers = OwnedHeaders::new_with_capacity(write.headers.len());
-            write.headers.iter().fold(headers, |headers, header| {
-                headers.insert(ClientHeader { key: header.name.as_str(), value: header.value.as_deref() })
-            })
+            write
+                .headers
+                .iter()
+                .fold(headers, |headers, (key, value)| headers.insert(ClientHeader { key, value }))
         });
         let record = BaseRecord::<[u8], [u8], usize> {
             topic,
@@ -136,24 +142,16 @@ impl Producer {
             headers,
             delivery_opaque: index,
         };
-        let ledger = self.client.context();
-        ledger.sent();
-        match self.client.send(record) {
-            Ok(()) => Ok(()),
-            Err((error, _)) => {
-                ledger.not_sent();
-                match error.rdkafka_error_code() {
-                    Some(RDKafkaErrorCode::QueueFull) => Err(SendError::QueueFull),
-                    Some(code) => Err(SendError::Failed(code)),
-                    None => Err(SendError::Failed(RDKafkaErrorCode::InvalidArgument)),
-                }
-            }
-        }
+        self.client.send(record).map_err(|(error, _)| match error.rdkafka_error_code() {
+            Some(RDKafkaErrorCode::QueueFull) => SendError::QueueFull,
+            code => SendError::Failed(code.unwrap_or(RDKafkaErrorCode::InvalidArgument)),
+        })
     }
 
-    /// Waits until no record is in flight.
+    /// Sends what is queued, and waits until no record is in flight.
     pub(super) fn wait_for_deliveries(&self, bound: Duration) -> Result<(), StillInFlight> {
-        self.client.context().wait_until_none_in_flight(bound)
+        let flushed = raw::flush(self.client.client(), bound);
+        if flushed { Ok(()) } else { Err(StillInFlight(self.client.in_flight_count())) }
     }
 
     /// Where the entries of held records of this transaction stand, by their places in it.

@@ -1,5 +1,5 @@
 //! What the client's C interface tells and its safe one does not: header names as bytes, membership of the group, positions of
-//! some partitions, and the ids of topics.
+//! some partitions, the ids of topics, and the moment at which nothing is in flight.
 //!
 //! The safe interface panics at a header name that is not UTF-8, which any producer can write; it does not show whether a
 //! snapshot of the group's metadata names a member at all; it tells positions of all partitions or none; and it does not know
@@ -12,6 +12,7 @@ use std::{ptr, slice};
 
 use rdkafka::TopicPartitionList;
 use rdkafka::bindings;
+use rdkafka::client::{Client, ClientContext};
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::BorrowedMessage;
@@ -32,7 +33,7 @@ pub(super) struct RawHeader<'record> {
 /// The headers of a record, in order.
 pub(super) fn headers<'record>(
     record: &'record BorrowedMessage<'_>,
-) -> impl Iterator<Item = RawHeader<'record>> + use<'record> {
+) -> impl Iterator<Item = RawHeader<'record>> + Clone + use<'record> {
     let mut list = ptr::null_mut();
     // SAFETY: the pointer of a borrowed message is valid as long as the message; the list is owned by it.
     let found = unsafe { bindings::rd_kafka_message_headers(record.ptr(), &raw mut list) };
@@ -101,6 +102,15 @@ pub(super) fn position<C: ConsumerContext>(
     } else {
         Err(KafkaError::MetadataFetch(answer.into()))
     }
+}
+
+/// Sends what lingers, and waits until the report of every record has been served by another thread. Says whether that was
+/// in time. The safe interface looks only every 100 ms, and lets records linger in between.
+pub(super) fn flush<C: ClientContext>(producer: &Client<C>, within: Duration) -> bool {
+    let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
+    // SAFETY: the client lives as long as the producer, which is borrowed.
+    let answer = unsafe { bindings::rd_kafka_flush(producer.native_ptr(), millis) };
+    answer == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
 /// What the brokers say of a topic.

@@ -1,8 +1,7 @@
 //! Partitions read by hand: each has its own queue, its own pace, and is begun and ended on its own.
 //!
 //! Owns one consumer and the queues of its open partitions. A partition is held by not polling its queue: pausing would
-//! throw away what is fetched. The worker's second consumer, which reads the tiers, is a plain reader: same group id, so
-//! that the group's offsets are its offsets, but never subscribed.
+//! throw away what is fetched.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -15,13 +14,17 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::{ClientConfig, Offset as ClientOffset, TopicPartitionList};
 
+use crate::core::policy::Policy;
 use crate::core::position::{Lane, Offset, Partition, TopicName};
 use crate::core::record::Record;
 use crate::kafka::context::Context;
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
 use crate::kafka::{raw, settings};
-use crate::topology::model::{Kafka, Pipeline};
+use crate::topology::model::Kafka;
+
+/// Room is made at once for so many records: what is asked for with the default window.
+const USUAL_FETCH: usize = 128;
 
 /// One lane of one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -103,26 +106,18 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Makes the consumer of the tiers.
-    pub(crate) fn of_tiers(
-        kafka: &Kafka,
-        pipeline: &Pipeline,
-        wake: Arc<dyn Wake>,
-    ) -> Result<Self, ClientError> {
-        Self::new("lanes", &settings::lane_consumer(kafka, pipeline), kafka, wake)
-    }
-
     /// Makes a consumer that is not subscribed to anything.
     pub(super) fn new(
         client: &'static str,
         config: &ClientConfig,
         kafka: &Kafka,
+        policy: &Policy,
         wake: Arc<dyn Wake>,
     ) -> Result<Self, ClientError> {
         let mut consumer: BaseConsumer<Context> = settings::create(config, Context::new(client), kafka)?;
         let waker = Arc::clone(&wake);
         consumer.set_nonempty_callback(move || waker.consumer());
-        let converter = Converter::default();
+        let converter = Converter::of_lanes(policy);
         let consumer = Arc::new(consumer);
         Ok(Self {
             client,
@@ -138,6 +133,11 @@ impl Reader {
 
     pub(super) fn consumer(&self) -> &BaseConsumer<Context> {
         &self.consumer
+    }
+
+    /// Has the client find the leaders of a topic that it is to read later: that may take it a second.
+    pub(super) fn introduce(&self, topic: &TopicName) {
+        self.consumer.split_partition_queue(topic.as_str(), 0);
     }
 
     /// Begins to read lanes, each at its offset. Outside of any change of the group this is no part of the group's
@@ -171,6 +171,7 @@ impl Reader {
                     let record = self.converter.record(&found);
                     if record.offset >= open.next {
                         open.next = record.offset.next();
+                        records.reserve_exact(if records.is_empty() { most.min(USUAL_FETCH) } else { 0 });
                         records.push(record);
                     }
                 }
@@ -261,6 +262,22 @@ impl Reader {
         self.begin(vec![Begin { id, topic, offset }])?;
         // The queue may still hold what the client left over from before. It fires when it is no longer *empty*, so it
         // must be polled once to fire again.
+        self.wake.lane(id);
+        Ok(())
+    }
+
+    /// Has another reader go on with an open lane, behind the last record that this one has handed over.
+    pub(super) fn hand_over(&mut self, id: LaneId, to: &mut Self) -> Result<(), ClientError> {
+        let Some(open) = self.open.get_mut(&id) else { return Ok(()) };
+        let (queue, begin) = (open.queue.take(), Begin { id, topic: open.topic.clone(), offset: open.next });
+        let range = open.range;
+        self.end(|open| open == id)?;
+        // What was fetched ahead is outdated now; the client frees it only when it is polled.
+        while queue.as_ref().is_some_and(|queue| queue.poll(Duration::ZERO).is_some()) {}
+        to.begin(vec![begin])?;
+        // A log that grows beyond a lost position does not make it good.
+        to.open.entry(id).and_modify(|open| open.range = range);
+        // As for a lane that is begun anew.
         self.wake.lane(id);
         Ok(())
     }

@@ -14,6 +14,10 @@ use crate::topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 /// shorter than the session.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(300);
 
+/// Of a source with more partitions less is fetched ahead of each, down to an eighth: a fetch of small records takes three
+/// times its size in memory, and the client has no bound for all split queues together.
+const FEW_PARTITIONS: usize = 32;
+
 /// A client cannot be made from these settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SettingsError {
@@ -37,12 +41,25 @@ pub(crate) enum SettingsError {
 
 /// The consumer that subscribes to the source and is the group's member. `name` is the same after a restart, and no other
 /// living worker's.
-pub(super) fn source_consumer(kafka: &Kafka, pipeline: &Pipeline, name: &str) -> ClientConfig {
+pub(super) fn source_consumer(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    name: &str,
+    partitions: usize,
+) -> ClientConfig {
+    let less = partitions.div_ceil(FEW_PARTITIONS).clamp(1, 8);
     let session = pipeline.workers.session_timeout;
+    // It has two names, and a default must stand under the one that the user sets.
+    let other = "fetch.message.max.bytes";
+    let fetch_bytes = if kafka.properties.contains_key(other) { other } else { "max.partition.fetch.bytes" };
     let layers = Layers::of(kafka, &pipeline.group)
         .consumer_defaults()
         // Per partition, since queues are split: enough to hide one fetch, little enough for many partitions.
-        .default("queued.min.messages", "1000")
+        .default("queued.min.messages", &(1000 / less).to_string())
+        // A partition with a backlog among others that have none gets one fetch in this time (see `lanes`). Measured:
+        // 20 ms keep a worker busy, and 50 ms cost a hundredth of a core with 600 idle partitions.
+        .default("fetch.wait.max.ms", &(10 * (less + 1)).min(50).to_string())
+        .default(fetch_bytes, &((1 << 20) / less).to_string())
         .default("queued.max.messages.kbytes", "4096")
         .user(kafka)
         .consumer(&pipeline.group)
@@ -64,11 +81,32 @@ pub(super) fn source_consumer(kafka: &Kafka, pipeline: &Pipeline, name: &str) ->
 
 /// The consumer that reads the lanes: of the same group, never subscribed.
 pub(super) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+    calm_lane_consumer(kafka, pipeline, 1)
+}
+
+/// As [`lane_consumer`], for the lanes of so many partitions.
+pub(super) fn calm_lane_consumer(kafka: &Kafka, pipeline: &Pipeline, partitions: usize) -> ClientConfig {
+    let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 1);
     Layers::of(kafka, &pipeline.group)
         .consumer_defaults()
+        // Every fetch names every lane: the client has no fetch sessions. A record that comes ends the wait.
+        // What is fetched ahead of a calm lane lasts for 400 ms at least.
+        .default("fetch.wait.max.ms", &(lanes / 4).clamp(100, 300).to_string())
         // Waiting records fill these queues for as long as they wait.
         .default("queued.min.messages", "100")
         .default("queued.max.messages.kbytes", "1024")
+        .user(kafka)
+        .consumer(&pipeline.group)
+        .done(kafka)
+}
+
+/// As [`lane_consumer`], for the lanes that many records are taken from.
+pub(super) fn busy_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
+    Layers::of(kafka, &pipeline.group)
+        .consumer_defaults()
+        .default("fetch.wait.max.ms", "10")
+        .default("queued.min.messages", "2000")
+        .default("queued.max.messages.kbytes", "4096")
         .user(kafka)
         .consumer(&pipeline.group)
         .done(kafka)
@@ -109,6 +147,8 @@ pub(super) fn transactional_producer(
 ) -> ClientConfig {
     let transaction = pipeline.policy.flow.transaction_timeout;
     Layers::of(kafka, &pipeline.group)
+        // Or all results without a key of one transaction would go to one partition: its default goes by `linger.ms`.
+        .default("sticky.partitioning.linger.ms", "0")
         .user(kafka)
         .ours("transactional.id", transactional_id)
         .ours("transaction.timeout.ms", &millis(transaction))
@@ -116,15 +156,16 @@ pub(super) fn transactional_producer(
         .ours("message.timeout.ms", &millis(message_timeout(pipeline)))
         .ours("enable.idempotence", "true")
         .ours("acks", "all")
-        // A transaction is committed only when nothing is in flight: waiting for company would delay each one.
-        .ours("linger.ms", "0")
+        // Never waited out: the records of a transaction are flushed once all are queued. So they leave in few requests.
+        .ours("linger.ms", "20")
         // As Java's producers do, so that records of a key meet in one partition whoever wrote them.
         .ours("partitioner", "murmur2_random")
         // The broker decides what is too large, by topic; under its `socket.request.max.bytes` of 100 MiB, beyond
         // which it closes the connection instead of an answer.
         .ours("message.max.bytes", "100000000")
         .ours("batch.size", &batch_bytes.to_string())
-        .ours("delivery.report.only.error", "false")
+        // Of a record that is held it must be known where it was written.
+        .ours("delivery.report.only.error", if pipeline.policy.order.holds() { "false" } else { "true" })
         // How long a topic that the broker does not know may still be on its way to it (30 s).
         .ours("topic.metadata.propagation.max.ms", "2000")
         // Offsets wait, beyond any timeout, for a coordinator that three answers did not name; the client looks for it

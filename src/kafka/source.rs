@@ -56,6 +56,7 @@ enum AskedBack {
 /// What it takes to become a member.
 struct Member {
     name: String,
+    partitions: usize,
     kafka: Kafka,
     pipeline: Pipeline,
     wake: Arc<dyn Wake>,
@@ -102,9 +103,9 @@ impl Admission {
 
 impl Member {
     fn subscribe(&self) -> Result<Reader, ClientError> {
-        let Self { name, kafka, pipeline, wake } = self;
-        let config = settings::source_consumer(kafka, pipeline, name);
-        let reader = Reader::new(CLIENT, &config, kafka, Arc::clone(wake))?;
+        let Self { name, partitions, kafka, pipeline, wake } = self;
+        let config = settings::source_consumer(kafka, pipeline, name, *partitions);
+        let reader = Reader::new(CLIENT, &config, kafka, &pipeline.policy, Arc::clone(wake))?;
         let subscribed = reader.consumer().subscribe(&[pipeline.source.as_str()]);
         subscribed.map_err(|source| ClientError::Call { client: CLIENT, call: "subscribe", source })?;
         Ok(reader)
@@ -123,14 +124,21 @@ impl fmt::Debug for Member {
 
 impl Source {
     /// Makes the consumer and subscribes it to the pipeline's source and nothing else. `name` is the member's where
-    /// membership is static.
+    /// membership is static; the more `partitions` the source has, the less is fetched ahead of each.
     pub(crate) fn subscribe(
         kafka: &Kafka,
         pipeline: &Pipeline,
         name: &str,
+        partitions: usize,
         wake: Arc<dyn Wake>,
     ) -> Result<Self, ClientError> {
-        let member = Member { name: name.to_owned(), kafka: kafka.clone(), pipeline: pipeline.clone(), wake };
+        let member = Member {
+            name: name.to_owned(),
+            partitions,
+            kafka: kafka.clone(),
+            pipeline: pipeline.clone(),
+            wake,
+        };
         let reader = member.subscribe()?;
         let admission = Admission::asked();
         Ok(Self {

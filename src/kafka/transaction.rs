@@ -217,9 +217,10 @@ struct Work {
 impl Work {
     fn run(mut self, inbox: &Receiver<Job>, answer: &dyn Fn(Answer)) {
         for job in inbox {
+            // Borrowed: its records are freed behind the answer, while the worker forms the next transaction.
             let answered = match job {
-                Job::Transact(transaction, group) => self
-                    .carry_out(&transaction, &group, answer)
+                Job::Transact(ref transaction, ref group) => self
+                    .carry_out(transaction, group, answer)
                     .map(|result| Answer::Transacted { transaction: transaction.id, result }),
                 Job::ReadBack(transaction, partitions) => {
                     match self.marks_of(&partitions, &mut || answer(Answer::NotYet { transaction })) {

@@ -70,7 +70,7 @@ struct Taken {
 
 impl Account {
     pub(super) fn new(telemetry: Arc<Telemetry>, health: WorkerHealth, clock: Clock) -> Self {
-        let passed = clock.now().mono;
+        let passed = clock.mono();
         let (tasks, blocked) = (BTreeMap::new(), BTreeMap::new());
         Self { telemetry, health, clock, tasks, blocked, passed, name: Name::Ours }
     }
@@ -82,7 +82,7 @@ impl Account {
 
     /// The start goes on: brokers are waited for.
     pub(super) fn starting(&mut self) {
-        let now = self.clock.now().mono;
+        let now = self.clock.mono();
         self.health.starting(now);
         self.pass(now);
     }
@@ -115,7 +115,7 @@ impl Account {
     /// The group gave partitions; none is an assignment, too.
     pub(super) fn assigned(&mut self, partitions: &[Partition]) {
         self.named();
-        let since = self.clock.now().mono;
+        let since = self.clock.mono();
         self.telemetry.emit(RebalanceSeen { kind: Rebalance::Assigned, partitions });
         let restoring = |partition: &Partition| (*partition, Taken { state: TaskState::Restoring, since });
         self.tasks.extend(partitions.iter().map(restoring));
@@ -125,7 +125,7 @@ impl Account {
 
     /// A task that was stopped begins anew.
     pub(super) fn taken_anew(&mut self, partition: Partition) {
-        let since = self.clock.now().mono;
+        let since = self.clock.mono();
         self.tasks.insert(partition, Taken { state: TaskState::Restoring, since });
         self.count();
     }
@@ -155,12 +155,12 @@ impl Account {
     /// The group has taken partitions; this worker is outside until it is assigned again.
     pub(super) fn lost(&mut self, partitions: &[Partition]) {
         self.telemetry.emit(RebalanceSeen { kind: Rebalance::Lost, partitions });
-        self.health.outside(self.clock.now().mono);
+        self.health.outside(self.clock.mono());
     }
 
     /// The lanes of a task are read.
     pub(super) fn opened(&mut self, partition: Partition) {
-        let now = self.clock.now().mono;
+        let now = self.clock.mono();
         if let Some(task) = self.tasks.get_mut(&partition) {
             task.state = TaskState::Running;
             let took = now.since(task.since);
@@ -186,7 +186,7 @@ impl Account {
 
     /// This worker leaves its group.
     pub(super) fn stopped(&self, reason: &StopReason) {
-        self.health.outside(self.clock.now().mono);
+        self.health.outside(self.clock.mono());
         self.telemetry.emit(WorkerStopped { reason });
     }
 
@@ -224,7 +224,7 @@ impl Account {
     /// Topics of redrive's own do not have a task's partition: it waits until they have.
     pub(super) fn too_few_partitions(&mut self, partition: Partition, detail: &str) {
         if self.tasks.contains_key(&partition) {
-            let now = self.clock.now().mono;
+            let now = self.clock.mono();
             self.telemetry.emit(TooFewPartitions { partition, detail, now });
             self.stop(Stop::Partitions, BlockedBy::Partitions, &[partition]);
             self.health.asks(partition, APPLY.to_owned());
@@ -235,7 +235,7 @@ impl Account {
     pub(super) fn has_partitions(&mut self, partition: Partition) {
         let waiting = self.blocked.get(&(BlockedBy::Partitions, Stop::Partitions));
         if waiting.is_some_and(|waiting| waiting.contains(&partition)) {
-            self.telemetry.emit(PartitionsFollowed { partition, now: self.clock.now().mono });
+            self.telemetry.emit(PartitionsFollowed { partition, now: self.clock.mono() });
             self.go_on(Stop::Partitions, &[partition]);
         }
     }
@@ -243,7 +243,7 @@ impl Account {
     /// A task cannot go by its state.
     pub(super) fn unusable(&mut self, partition: Partition, detail: String) {
         if self.tasks.contains_key(&partition) {
-            self.telemetry.emit(StateUnusable { partition, detail: &detail, now: self.clock.now().mono });
+            self.telemetry.emit(StateUnusable { partition, detail: &detail, now: self.clock.mono() });
             self.stop(Stop::State, BlockedBy::StateUnusable, &[partition]);
             self.health.asks(partition, detail);
         }
@@ -251,7 +251,7 @@ impl Account {
 
     /// It can.
     pub(super) fn usable(&mut self, partition: Partition) {
-        self.telemetry.emit(StateUsable { partition, now: self.clock.now().mono });
+        self.telemetry.emit(StateUsable { partition, now: self.clock.mono() });
         self.go_on(Stop::State, &[partition]);
     }
 
@@ -274,13 +274,13 @@ impl Account {
     /// The topic of a lane is gone: what that blocks waits until it is back.
     pub(super) fn vanished(&self, lane: Lane, blocks: Option<BlockedBy>) {
         blocks.into_iter().for_each(|by| self.health.blocked(by));
-        self.telemetry.emit(LaneVanished { lane, blocks, now: self.clock.now().mono });
+        self.telemetry.emit(LaneVanished { lane, blocks, now: self.clock.mono() });
     }
 
     /// It is there again.
     pub(super) fn back(&self, lane: Lane, blocked: Option<BlockedBy>) {
         blocked.into_iter().for_each(|by| self.health.unblocked(by));
-        self.telemetry.emit(LaneBack { lane, blocked, now: self.clock.now().mono });
+        self.telemetry.emit(LaneBack { lane, blocked, now: self.clock.mono() });
     }
 
     /// A lane begins at the beginning of a topic that was made anew.
@@ -318,7 +318,7 @@ impl Account {
         {
             return;
         }
-        self.telemetry.emit(Reported { report: &report, now: self.clock.now().mono });
+        self.telemetry.emit(Reported { report: &report, now: self.clock.mono() });
         match &report {
             Report::Blocked { part, partitions, target, .. } => {
                 // A part is stopped by one topic at a time: what stopped it before no longer does.
@@ -353,7 +353,7 @@ impl Account {
 
     /// The group does not take this worker in yet: its name is taken.
     pub(super) fn name_taken(&mut self, taken: &NameTaken) {
-        let now = self.clock.now().mono;
+        let now = self.clock.mono();
         self.name = Name::Taken;
         self.health.blocked(BlockedBy::MemberName);
         self.health.waits_for_name(now.plus(taken.within));
@@ -367,7 +367,7 @@ impl Account {
             Name::Ours => {}
             Name::Taken => {
                 self.health.unblocked(BlockedBy::MemberName);
-                self.telemetry.emit(MemberNameGiven { now: self.clock.now().mono });
+                self.telemetry.emit(MemberNameGiven { now: self.clock.mono() });
             }
         }
     }
@@ -375,13 +375,13 @@ impl Account {
     /// No broker answers.
     pub(super) fn broker_lost(&self, detail: &str) {
         self.health.blocked(BlockedBy::Broker);
-        self.telemetry.emit(BrokerLost { detail, now: self.clock.now().mono });
+        self.telemetry.emit(BrokerLost { detail, now: self.clock.mono() });
     }
 
     /// One answers again.
     pub(super) fn broker_found(&self) {
         self.health.unblocked(BlockedBy::Broker);
-        self.telemetry.emit(BrokerFound { now: self.clock.now().mono });
+        self.telemetry.emit(BrokerFound { now: self.clock.mono() });
     }
 
     fn stop(&mut self, stop: Stop, by: BlockedBy, partitions: &[Partition]) {

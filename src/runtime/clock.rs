@@ -27,7 +27,12 @@ impl Clock {
             Err(before) => i64::try_from(before.duration().as_millis()).map_or(i64::MIN, |millis| -millis),
         };
         let wall = wall.saturating_add(self.skew);
-        Now { wall: Timestamp::from_millis(wall), mono: Monotonic::from_start(self.start.elapsed()) }
+        Now { wall: Timestamp::from_millis(wall), mono: self.mono() }
+    }
+
+    /// Monotonic time alone.
+    pub(crate) fn mono(self) -> Monotonic {
+        Monotonic::from_start(self.start.elapsed())
     }
 }
 

@@ -1,18 +1,18 @@
 //! Deliveries that the handler has.
 
 use std::collections::BTreeMap;
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll, Waker};
 
 use crossbeam_channel::Sender;
 use tokio::runtime::Handle;
+use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
 
 use crate::core::envelope::DeliveryId;
-use crate::core::event::{Delivery, Event};
+use crate::core::event::Delivery;
+use crate::core::outcome::Outcome;
 use crate::core::position::Partition;
-use crate::handler::AnyHandler;
+use crate::handler::{AnyHandler, Begun, Caller};
 use crate::runtime::clock::Clock;
 use crate::runtime::inbox::Note;
 use crate::runtime::panic::AbortOnPanic;
@@ -23,6 +23,8 @@ use crate::telemetry::event::{ExecutionEnded, ExecutionStarted};
 #[derive(Debug)]
 pub(super) struct Deliveries {
     handler: AnyHandler,
+    caller: Caller,
+    outcomes: UnboundedSender<(DeliveryId, Outcome)>,
     runtime: Handle,
     notes: Sender<Note>,
     telemetry: Arc<Telemetry>,
@@ -32,37 +34,48 @@ pub(super) struct Deliveries {
 
 impl Deliveries {
     /// Handlers that are not ready at once run on `runtime` and end with a note.
-    pub(super) const fn new(
+    pub(super) fn new(
         handler: AnyHandler,
         runtime: Handle,
         notes: Sender<Note>,
         telemetry: Arc<Telemetry>,
         clock: Clock,
     ) -> Self {
-        Self { handler, runtime, notes, telemetry, clock, running: BTreeMap::new() }
+        let (outcomes, ended) = unbounded_channel();
+        runtime.spawn(gather(ended, notes.clone()));
+        Self {
+            caller: handler.caller(),
+            outcomes,
+            handler,
+            runtime,
+            notes,
+            telemetry,
+            clock,
+            running: BTreeMap::new(),
+        }
     }
 
     /// Begins one execution. A handler that is ready at its first poll costs no task switch and answers here.
-    pub(super) fn begin(&mut self, delivery: Delivery) -> Option<Event> {
+    pub(super) fn begin(&mut self, delivery: Delivery) -> Option<(DeliveryId, Outcome)> {
         let (id, clock) = (delivery.id, self.clock);
-        let began = clock.now().mono;
+        let began = clock.mono();
         self.telemetry.emit(ExecutionStarted { delivery: &delivery });
-        let mut work = self.handler.handle(delivery.clone());
-        // Nobody is woken by this poll: a future that is not ready is polled again at once where it is spawned.
-        let first = Pin::new(&mut work).poll(&mut Context::from_waker(Waker::noop()));
-        if let Poll::Ready(outcome) = first {
-            let took = clock.now().mono.since(began);
-            self.telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
-            return Some(Event::Handled { delivery: id, outcome });
-        }
-        let (notes, telemetry) = (self.notes.clone(), Arc::clone(&self.telemetry));
+        let work = match self.caller.begin(delivery.clone()) {
+            Begun::Runs(work) => work,
+            Begun::Ended(outcome) => {
+                let took = clock.mono().since(began);
+                self.telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
+                return Some((id, outcome));
+            }
+        };
+        let (outcomes, telemetry) = (self.outcomes.clone(), Arc::clone(&self.telemetry));
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let outcome = work.await;
-            let took = clock.now().mono.since(began);
+            let took = clock.mono().since(began);
             telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
             // A worker that is gone has given the task up; whoever has it now delivers the record again.
-            let _ = notes.send(Note::Handled(id, outcome));
+            let _ = outcomes.send((id, outcome));
         });
         self.running.insert(id, task.abort_handle());
         None
@@ -94,6 +107,18 @@ impl Deliveries {
             }
             ours
         });
+    }
+}
+
+/// Wakes the worker once for all executions that end before the runtime has nothing else to do.
+async fn gather(mut ended: UnboundedReceiver<(DeliveryId, Outcome)>, notes: Sender<Note>) {
+    while let Some(first) = ended.recv().await {
+        tokio::task::yield_now().await;
+        let mut outcomes = Vec::with_capacity(ended.len() + 1);
+        outcomes.push(first);
+        outcomes.extend(std::iter::from_fn(|| ended.try_recv().ok()));
+        // A worker that is gone waits for no answer.
+        let _ = notes.send(Note::Handled(outcomes));
     }
 }
 

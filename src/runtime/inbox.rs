@@ -18,8 +18,8 @@ use crate::kafka::transaction::Answer;
 pub(crate) enum Note {
     /// Consumers have something; see [`Wakes`].
     Wake,
-    /// A handler that was not ready at once has ended.
-    Handled(DeliveryId, Outcome),
+    /// Executions that were not ready at once have ended.
+    Handled(Vec<(DeliveryId, Outcome)>),
     /// A verification has ended.
     Verified(DeliveryId, Finding),
     /// From the transactor.

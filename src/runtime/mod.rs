@@ -23,6 +23,7 @@ mod account;
 mod allotment;
 pub(crate) mod clock;
 mod deliveries;
+mod demands;
 mod ended;
 mod inbox;
 mod panic;
@@ -101,9 +102,9 @@ fn run_within(
     let names = topology.pipelines.iter().flat_map(|pipeline| {
         (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
     });
-    let health = Health::new(names, clock.now().mono);
+    let health = Health::new(names, clock.mono());
     let sources =
-        Sources { health: health.clone(), metrics: metrics.clone(), now: Arc::new(move || clock.now().mono) };
+        Sources { health: health.clone(), metrics: metrics.clone(), now: Arc::new(move || clock.mono()) };
     let _listener = listen(topology.http.listen, sources)?;
     let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
     let mut waiting = accounts(&topology.pipelines);
@@ -118,6 +119,7 @@ fn run_within(
     let mut workers = Vec::new();
     for pipeline in pipelines {
         let pipeline = Arc::new(pipeline);
+        let partitions = verified.pipelines.get(&pipeline.name).map_or(1, |found| found.partitions);
         let batch_bytes =
             verified.pipelines.get(&pipeline.name).map_or(BATCH_BYTES, |found| found.batch_bytes);
         for thread in 0..pipeline.workers.threads {
@@ -141,7 +143,7 @@ fn run_within(
                 batch_bytes,
             };
             let (writer, seed) = (writer::draw(), writer::draw().0);
-            workers.push((WorkerSettings { transactor, writer, seed }, parts));
+            workers.push((WorkerSettings { transactor, partitions, writer, seed }, parts));
         }
     }
     let mut threads = Vec::new();

@@ -94,12 +94,12 @@ enum Told {
 
 impl Wait {
     fn begin(clock: Clock) -> Self {
-        Self { clock, since: clock.now().mono, told: Told::No }
+        Self { clock, since: clock.mono(), told: Told::No }
     }
 
     fn goes_on(&mut self, accounts: &mut [Account], detail: &str) {
         accounts.iter_mut().for_each(Account::starting);
-        if self.told == Told::No && self.clock.now().mono.since(self.since) >= TOLD_AFTER {
+        if self.told == Told::No && self.clock.mono().since(self.since) >= TOLD_AFTER {
             self.told = Told::Yes;
             accounts.iter().for_each(|account| account.broker_lost(detail));
         }

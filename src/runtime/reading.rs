@@ -1,30 +1,23 @@
-//! The lanes of a worker's tasks, over both consumers, which of them the core wants records of, and what their values hold.
-
-use std::collections::BTreeMap;
+//! The lanes of a worker's tasks, over all its consumers, which of them the core wants records of, and what their values hold.
 
 use crate::codec::Codec;
 use crate::core::position::{Epoch, Lane, Offset, Partition, TopicName};
 use crate::core::record::Record;
 use crate::fail_point::fail_point;
 use crate::kafka::error::ClientError;
-use crate::kafka::reader::{Begin, Fetch, LaneId, Reader};
+use crate::kafka::lanes::Lanes;
+use crate::kafka::reader::{Begin, Fetch, LaneId};
 use crate::kafka::source::Source;
+use crate::runtime::demands::{Demand, Demands};
 use crate::topology::model::Pipeline;
 
-/// Both consumers and the demands of the core.
+/// The consumers and the demands of the core.
 #[derive(Debug)]
 pub(super) struct Reading {
     pub(super) source: Source,
-    pub(super) tiers: Reader,
+    pub(super) tiers: Lanes,
     codec: Codec,
-    demands: BTreeMap<LaneId, Demand>,
-}
-
-/// Up to this many records of a lane are wanted.
-#[derive(Clone, Copy, Debug)]
-struct Demand {
-    epoch: Epoch,
-    most: usize,
+    pub(super) demands: Demands,
 }
 
 /// What a demand met.
@@ -39,8 +32,8 @@ pub(super) enum Met {
 }
 
 impl Reading {
-    pub(super) const fn new(source: Source, tiers: Reader, codec: Codec) -> Self {
-        Self { source, tiers, codec, demands: BTreeMap::new() }
+    pub(super) fn new(source: Source, tiers: Lanes, codec: Codec) -> Self {
+        Self { source, tiers, codec, demands: Demands::default() }
     }
 
     /// Begins to read all lanes of a task.
@@ -66,27 +59,26 @@ impl Reading {
         self.tiers.begin(tiers)
     }
 
-    /// Takes a demand and tries to meet it at once.
-    pub(super) fn demand(&mut self, id: LaneId, epoch: Epoch, most: usize) -> Met {
-        self.demands.insert(id, Demand { epoch, most });
-        self.try_meet(id)
-    }
-
-    /// The lanes that records are wanted of.
-    pub(super) fn demanded(&self) -> Vec<LaneId> {
-        self.demands.keys().copied().collect()
+    /// A lane may have records. Requests of operators are taken at once; records wait for the turn of their lane.
+    pub(super) fn woke(&mut self, id: LaneId) -> Met {
+        if id.lane == Lane::Control {
+            self.demands.stir(id);
+            return self.try_meet(id);
+        }
+        self.demands.line_up(id);
+        Met::Nothing
     }
 
     /// Tries to meet the demand for a lane, if there is one.
     pub(super) fn try_meet(&mut self, id: LaneId) -> Met {
-        let Some(Demand { epoch, most }) = self.demands.get(&id).copied() else { return Met::Nothing };
+        let Some(Demand { epoch, most }) = self.demands.of(id) else { return Met::Nothing };
         let fetch = match id.lane {
             Lane::Source => self.source.fetch(id.partition, most),
             Lane::Control | Lane::Held | Lane::Tier(_) => self.tiers.fetch(id, most),
         };
         match fetch {
             Fetch::Records(mut records) => {
-                self.demands.remove(&id);
+                self.demands.met(id);
                 self.codec.decode(id.lane, &mut records);
                 Met::Records { epoch, records }
             }
@@ -104,7 +96,7 @@ impl Reading {
         let mut passed = self.source.passed(&source)?;
         passed.extend(self.tiers.passed(&tiers)?);
         let demands = &self.demands;
-        let told = |(id, next)| demands.get(&id).map(|demand| (id, demand.epoch, next));
+        let told = |(id, next)| demands.of(id).map(|demand| (id, demand.epoch, next));
         Ok(passed.into_iter().filter_map(told).collect())
     }
 
@@ -126,7 +118,7 @@ impl Reading {
 
     /// Reads no further record of a task. Its tiers are ended; its source partition is still ours for the group.
     pub(super) fn give_up(&mut self, partition: Partition) -> Result<(), ClientError> {
-        self.demands.retain(|id, _| id.partition != partition);
+        self.demands.give_up(partition);
         self.source.give_up(partition);
         self.tiers.end(|id| id.partition == partition)
     }

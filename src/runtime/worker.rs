@@ -1,6 +1,6 @@
 //! A worker: one thread of one pipeline, from which the core learns what happens and which does what the core wants.
 //!
-//! Owns both consumers, the processor, the running deliveries, and the handles of the transactor and the lookup. Waits on
+//! Owns the consumers, the processor, the running deliveries, and the handles of the transactor and the lookup. Waits on
 //! one channel. Decides nothing: which record is read, handled, written or given back is the core's.
 
 use std::collections::{BTreeSet, VecDeque};
@@ -9,12 +9,14 @@ use std::time::Duration;
 
 use crossbeam_channel::RecvTimeoutError;
 
+use crate::core::envelope::DeliveryId;
 use crate::core::event::{Event, StopReason, TransactionId, TransactionResult};
+use crate::core::outcome::Outcome;
 use crate::core::position::{Lane, Partition, WriterId};
 use crate::core::processor::Processor;
 use crate::core::time::Monotonic;
 use crate::fail_point::fail_point;
-use crate::kafka::epochs::Epochs;
+use crate::kafka::epochs::Owned;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::{Found, Lookup};
 use crate::kafka::reader::LaneId;
@@ -51,6 +53,8 @@ const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 pub(crate) struct WorkerSettings {
     /// Clients, pipeline and transactional id of its transactor, and of itself.
     pub(crate) transactor: TransactorSettings,
+    /// Of the source, when the process started.
+    pub(crate) partitions: usize,
     /// The name it commits under: differs from that of every worker that ever lived.
     pub(crate) writer: WriterId,
     /// For jitter and hashing.
@@ -85,6 +89,8 @@ enum Step {
 pub(crate) struct Worker {
     processor: Processor,
     due: VecDeque<Event>,
+    /// Of executions that have ended. The core hears them together, and while their records are in the cache.
+    outcomes: Vec<(DeliveryId, Outcome)>,
     deliveries: Deliveries,
     seat: Seat,
     lookup: Lookup,
@@ -94,7 +100,7 @@ pub(crate) struct Worker {
     sweeper: Option<Sweeper>,
     transactor: Transactor,
     reading: Reading,
-    epochs: Arc<Epochs>,
+    epochs: Owned,
     /// What the group asked back together, and what of it the core has not yet given.
     revoked: Option<Revoked>,
     /// Lanes behind the end of their log whose tasks are to begin anew.
@@ -156,7 +162,7 @@ impl Worker {
             if let Step::Stop(reason) = self.settle()? {
                 return Ok(reason);
             }
-            if let Some(floor) = self.seat.ask(self.processor.stance(), self.clock.now().mono) {
+            if let Some(floor) = self.seat.ask(self.processor.stance(), self.clock.mono()) {
                 self.due.push_front(Event::Floor(floor));
             }
             match self.inbox.recv_timeout(self.patience()) {
@@ -172,14 +178,30 @@ impl Worker {
             self.serve()?;
             self.account.turn(|now| self.processor.worker_status(now));
             self.watch_transaction();
-            if self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO) {
+            // Any other event tells the time as well.
+            if self.due.is_empty() && self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO) {
                 self.due.push_back(Event::Tick);
             }
         }
     }
 
+    fn has_work(&self) -> bool {
+        !self.due.is_empty() || !self.outcomes.is_empty() || self.may_read()
+    }
+
+    fn may_read(&self) -> bool {
+        self.reading.demands.has_line() && !self.processor.is_saturated()
+    }
+
+    fn read_next(&mut self) {
+        if let Some(lane) = self.reading.demands.next_in_line() {
+            let met = self.reading.try_meet(lane);
+            self.met(lane, met);
+        }
+    }
+
     fn patience(&self) -> Duration {
-        if !self.due.is_empty() {
+        if self.has_work() {
             return Duration::ZERO;
         }
         let now = self.clock.now();
@@ -189,13 +211,34 @@ impl Worker {
 
     /// Hands events to the core and does what it wants, until there is nothing more or others must get a turn.
     fn settle(&mut self) -> Result<Step, WorkerError> {
-        for _ in 0..BURST {
-            let Some(event) = self.due.pop_front() else { break };
-            self.processor.handle(event, self.clock.now());
-            while let Some(action) = self.processor.poll_action() {
-                if let Step::Stop(reason) = self.carry_out(action)? {
-                    return Ok(Step::Stop(reason));
+        let mut heard = 0;
+        while heard < BURST && self.has_work() {
+            // Also behind a tick: a timer may be due at every turn.
+            if self.due.iter().all(|event| matches!(event, Event::Tick)) && self.may_read() {
+                self.read_next();
+            }
+            // In turn, so that neither waits for an end of the other.
+            if let Some(event) = self.due.pop_front() {
+                self.processor.handle(event, self.clock.now());
+                if let stop @ Step::Stop(_) = self.act()? {
+                    return Ok(stop);
                 }
+            }
+            heard += 1 + self.outcomes.len();
+            if !self.outcomes.is_empty() {
+                self.processor.handle_outcomes(self.outcomes.drain(..), self.clock.now());
+                if let stop @ Step::Stop(_) = self.act()? {
+                    return Ok(stop);
+                }
+            }
+        }
+        Ok(Step::On)
+    }
+
+    fn act(&mut self) -> Result<Step, WorkerError> {
+        while let Some(action) = self.processor.poll_action() {
+            if let stop @ Step::Stop(_) = self.carry_out(action)? {
+                return Ok(stop);
             }
         }
         Ok(Step::On)
@@ -205,13 +248,13 @@ impl Worker {
         match note {
             Note::Wake => {
                 for lane in self.wakes.take_lanes() {
-                    let met = self.reading.try_meet(lane);
+                    let met = self.reading.woke(lane);
                     self.met(lane, met);
                 }
             }
-            Note::Handled(delivery, outcome) => {
-                self.deliveries.ended(delivery);
-                self.due.push_back(Event::Handled { delivery, outcome });
+            Note::Handled(outcomes) => {
+                outcomes.iter().for_each(|(delivery, _)| self.deliveries.ended(*delivery));
+                self.outcomes.extend(outcomes);
             }
             Note::Verified(delivery, finding) => {
                 self.deliveries.ended(delivery);
@@ -234,13 +277,22 @@ impl Worker {
             }
             Note::Looked(found) => self.looked(found)?,
             Note::Allotted(limits, spread) => self.due.extend([Event::Spread(spread), Event::Limits(limits)]),
-            Note::Drain => {
-                fail_point!(Draining);
-                // What the lanes have passed is committed with the last of what is.
-                self.meet_demands()?;
-                self.due.push_back(Event::Drain);
-            }
+            Note::Drain => self.drain()?,
         }
+        Ok(())
+    }
+
+    /// What the lanes have passed is committed with the last of what is. Records that turn up on the way are not begun.
+    fn drain(&mut self) -> Result<(), WorkerError> {
+        fail_point!(Draining);
+        let earlier = self.due.len();
+        while self.reading.demands.has_line() {
+            self.read_next();
+        }
+        self.meet_demands(usize::MAX)?;
+        self.due.push_back(Event::Drain);
+        let found = self.due.make_contiguous().split_at_mut(earlier).1;
+        found.sort_by_key(|event| matches!(event, Event::Fetched { .. }));
         Ok(())
     }
 
@@ -323,7 +375,7 @@ impl Worker {
         if let Some(UnderWay { records, since, .. }) =
             self.under_way.take_if(|under_way| under_way.id == transaction)
         {
-            self.account.transacted(&result, records, self.clock.now().mono.since(since));
+            self.account.transacted(&result, records, self.clock.mono().since(since));
         }
         match result {
             // Its marks are read next.

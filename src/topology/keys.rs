@@ -61,6 +61,7 @@ pub(crate) const HANDLER_HTTP: Keys = Keys {
         "url",
         "timeout",
         "concurrency",
+        "protocol",
         "headers",
         "token",
         "ca-file",
@@ -129,6 +130,7 @@ pub(crate) const WORKERS: Keys = Keys {
     names: &[
         "threads",
         "window",
+        "batch",
         "commit-interval",
         "drain",
         "session-timeout",

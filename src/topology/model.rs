@@ -254,6 +254,8 @@ pub struct HttpHandler {
     pub timeout: Duration,
     /// The most calls at a time, per worker.
     pub concurrency: usize,
+    /// What calls and verifications speak.
+    pub protocol: HttpProtocol,
     /// Headers sent with every call.
     pub headers: Vec<(String, Text)>,
     /// Bearer token, and where it comes from, so that it can be read again when it was refused.
@@ -266,6 +268,15 @@ pub struct HttpHandler {
     pub code: Option<Pointer>,
     /// How to ask whether work was done.
     pub verify: Option<Verify>,
+}
+
+/// Which HTTP a handler speaks.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HttpProtocol {
+    /// HTTP/1.1: as many connections as calls at a time, kept alive.
+    Http1,
+    /// HTTP/2, without asking first: one connection for all calls.
+    Http2,
 }
 
 /// A bearer token.

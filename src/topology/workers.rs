@@ -66,6 +66,7 @@ pub(crate) fn read(
     };
     let flow = Flow {
         window: or(section.field("window"), 256, |field| field.number(reading, &(1..=100_000))),
+        batch: or(section.field("batch"), 5_000, |field| field.number(reading, &(0..=10_000))),
         commit_interval: time(
             "commit-interval",
             Duration::from_millis(50),

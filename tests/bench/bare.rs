@@ -1,4 +1,4 @@
-//! What anybody would write with the clients alone, each in a process of its own that is measured as redrive is.
+//! What anybody would write with rdkafka or reqwest alone, each in a process of its own that is measured as redrive is.
 
 mod http;
 mod kafka;

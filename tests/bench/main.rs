@@ -1,4 +1,4 @@
-//! redrive beside what bounds it: bare loops of the same clients, on the same broker, in one run.
+//! redrive beside what bounds it: bare loops on the same broker, in one run.
 //!
 //! `make bench` and `make bench-quick` run it; docs/performance.md says what is measured, and how. It starts a Kafka of its
 //! own, unless it is told of one. A wrong result fails the run; a goal that is missed is told and does not.
@@ -36,7 +36,7 @@ use crate::broker::Broker;
 use crate::report::Table;
 use crate::stage::Stage;
 
-/// redrive beside bare loops of the same clients.
+/// redrive beside bare loops.
 #[derive(Parser, Debug)]
 #[command(args_override_self = true)]
 struct Options {

@@ -114,7 +114,14 @@ impl Process {
         let sent =
             Command::new("sh").args(["-c", "kill -TERM \"$0\"", &self.child.id().to_string()]).status();
         ensure!(sent.context("sending SIGTERM")?.success(), "the process is gone");
-        let status = self.child.wait().context("waiting for a process")?;
+        let told = now();
+        let status = loop {
+            if let Some(status) = self.child.try_wait().context("waiting for a process")? {
+                break status;
+            }
+            ensure!(told.elapsed() < PATIENCE, "the process does not stop\n{}", self.last_words());
+            thread::sleep(LOOK);
+        };
         ensure!(status.success(), "the process stopped with {status}\n{}", self.last_words());
         Ok(())
     }

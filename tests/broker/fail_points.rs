@@ -121,7 +121,8 @@ fn scene(point: FailPoint) -> Scene {
             Scene::on(&Proxy::shared().kafka, add)
         }
         (Scenario::Working | Scenario::TakingOver, _) => {
-            Scene::with(|draft| draft.uncounted().tiers(&[TIER]))
+            // Records leave before their transaction is flushed, so that a kill finds it half written.
+            Scene::with(|draft| draft.uncounted().tiers(&[TIER]).property("batch.num.messages", "2"))
         }
         (Scenario::Joined | Scenario::Expelled | Scenario::Ending | Scenario::Refused, _) => Scene::set(TIER),
     }

@@ -101,8 +101,9 @@ fn memory_with(waiting: usize) -> u64 {
     let (mut memory, mut steady) = (0, 0);
     eventually("its memory is steady", || {
         let now = process.memory();
-        steady = if now == memory && now > 0 { steady + 1 } else { 0 };
-        memory = now;
+        // The allocator gives pages back, and takes them again.
+        (memory, steady) =
+            if now.abs_diff(memory) < MORE_MEMORY / 10 && now > 0 { (memory, steady + 1) } else { (now, 0) };
         steady >= 40
     });
     assert_eq!(process.end().code(), Some(0));

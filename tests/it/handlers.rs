@@ -2,6 +2,7 @@
 
 mod calls;
 mod failures;
+mod http2;
 mod passthrough;
 pub(crate) mod place;
 mod rules;

@@ -96,6 +96,7 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
         handler_timeout: Duration::ZERO,
         flow: Flow {
             window,
+            batch: 5_000,
             commit_interval: Duration::from_millis(5),
             drain: DAY,
             revoke: DAY,

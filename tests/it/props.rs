@@ -12,9 +12,7 @@ use redrive::core::class::{Class, Reason};
 use redrive::core::classify::Classified;
 use redrive::core::control::{self, Answer, Reply, Trace};
 use redrive::core::envelope::{Envelope, FirstFailure, LastFailure, Life};
-use redrive::core::headers::{
-    self, LONGEST_DETAIL, PREFIX, cut_detail, from_source, of_waiting, read_waiting,
-};
+use redrive::core::headers::{self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_waiting};
 use redrive::core::history::{self, History};
 use redrive::core::outcome::Verdict;
 use redrive::core::policy::{
@@ -140,6 +138,7 @@ fn policy(ladder: Ladder) -> Policy {
         handler_timeout: Duration::ZERO,
         flow: Flow {
             window: 1,
+            batch: 5_000,
             commit_interval: DAY,
             drain: DAY,
             revoke: DAY,
@@ -249,7 +248,7 @@ proptest! {
     fn what_a_tier_record_says_is_read_back(envelope in envelope(), wait in 0u64..86_400_000) {
         let written = Timestamp::from_millis(NOW);
         let due = written.plus(Duration::from_millis(wait));
-        let headers = of_waiting(&envelope, due);
+        let headers = Packer::default().of_waiting(&envelope, due).to_vec();
         let mut own: Vec<&str> = headers.iter().map(|header| header.name.as_str()).collect();
         own.retain(|name| name.starts_with(PREFIX));
         let size: usize = headers.iter().filter(|header| header.name.as_str().starts_with(PREFIX))
@@ -259,7 +258,7 @@ proptest! {
         prop_assert!(own.windows(2).all(|pair| pair[0] != pair[1]), "each stands once: {:?}", own);
         let (key, value) = (envelope.key.clone(), envelope.value.clone());
         let copy = Record { offset: Offset(0), timestamp: written, key, value, headers, unnamed_headers: 0, decoded: None };
-        let read = read_waiting(&copy, DAY).unwrap();
+        let read = read_waiting(&copy, &TopicName::new("orders"), DAY).unwrap();
         prop_assert_eq!(read.due, due);
         prop_assert_eq!(read.envelope.event_id(), envelope.event_id());
         prop_assert_eq!(read.envelope.operation_id(), envelope.operation_id());
@@ -283,14 +282,14 @@ proptest! {
         value in prop_oneof![payload(), any::<i64>().prop_map(|number| Some(Bytes::from(number.to_string())))],
     ) {
         let written = Timestamp::from_millis(NOW);
-        let mut headers = of_waiting(&envelope, written);
+        let mut headers = Packer::default().of_waiting(&envelope, written).to_vec();
         let own: Vec<usize> = (0..headers.len())
             .filter(|index| headers[*index].name.as_str().starts_with(PREFIX)).collect();
         headers[own[place.index(own.len())]].value = value;
         let copy = Record {
             offset: Offset(0), timestamp: written, key: None, value: None, headers, unnamed_headers: 0, decoded: None,
         };
-        match read_waiting(&copy, DAY) {
+        match read_waiting(&copy, &TopicName::new("orders"), DAY) {
             Ok(read) => {
                 prop_assert!(read.due <= written.plus(DAY).plus(DAY));
                 prop_assert!(read.envelope.life.attempt <= 1_000_000);

@@ -6,4 +6,5 @@
 mod counted;
 #[cfg(feature = "runtime")]
 mod json;
+mod records;
 mod versions;

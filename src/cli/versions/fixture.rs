@@ -6,7 +6,7 @@ use bytes::Bytes;
 
 use crate::core::envelope::Envelope;
 use crate::core::guard::Version;
-use crate::core::headers;
+use crate::core::headers::{self, Packer};
 use crate::core::policy::{Contiguous, First, Guard, OrderPolicy};
 use crate::core::position::{Offset, Origin, Partition, TopicName};
 use crate::core::record::{Header, Record};
@@ -77,7 +77,7 @@ impl Log {
             partition,
             key: Some(held_key(key.as_bytes(), place)),
             value: Some(held.to_bytes()),
-            headers: headers::of_held(&envelope),
+            headers: Packer::default().of_held(&envelope).to_vec(),
         });
         self
     }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::num::NonZero;
 
 use siphasher::sip128::SipHasher24;
-use xxhash_rust::xxh3::xxh3_64;
+use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
 /// 128 bits that stand for an order key in memory. Means nothing outside of its process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -42,6 +42,11 @@ impl KeyHasher {
     /// Hashes by `seed`: a random number in a process, a fixed one where a run is to be repeated.
     pub const fn new(seed: u64) -> Self {
         Self { seed }
+    }
+
+    /// A quicker hash, where nothing is kept of keys: two that collide only wait for each other's turn.
+    pub(crate) fn hash_for_turns(&self, key: &[u8]) -> KeyHash {
+        KeyHash(NonZero::new(xxh3_128_with_seed(key, self.seed)).unwrap_or(NonZero::<u128>::MIN))
     }
 
     /// The hash of a key's bytes.

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use super::{PREFIX, foreign, name};
+use super::{PREFIX, foreign, is_foreign, name};
 use crate::core::class::{Class, Reason};
 use crate::core::envelope::{Envelope, FirstFailure, Identity, LastFailure, Life};
 use crate::core::guard::Version;
@@ -60,13 +60,18 @@ pub enum Problem {
 }
 
 /// Reads a record of a tier. `longest` bounds how far after it was written it may be due, up to a slack: the topology's
-/// deadline, or the tier's delay where that is longer.
+/// deadline, or the tier's delay where that is longer. The name of `source` is shared by all records that are from there.
 ///
 /// # Errors
 /// The first control header that cannot be believed.
-pub fn read_waiting(record: &Record, longest: Duration) -> Result<Waiting, BadControlHeader> {
+pub fn read_waiting(
+    record: &Record,
+    source: &TopicName,
+    longest: Duration,
+) -> Result<Waiting, BadControlHeader> {
     let control = Control { headers: &record.headers };
-    let envelope = read_held(record)?;
+    let envelope =
+        read(record, |name| if name == source.as_str() { Some(source.clone()) } else { topic(name) })?;
     let due = control.required(&name::DUE, time)?;
     let latest = match envelope.life.executions {
         0 => envelope.origin_timestamp.max(record.timestamp).plus(LONGEST_WAIT),
@@ -104,6 +109,10 @@ pub fn due_of(
 /// # Errors
 /// The first control header that cannot be believed.
 pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
+    read(record, topic)
+}
+
+fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<Envelope, BadControlHeader> {
     let control = Control { headers: &record.headers };
     let identity = Identity {
         event_id: Some(control.required(&name::EVENT_ID, id)?),
@@ -127,7 +136,7 @@ pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
     Ok(Envelope {
         key: record.key.clone(),
         value: record.value.clone(),
-        foreign: foreign(record.headers.clone()),
+        foreign: record.headers.iter().filter(|header| is_foreign(header)).cloned().collect(),
         identity,
         origin,
         origin_timestamp,
@@ -192,7 +201,7 @@ impl Control<'_> {
     fn optional<T>(
         &self,
         name: &HeaderName,
-        read: fn(&Bytes) -> Option<T>,
+        read: impl Fn(&Bytes) -> Option<T>,
     ) -> Result<Option<T>, BadControlHeader> {
         debug_assert!(name.as_str().starts_with(PREFIX));
         let bad = |problem| BadControlHeader { name: name.clone(), problem };
@@ -205,7 +214,11 @@ impl Control<'_> {
         value.map(Some).ok_or_else(|| bad(Problem::Malformed))
     }
 
-    fn required<T>(&self, name: &HeaderName, read: fn(&Bytes) -> Option<T>) -> Result<T, BadControlHeader> {
+    fn required<T>(
+        &self,
+        name: &HeaderName,
+        read: impl Fn(&Bytes) -> Option<T>,
+    ) -> Result<T, BadControlHeader> {
         let found = self.optional(name, read)?;
         found.ok_or_else(|| BadControlHeader { name: name.clone(), problem: Problem::Missing })
     }

@@ -5,10 +5,18 @@ use serde_json::Value;
 use super::read::Problem;
 use super::*;
 use crate::core::class::{Class, Reason};
+use crate::core::envelope::{FirstFailure, LastFailure};
+use crate::core::outcome::Verdict;
 use crate::core::position::{Offset, Partition, TopicName};
+use crate::core::record::HeaderName;
+use crate::core::time::Timestamp;
 
 const CASES: &str = include_str!("../../../tests/cases/records.json");
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
+
+fn read_back(record: &Record, longest: Duration) -> Result<Waiting, BadControlHeader> {
+    read_waiting(record, &TopicName::new("orders"), longest)
+}
 
 fn in_header(name: &str) -> Source {
     Source::Header(HeaderName::new(name))
@@ -48,7 +56,7 @@ fn failed(record: Record) -> Envelope {
 }
 
 fn waiting(envelope: &Envelope) -> Record {
-    let headers = of_waiting(envelope, Timestamp::from_millis(1_005_000));
+    let headers = Packer::default().of_waiting(envelope, Timestamp::from_millis(1_005_000)).to_vec();
     Record { key: envelope.key.clone(), value: envelope.value.clone(), ..record(headers) }
 }
 
@@ -74,7 +82,7 @@ fn foreign_headers_of_every_vector_survive_any_number_of_passes_byte_for_byte() 
         for _ in 0..3 {
             let copy = waiting(&envelope);
             assert_eq!(copy.headers[..expected.len()], expected, "{}", case["name"]);
-            envelope = read_waiting(&copy, DAY).unwrap().envelope;
+            envelope = read_back(&copy, DAY).unwrap().envelope;
             assert_eq!(envelope.foreign, expected, "{}", case["name"]);
         }
     }
@@ -83,7 +91,7 @@ fn foreign_headers_of_every_vector_survive_any_number_of_passes_byte_for_byte() 
 #[test]
 fn what_a_tier_carries_is_read_back_as_it_was() {
     let envelope = failed(record(vec![header("trace", Some(b"x"))]));
-    let read = read_waiting(&waiting(&envelope), DAY).unwrap();
+    let read = read_back(&waiting(&envelope), DAY).unwrap();
     assert_eq!(read.due, Timestamp::from_millis(1_005_000));
     assert_eq!(read.envelope.life, envelope.life);
     assert_eq!(read.envelope.origin, envelope.origin);
@@ -103,18 +111,18 @@ fn control_headers_on_the_source_are_ignored_and_dropped() {
 #[test]
 fn a_missing_repeated_or_malformed_control_header_is_never_guessed_at() {
     let good = waiting(&failed(record(Vec::new())));
-    assert!(read_waiting(&good, DAY).is_ok());
+    assert!(read_back(&good, DAY).is_ok());
     let required = good.headers.iter().map(|header| header.name.clone());
     for name in required.filter(|name| !["redrive-detail", "redrive-history"].contains(&name.as_str())) {
         let mut missing = good.clone();
         missing.headers.retain(|header| header.name != name);
-        assert_eq!(read_waiting(&missing, DAY), Err(BadControlHeader { name, problem: Problem::Missing }));
+        assert_eq!(read_back(&missing, DAY), Err(BadControlHeader { name, problem: Problem::Missing }));
     }
     for again in &good.headers {
         let mut repeated = good.clone();
         repeated.headers.push(again.clone());
         let name = again.name.clone();
-        assert_eq!(read_waiting(&repeated, DAY), Err(BadControlHeader { name, problem: Problem::Repeated }));
+        assert_eq!(read_back(&repeated, DAY), Err(BadControlHeader { name, problem: Problem::Repeated }));
     }
 }
 
@@ -140,7 +148,7 @@ fn values_that_are_not_of_their_form_or_out_of_bounds_are_poison() {
         let mut forged = good.clone();
         let header = forged.headers.iter_mut().find(|header| header.name == name).unwrap();
         header.value = Some(Bytes::from_static(value));
-        assert_eq!(read_waiting(&forged, DAY), Err(BadControlHeader { name, problem }));
+        assert_eq!(read_back(&forged, DAY), Err(BadControlHeader { name, problem }));
     }
 }
 
@@ -166,7 +174,12 @@ fn the_longest_default_id_can_be_read_back() {
     let origin = Origin { topic, partition: Partition(i32::MAX), offset: Offset(i64::MAX) };
     let (envelope, _) = from_source(record(Vec::new()), None, origin, &IdentityPolicy::default());
     assert!(
-        read_waiting(&waiting(&Envelope { life: failed(record(Vec::new())).life, ..envelope }), DAY).is_ok()
+        read_waiting(
+            &waiting(&Envelope { life: failed(record(Vec::new())).life, ..envelope }),
+            &TopicName::new("orders"),
+            DAY
+        )
+        .is_ok()
     );
 }
 
@@ -194,8 +207,8 @@ fn control_headers_stay_within_4_kib_however_many_failures_there_were() {
     });
     let verdict = Verdict { class: Class::Permanent, reason: "r".repeat(64).parse().unwrap() };
     for headers in [
-        of_waiting(&envelope, Timestamp::from_millis(i64::MAX)),
-        of_dead_letter(&envelope, &verdict, Payload::AtOrigin),
+        Packer::default().of_waiting(&envelope, Timestamp::from_millis(i64::MAX)).to_vec(),
+        Packer::default().of_dead_letter(&envelope, &verdict, Payload::AtOrigin).to_vec(),
     ] {
         let control = headers.iter().filter(|header| header.name.as_str().starts_with(PREFIX));
         let size: usize = control

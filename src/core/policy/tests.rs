@@ -30,6 +30,7 @@ pub(crate) fn policy(tiers: &[u64]) -> Policy {
         due: None,
         flow: Flow {
             window: 16,
+            batch: 0,
             commit_interval: Duration::from_millis(50),
             drain: Duration::from_secs(20),
             revoke: Duration::from_secs(5),

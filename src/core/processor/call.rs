@@ -26,8 +26,8 @@ impl Processor {
             return None;
         }
         let task = self.tasks.get(&id.partition)?;
-        // Work that was done is neither lethal nor too old.
         let pending = task.waiting(id)?;
+        // Work that was done is neither lethal nor too old.
         let asks = pending.asks_first(&self.policy);
         if task.tenure.suspect.is_some()
             && (!asks || task.tenure.asking_kills)
@@ -81,14 +81,14 @@ impl Processor {
             pending.executions = pending.executions.saturating_add(1);
             pending.inquiry = None;
         }
-        let delivery = Box::new(Delivery {
+        let delivery = Delivery {
             id,
             envelope: Arc::clone(&pending.envelope),
             attempt: pending.envelope.life.attempt.saturating_add(1),
             execution: pending.executions.max(1),
             due: pending.due,
             lateness: pending.due.filter(|_| first).map(|due| now.wall.since(due)),
-        });
+        };
         let release = pending.release.filter(|_| first);
         *stage = Stage::Running(pending);
         task.running = task.running.saturating_add(1);

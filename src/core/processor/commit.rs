@@ -13,7 +13,7 @@ use super::roll_call::corrections;
 use super::suspect::Writers;
 use super::take_back::Alone;
 use super::twin::Fence;
-use super::write::write_of;
+use super::write::{in_order, write_of};
 use super::{Mode, Processor};
 use crate::core::custody::Claim;
 use crate::core::envelope::DeliveryId;
@@ -121,7 +121,7 @@ impl Processor {
         let pace = &self.pace;
         let searches = self.searches();
         let everything = !(pace.wanted.is_empty() && pace.hinted.is_empty())
-            || pace.ready >= MOST_RECORDS
+            || self.is_saturated()
             || (pace.ready > 0
                 && (self.is_idle() || searches || self.giving_back() || self.oldest_is_due(now)));
         if searches && (self.search.is_next() || !everything) {
@@ -224,22 +224,21 @@ impl Processor {
         // Whoever has had no room is the first of the next one.
         let served = open.tasks.iter().rev().find(|task| task.counts.iter().any(|count| *count > 0));
         self.pace.rotor = served.map(|task| task.partition).or(self.pace.rotor);
-        // Writes leave in the order in which they were settled, whatever lane or task they are from.
-        taken.sort_by_key(|settled| settled.order);
+        let taken = in_order(taken);
         let records = taken.len();
         let newest = NewestEffects::of(&taken);
-        let mut writes = Vec::with_capacity(records);
+        let (mut writes, mut last) = (Vec::with_capacity(records + newest.count()), None);
         for settled in taken.iter().copied() {
             let before = writes.len();
-            write_of(settled, &self.policy, now.wall, &mut writes);
+            write_of(settled, &self.policy, now.wall, &mut self.packer, &mut writes);
             if let Some(effect) = newest.effect(settled) {
                 writes.push(effect_write(settled, effect, &self.policy.order, now.wall));
             }
             writes.extend(release_write(settled, &self.policy.order, now.wall));
             open.writers.add(settled.id, writes.len());
             let (partition, part) = (settled.id.partition, Part::of(settled.id.lane));
-            let written = writes.iter().skip(before);
-            open.targets.extend(written.map(|write| (write.target, partition, part)));
+            let written = writes.iter().skip(before).map(|write| (write.target, partition, part));
+            open.targets.extend(written.filter(|target| last.replace(*target) != Some(*target)));
         }
         let before = writes.len();
         self.write_blockers(&open.tasks, &taken, now, &mut writes);
@@ -263,6 +262,7 @@ impl Processor {
         }
         self.next_transaction = TransactionId(id.0.saturating_add(1));
         self.open = Some(open);
+        self.pace.settled_bytes = 0;
         self.recount();
         let transaction = Transaction { id, tasks: commits, writes, records, probe };
         self.actions.push_back(Action::Transact(Box::new(transaction)));
@@ -306,7 +306,7 @@ impl Processor {
             let free = self.takes(*partition, task).filter(|(_, count)| *count > 0);
             free.filter_map(|(state, _)| state.ready_records().next()).map(|settled| settled.at).min()
         };
-        self.pace.oldest = self.tasks.iter().filter_map(first).min();
+        self.pace.oldest = self.tasks.iter().filter(|(_, task)| task.has_ready()).filter_map(first).min();
     }
 
     pub(super) fn transacted(&mut self, id: TransactionId, result: TransactionResult, now: Now) {
@@ -421,9 +421,12 @@ impl Processor {
                         *count = count.saturating_add(1);
                         if holds {
                             of_keys.push(settled);
+                        } else {
+                            self.spent.push((settled.envelope, settled.fate));
                         }
                     }
                 }
+                state.shrink();
             }
             if let Some(guarded) = &mut task.guarded {
                 guarded.clock_due &= !clock;

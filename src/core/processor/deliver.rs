@@ -1,7 +1,6 @@
 //! From a record that was read to its fate: its lane, the window, the turn of its key.
 
 use std::collections::VecDeque;
-use std::sync::Arc;
 
 use hashbrown::hash_map::Entry as KeyEntry;
 
@@ -9,6 +8,7 @@ use super::forget::forgets;
 use super::gate::floods;
 use super::look::Look;
 use super::order::Turn;
+use super::write::weight_of;
 use super::{Processor, Timer};
 use crate::core::envelope::DeliveryId;
 use crate::core::event::{Action, Part};
@@ -59,6 +59,10 @@ impl Processor {
                 self.release(partition, now);
                 continue;
             }
+            let state = self.tasks.get(&partition).and_then(|task| task.lanes.get(lane.index()));
+            if lane != Lane::Control && state.is_some_and(|state| state.fetching && state.unread.is_empty()) {
+                continue;
+            }
             while let Some((Unread { record, release }, epoch)) = self.next_due(partition, lane, now) {
                 let id = DeliveryId { partition, epoch, lane, offset: record.offset };
                 let look = self.look(id, record, now);
@@ -76,8 +80,9 @@ impl Processor {
 
     /// The record at the front of a lane, if it is due and there is room for it.
     fn next_due(&mut self, partition: Partition, lane: Lane, now: Now) -> Option<(Unread, Epoch)> {
+        let lead = self.lead(now.mono);
         let task = self.tasks.get_mut(&partition).filter(|task| task.processes(lane))?;
-        if !task.admits(lane, &self.policy) || forgets(task) {
+        if !task.admits(lane, &self.policy, lead) || forgets(task) {
             return None;
         }
         let epoch = task.epoch;
@@ -93,10 +98,10 @@ impl Processor {
     }
 
     fn ask_for_more(&mut self, partition: Partition, lane: Lane, now: Now) {
-        let window = self.policy.flow.window;
+        let (window, lead) = (self.policy.flow.window, self.lead(now.mono));
         let most = (window / 2).max(1);
         let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(lane)) else { return };
-        let room = task.room(lane, window);
+        let room = task.room(lane, window, lead);
         let epoch = task.epoch;
         let Some(state) = task.lane(lane) else { return };
         let held = state.held_until(now.mono).is_some();
@@ -130,7 +135,7 @@ impl Processor {
                 let key = key.map(|key| task.hash(key));
                 let Some(lane) = task.lane(id.lane) else { return };
                 lane.window.push_back(Entry { offset: id.offset, stage: Stage::Moving });
-                self.put(id, Pending::new(Arc::new(envelope), key), fate, now);
+                self.put(id, Pending::new(envelope, key), fate, now);
                 return;
             }
             Look::Skips { envelope, reply } => {
@@ -138,7 +143,7 @@ impl Processor {
                 let key = self.policy.order.key_of(&envelope).map(|key| task.hash(key));
                 let Some(lane) = task.lane(id.lane) else { return };
                 lane.window.push_back(Entry { offset: id.offset, stage: Stage::Moving });
-                let pending = Pending { admitted: true, ..Pending::new(Arc::new(envelope), key) };
+                let pending = Pending { admitted: true, ..Pending::new(envelope, key) };
                 self.put(id, pending, Disposition::Obeyed(reply), now);
                 return;
             }
@@ -155,7 +160,7 @@ impl Processor {
             }
             None => true,
         };
-        let pending = Pending { due, release, ..Pending::new(Arc::new(envelope), key) };
+        let pending = Pending { due, release, ..Pending::new(envelope, key) };
         let Some(lane) = task.lane(id.lane) else { return };
         lane.window.push_back(Entry { offset: id.offset, stage: Stage::Queued(pending) });
         match key {
@@ -252,6 +257,9 @@ impl Processor {
             order,
             at,
         };
+        // The record is kept until the commit, however little it writes.
+        let bytes = weight_of(&settled).max(settled.envelope.weight());
+        self.pace.settled_bytes = self.pace.settled_bytes.saturating_add(bytes);
         let Some(task) = self.tasks.get_mut(&id.partition) else { return };
         if let Some(guarded) = &mut task.guarded {
             guarded.settled(&settled);

@@ -186,6 +186,11 @@ impl NewestEffects {
         newest
     }
 
+    /// How many are written.
+    pub(super) fn count(&self) -> usize {
+        self.0.len()
+    }
+
     /// The effect of a record, where it is the newest of its key.
     pub(super) fn effect<'a>(&self, settled: &'a Settled) -> Option<&'a Effect> {
         let of = |effect: &&Effect| self.0.get(&(settled.id.partition, effect.key)) == Some(&settled.order);

@@ -28,10 +28,11 @@ impl Processor {
         self.see_to_roll_call(partition, now);
         self.close_gaps(partition, now);
         loop {
+            let lead = self.lead(now.mono);
             let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(Lane::Held)) else {
                 return;
             };
-            if !task.admits(Lane::Held, &self.policy) {
+            if !task.admits(Lane::Held, &self.policy, lead) {
                 return;
             }
             let Some(key) = task.guarded.as_mut().and_then(|guarded| guarded.held.pop_ready()) else {

@@ -1,5 +1,6 @@
 //! The first look at a record: is it readable, whose is it, must it wait on?
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -27,13 +28,13 @@ const LOOK_AGAIN: Duration = Duration::from_secs(1);
 /// What becomes of a record when it is first looked at.
 pub(super) enum Look {
     /// It goes to the handler.
-    Deliver { envelope: Envelope, due: Option<Timestamp> },
+    Deliver { envelope: Arc<Envelope>, due: Option<Timestamp> },
     /// It must wait on where it is.
     Wait { record: Record, remaining: Duration },
     /// Its fate is already clear.
-    Decided { envelope: Envelope, fate: Disposition },
+    Decided { envelope: Arc<Envelope>, fate: Disposition },
     /// A request that skips versions of a key: what is applied of that key changes with its answer.
-    Skips { envelope: Envelope, reply: Box<Reply> },
+    Skips { envelope: Arc<Envelope>, reply: Box<Reply> },
 }
 
 impl Processor {
@@ -56,7 +57,7 @@ impl Processor {
             && let Some(task) = self.tasks.get(&id.partition)
             && let Some(lane) = task.lanes.get(id.lane.index())
         {
-            let life = &mut envelope.life;
+            let life = &mut Arc::make_mut(envelope).life;
             // The last failure tells of a copy that was written before the topology had `verify`.
             life.in_doubt |= lane.is_inherited(lane.window.len(), id.offset, task.tenure.inherited.doubt)
                 || life.last_failure.as_ref().is_some_and(|last| last.class == Class::Unknown);
@@ -82,7 +83,7 @@ impl Processor {
             Look::Deliver { envelope, .. } | Look::Decided { envelope, .. } => envelope,
             Look::Wait { .. } | Look::Skips { .. } => return look,
         };
-        envelope.life = crate::core::envelope::Life::default();
+        Arc::make_mut(&mut envelope).life = crate::core::envelope::Life::default();
         let detail = format!("`{unnamed}` header names are not UTF-8; the whole record stands at its origin");
         self.dead(id, envelope, Verdict { class: Class::Poison, reason: Reason::BadHeaderName }, detail, now)
     }
@@ -90,7 +91,8 @@ impl Processor {
     fn look_at_source(&self, id: DeliveryId, mut record: Record, origin: Origin, now: Now) -> Look {
         let decoding = record.decoded.take();
         let decoded = decoding.as_deref().and_then(|decoded| decoded.as_ref().ok());
-        match headers::from_source(record, decoded, origin, &self.policy.identity) {
+        let (envelope, named) = headers::from_source(record, decoded, origin, &self.policy.identity);
+        match (Arc::new(envelope), named) {
             (envelope, Ok(())) => self.scheduled(id, self.ordered(id, envelope, decoding, None, now), now),
             // What cannot be read holds no id either.
             (envelope, Err(_)) if matches!(decoding.as_deref(), Some(Err(_))) => {
@@ -138,12 +140,12 @@ impl Processor {
         let delay = self.policy.lane_delay(id.lane).unwrap_or_default();
         // The deadline may have been shortened below a delay since the record was written.
         let longest = self.policy.deadline.max(delay);
-        let Waiting { envelope, due } = match headers::read_waiting(&record, longest) {
+        let Waiting { envelope, due } = match headers::read_waiting(&record, &self.policy.source, longest) {
             Ok(waiting) => waiting,
             Err(bad) => {
                 let verdict = Verdict { class: Class::Poison, reason: Reason::BadControlHeader };
                 let order_key = order_key_in(&record.decoded);
-                let envelope = Envelope { order_key, ..headers::lenient(record, here) };
+                let envelope = Arc::new(Envelope { order_key, ..headers::lenient(record, here) });
                 return self.dead(id, envelope, verdict, bad.to_string(), now);
             }
         };
@@ -154,12 +156,14 @@ impl Processor {
             Some(tier) if !remaining.is_zero() => {
                 // By this reader's clock from now on, or a writer's that was hours ahead would be waited for in full.
                 let due = now.wall.plus(remaining);
-                let envelope = Envelope { order_key: order_key_in(&record.decoded), ..envelope };
+                let envelope = Arc::new(Envelope { order_key: order_key_in(&record.decoded), ..envelope });
                 Look::Decided { envelope, fate: Disposition::Hop { tier, due } }
             }
             // Without a tier to wait in it waits here, and so does what stands behind it.
             None if !remaining.is_zero() => Look::Wait { record, remaining },
-            Some(_) | None => self.ordered(id, envelope, record.decoded, Some(due.max(lane_due)), now),
+            Some(_) | None => {
+                self.ordered(id, Arc::new(envelope), record.decoded, Some(due.max(lane_due)), now)
+            }
         }
     }
 
@@ -167,7 +171,7 @@ impl Processor {
     fn ordered(
         &self,
         id: DeliveryId,
-        mut envelope: Envelope,
+        mut envelope: Arc<Envelope>,
         decoding: Decoding,
         due: Option<Timestamp>,
         now: Now,
@@ -180,7 +184,9 @@ impl Processor {
                 return self.dead(id, envelope, verdict, detail.clone(), now);
             }
         };
-        envelope.order_key = order_key_in(&decoding);
+        if let Some(key) = order_key_in(&decoding) {
+            Arc::make_mut(&mut envelope).order_key = Some(key);
+        }
         self.guarded(id, envelope, decoded, due, now)
     }
 
@@ -188,7 +194,7 @@ impl Processor {
     fn guarded(
         &self,
         id: DeliveryId,
-        mut envelope: Envelope,
+        mut envelope: Arc<Envelope>,
         decoded: Option<&Decoded>,
         due: Option<Timestamp>,
         now: Now,
@@ -211,7 +217,8 @@ impl Processor {
             Guard::Contiguous(rules) => (&rules.version, false),
         };
         // What was settled before it waited stays.
-        envelope.version = envelope.version.or_else(|| version_of(sources, &envelope, decoded));
+        Arc::make_mut(&mut envelope).version =
+            envelope.version.or_else(|| version_of(sources, &envelope, decoded));
         let counts_on = envelope.value.is_none() && next;
         if envelope.version.is_none() && !counts_on {
             let detail = no_version(sources, &envelope, decoded);
@@ -224,12 +231,12 @@ impl Processor {
     fn dead(
         &self,
         id: DeliveryId,
-        mut envelope: Envelope,
+        mut envelope: Arc<Envelope>,
         verdict: Verdict,
         detail: String,
         now: Now,
     ) -> Look {
-        note_failure(&mut envelope, &verdict, detail, &self.word(id.lane), now.wall);
+        note_failure(Arc::make_mut(&mut envelope), &verdict, detail, &self.word(id.lane), now.wall);
         Look::Decided { envelope, fate: Disposition::DeadLetter(verdict) }
     }
 

@@ -42,13 +42,13 @@ impl Processor {
         let mut envelope = headers::lenient(spent, place.clone());
         let reply = Box::new(Reply { head, place, answer, trace });
         let Some((key, to)) = skips else {
-            return Look::Decided { envelope, fate: Disposition::Obeyed(reply) };
+            return Look::Decided { envelope: envelope.into(), fate: Disposition::Obeyed(reply) };
         };
         // So it is one of the records of that key, wherever those have it.
         envelope.order_key = Some(key.clone());
         envelope.key = Some(key);
         envelope.version = Some(to);
-        Look::Skips { envelope, reply }
+        Look::Skips { envelope: envelope.into(), reply }
     }
 
     /// Does what is asked, and says in words what was done.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Processor;
 use super::twin::Twin;
 use super::write::weight_of;
-use crate::core::lane::Settled;
+use crate::core::lane::{Lead, Settled};
 use crate::core::position::Partition;
 use crate::core::time::Monotonic;
 
@@ -13,6 +13,9 @@ use crate::core::time::Monotonic;
 pub(super) const MOST_RECORDS: usize = 10_000;
 /// The most bytes of one transaction: what a broker takes within a fraction of the shortest transaction timeout.
 pub(super) const MOST_BYTES: usize = 32 << 20;
+
+/// Once so many bytes are settled a transaction is large enough: its fixed cost no longer counts.
+const ENOUGH_BYTES: usize = 8 << 20;
 
 /// What decides when the next transaction is formed.
 #[derive(Debug)]
@@ -27,6 +30,8 @@ pub(super) struct Pace {
     pub(super) wanted: BTreeSet<Partition>,
     /// Tasks that may have a position to commit or to note, and are left out where they have not.
     pub(super) hinted: BTreeSet<Partition>,
+    /// About how many bytes were settled since the last transaction was formed.
+    pub(super) settled_bytes: usize,
     /// Aborts in a row.
     pub(super) aborts: u32,
     /// No transaction before this.
@@ -48,6 +53,7 @@ impl Default for Pace {
             uncounted: false,
             wanted: BTreeSet::new(),
             hinted: BTreeSet::new(),
+            settled_bytes: 0,
             aborts: 0,
             not_before: Monotonic::default(),
             twin: Twin::default(),
@@ -88,6 +94,22 @@ impl Budget {
 }
 
 impl Processor {
+    /// Whether enough is settled for the next transaction. A shell does well to leave records unread meanwhile: with
+    /// many tasks, all their windows would fill and wait.
+    pub fn is_saturated(&self) -> bool {
+        let batch = self.policy.flow.batch;
+        self.pace.ready >= if batch > 0 { batch } else { MOST_RECORDS }
+    }
+
+    /// Lets the next transaction grow beyond the windows, as long as transactions go well and none is overdue.
+    pub(super) fn lead(&self, now: Monotonic) -> Lead {
+        let Pace { ready, settled_bytes, aborts, .. } = self.pace;
+        let is_small = ready < self.policy.flow.batch && settled_bytes < ENOUGH_BYTES;
+        let goes_well = aborts == 0 && self.search.is_empty() && !self.oldest_is_due(now);
+        // With `verify` two windows are the most: one of them is to be handled while the other is committed.
+        if is_small && goes_well && !self.policy.verifies() { Lead::Granted } else { Lead::Withheld }
+    }
+
     pub(super) fn oldest_is_due(&self, now: Monotonic) -> bool {
         self.pace.oldest.is_some_and(|oldest| oldest.plus(self.policy.flow.commit_interval) <= now)
     }

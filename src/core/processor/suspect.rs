@@ -216,7 +216,7 @@ impl Processor {
 
     /// Records of a task that the next transaction can take without a search.
     pub(super) fn free(&self, partition: Partition, task: &Task) -> usize {
-        self.takes(partition, task).map(|(_, count)| count).sum()
+        if task.has_ready() { self.takes(partition, task).map(|(_, count)| count).sum() } else { 0 }
     }
 
     /// How many records of each lane of a task the next transaction can take without a search.

@@ -9,6 +9,7 @@ use crate::core::event::{
     AbortCause, Delivery, Flaw, Generation, Part, Slot, Suspects, Target, Transaction, TransactionResult,
     Write,
 };
+use crate::core::headers::Packed;
 use crate::core::outcome::{Cause, Failure, Outcome, Output, OutputName};
 use crate::core::policy::tests::policy;
 use crate::core::policy::{Flow, Twins};
@@ -29,6 +30,7 @@ mod give_back;
 mod guard;
 mod guarding;
 mod invariant;
+mod lead;
 mod lethal;
 mod obey;
 mod park;
@@ -107,7 +109,7 @@ impl Worker {
         self.core.handle(event, self.now());
         while let Some(action) = self.core.poll_action() {
             match action {
-                Action::Handle(delivery) => self.deliveries.push(*delivery),
+                Action::Handle(delivery) => self.deliveries.push(delivery),
                 Action::Transact(mut transaction) => {
                     let notes = transaction.writes.extract_if(.., |write| is_note(write));
                     let notes: Vec<Write> = notes.collect();
@@ -219,8 +221,8 @@ fn passing() -> TransactionResult {
     TransactionResult::Aborted(AbortCause::Passing { detail: "coordinator".to_owned() })
 }
 
-fn header(headers: &[Header], name: &str) -> Option<String> {
-    let header = headers.iter().find(|header| header.name.as_str() == name)?;
+fn header(headers: &Packed, name: &str) -> Option<String> {
+    let header = headers.to_vec().into_iter().find(|header| header.name.as_str() == name)?;
     Some(String::from_utf8(header.value.clone()?.to_vec()).unwrap())
 }
 
@@ -238,7 +240,8 @@ fn waiting(offset: i64, wait: i64) -> Record {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(offset, "a")]);
     worker.answer(fails(Class::Transient));
-    let Write { key, value, mut headers, .. } = worker.transactions.remove(0).writes.remove(0);
+    let Write { key, value, headers, .. } = worker.transactions.remove(0).writes.remove(0);
+    let mut headers = headers.to_vec();
     let due = headers.iter_mut().find(|header| header.name.as_str() == "redrive-due").unwrap();
     due.value = Some(Bytes::from((WALL + wait).to_string()));
     let timestamp = Timestamp::from_millis(WALL);

@@ -4,17 +4,30 @@ use bytes::Bytes;
 
 use crate::core::class::Reason;
 use crate::core::event::{Dropped, Target, Write};
-use crate::core::headers::{self, Payload};
+use crate::core::headers::{self, Packed, Packer, Payload};
 use crate::core::lane::{Disposition, Form, Settled};
 use crate::core::outcome::Verdict;
 use crate::core::policy::Policy;
 use crate::core::position::{Partition, TierIndex};
-use crate::core::record::Header;
 use crate::core::state::{Held, held_key};
 use crate::core::time::Timestamp;
 
+/// Writes leave in the order in which their records were settled, whatever lane or task they are from.
+pub(super) fn in_order(taken: Vec<&Settled>) -> Vec<&Settled> {
+    // Beside each other, the numbers are compared without a look at any record.
+    let mut numbered: Vec<_> = taken.into_iter().map(|settled| (settled.order, settled)).collect();
+    numbered.sort_by_key(|(order, _)| *order);
+    numbered.into_iter().map(|(_, settled)| settled).collect()
+}
+
 /// Adds what a settled record writes. Formed anew for every try, so that the copies carry the time of writing.
-pub(super) fn write_of(settled: &Settled, policy: &Policy, now: Timestamp, writes: &mut Vec<Write>) {
+pub(super) fn write_of(
+    settled: &Settled,
+    policy: &Policy,
+    now: Timestamp,
+    packer: &mut Packer,
+    writes: &mut Vec<Write>,
+) {
     let envelope = &*settled.envelope;
     let partition = settled.id.partition;
     match &settled.fate {
@@ -26,18 +39,18 @@ pub(super) fn write_of(settled: &Settled, policy: &Policy, now: Timestamp, write
                 timestamp: None,
                 key: output.key.clone(),
                 value: output.value.clone(),
-                headers: headers::of_output(&output.headers, envelope),
+                headers: packer.of_output(&output.headers, envelope),
             })
         })),
         Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due } => {
             let due = lane_due(policy, *tier, now).max(*due);
-            writes.push(copy(settled, Target::Tier(*tier), now, headers::of_waiting(envelope, due)));
+            writes.push(copy(settled, Target::Tier(*tier), now, packer.of_waiting(envelope, due)));
         }
         Disposition::Hold { place, due } => {
             let order_key = policy.order.key_of(envelope).unwrap_or_default();
-            let mut headers = headers::of_held(envelope);
+            let mut headers = packer.of_held(envelope);
             if settled.form != Form::Whole {
-                headers::strip(&mut headers);
+                headers = headers::stripped(&headers);
             }
             writes.push(Write {
                 target: Target::State,
@@ -49,12 +62,12 @@ pub(super) fn write_of(settled: &Settled, policy: &Policy, now: Timestamp, write
             });
         }
         Disposition::DeadLetter(verdict) => {
-            let headers = headers::of_dead_letter(envelope, verdict, payload_of(verdict, settled.form));
+            let headers = packer.of_dead_letter(envelope, verdict, payload_of(verdict, settled.form));
             writes.push(copy(settled, Target::DeadLetter, now, headers));
         }
         Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
             let (key, value) = (envelope.key.clone(), value_of(settled).cloned());
-            let headers = headers::of_stale(envelope);
+            let headers = packer.of_stale(envelope);
             writes.push(Write {
                 target: Target::StaleOutput,
                 partition,
@@ -70,30 +83,25 @@ pub(super) fn write_of(settled: &Settled, policy: &Policy, now: Timestamp, write
 }
 
 /// A record of redrive's own, without headers.
-pub(super) const fn entry(
+pub(super) fn entry(
     target: Target,
     partition: Partition,
     key: Option<Bytes>,
     value: Bytes,
     now: Timestamp,
 ) -> Write {
-    Write { target, partition, timestamp: Some(now), key, value: Some(value), headers: Vec::new() }
+    Write { target, partition, timestamp: Some(now), key, value: Some(value), headers: Packed::default() }
 }
 
 /// An entry of the state topic; without a value its end.
-pub(super) const fn state_entry(
-    partition: Partition,
-    key: Bytes,
-    value: Option<Bytes>,
-    now: Timestamp,
-) -> Write {
+pub(super) fn state_entry(partition: Partition, key: Bytes, value: Option<Bytes>, now: Timestamp) -> Write {
     Write {
         target: Target::State,
         partition,
         timestamp: Some(now),
         key: Some(key),
         value,
-        headers: Vec::new(),
+        headers: Packed::default(),
     }
 }
 
@@ -140,10 +148,10 @@ fn size(bytes: Option<&Bytes>) -> usize {
 /// What the headers of a record weigh, about.
 const HEADERS: usize = 512;
 
-fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Vec<Header>) -> Write {
+fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) -> Write {
     match settled.form {
         Form::Whole => {}
-        Form::Bare | Form::Reference => headers::strip(&mut headers),
+        Form::Bare | Form::Reference => headers = headers::stripped(&headers),
     }
     let (key, value) = (settled.envelope.key.clone(), value_of(settled).cloned());
     Write { target, partition: settled.id.partition, timestamp: Some(now), key, value, headers }

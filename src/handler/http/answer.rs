@@ -2,10 +2,13 @@
 
 use std::collections::BTreeSet;
 
-use bytes::{Bytes, BytesMut};
-use reqwest::header::{CONTENT_TYPE, HeaderMap, HeaderName};
-use reqwest::{Response, StatusCode};
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONTENT_TYPE, HeaderMap, HeaderName};
+use hyper::{Response, StatusCode, Version};
 use serde_json::Value;
+use tower::BoxError;
 
 use crate::core::class::Class;
 use crate::core::classify::classify;
@@ -33,9 +36,14 @@ pub(super) struct Whole {
 }
 
 impl Whole {
-    pub(super) async fn read(mut response: Response) -> Result<Self, reqwest::Error> {
-        let (status, headers) = (response.status(), std::mem::take(response.headers_mut()));
-        Ok(Self { status, headers, body: body(response, LONGEST_ANSWER).await? })
+    pub(super) async fn read(response: Response<Incoming>) -> Result<Self, BoxError> {
+        let (head, mut incoming) = response.into_parts();
+        let body = body(&mut incoming, LONGEST_ANSWER).await?;
+        // The client takes a stream that is reset without an error for one that has ended.
+        if head.version == Version::HTTP_2 && matches!(body, Body::Whole(_)) && !incoming.is_end_stream() {
+            return Err("the stream was reset before the end of the answer".into());
+        }
+        Ok(Self { status: head.status, headers: head.headers, body })
     }
 }
 
@@ -137,30 +145,21 @@ enum Body {
 }
 
 /// Reads a body to its end, so that its connection can be used again.
-async fn body(mut response: Response, limit: usize) -> Result<Body, reqwest::Error> {
-    let expected =
-        response.content_length().map_or(0, |length| usize::try_from(length).unwrap_or(usize::MAX));
+async fn body(incoming: &mut Incoming, limit: usize) -> Result<Body, hyper::Error> {
+    let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
     if expected > limit {
         return Ok(Body::Longer);
     }
-    // Most bodies come in one piece, which is taken as it is.
-    let Some(first) = response.chunk().await? else {
-        return Ok(Body::Whole(Bytes::new()));
-    };
-    let mut second = response.chunk().await?;
-    if second.is_none() && first.len() <= limit {
-        return Ok(Body::Whole(first));
-    }
-    let mut all = BytesMut::with_capacity(expected.max(first.len()));
-    all.extend_from_slice(&first);
-    while let Some(piece) = second {
+    // Copied even where it comes in one piece, which would keep a connection's whole buffer until it is committed.
+    let mut all = Vec::with_capacity(expected);
+    while let Some(frame) = incoming.frame().await {
+        let piece = frame?.into_data().unwrap_or_default();
         if all.len().saturating_add(piece.len()) > limit {
             return Ok(Body::Longer);
         }
         all.extend_from_slice(&piece);
-        second = response.chunk().await?;
     }
-    Ok(if all.len() > limit { Body::Longer } else { Body::Whole(all.freeze()) })
+    Ok(Body::Whole(all.into()))
 }
 
 /// Which part of a body is written for people. Any other may hold the payload, which belongs in no log.

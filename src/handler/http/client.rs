@@ -1,11 +1,29 @@
 //! The client that an HTTP handler calls with: connections, TLS, no surprises.
 
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::time::Duration;
 
-use reqwest::{Certificate, Client, Url, redirect, retry};
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::Uri;
+use hyper_rustls::HttpsConnector;
+use hyper_util::client::legacy::{self, connect::HttpConnector};
+use hyper_util::rt::{TokioExecutor, TokioTimer};
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_platform_verifier::Verifier;
+use tower::Service;
+use tower::timeout::Timeout;
+use tower::util::MapFuture;
+use url::Url;
 
 use crate::handler::BuildHandlerError;
-use crate::topology::model::HttpHandler;
+use crate::handler::http::http2::{Http2, OneAtATime};
+use crate::topology::model::{HttpHandler, HttpProtocol};
 
 /// An idle connection is closed after this: before the server does it, since a request that meets a closing
 /// connection has an unknown outcome. Common servers close theirs after 2 s (gunicorn), 5 s (Node, uvicorn) or more.
@@ -14,43 +32,90 @@ const IDLE: Duration = Duration::from_millis(1500);
 /// Asks a silent peer whether it is there; finds connections that a firewall forgot.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
 
-/// The client for calls to `url` that may take `timeout`.
-pub(super) fn new(spec: &HttpHandler, url: &Url, timeout: Duration) -> Result<Client, BuildHandlerError> {
-    // Once per process; another one that the program has chosen stays.
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let mut builder = Client::builder()
-        .http1_only()
-        .redirect(redirect::Policy::none())
-        .retry(retry::never())
-        .referer(false)
-        .no_proxy()
-        .tcp_nodelay(true)
-        .tcp_keepalive(KEEP_ALIVE)
-        .pool_idle_timeout(IDLE)
-        .pool_max_idle_per_host(spec.concurrency)
-        // Ends before the call's own time limit does, so that a host that does not answer at all is told from one
-        // that was asked: nothing was sent.
-        .connect_timeout(timeout / 2);
-    if url.scheme() == "http" {
-        // No TLS, so no roots: a machine without any can still call plain HTTP.
-        builder = builder.tls_certs_only([]);
-    } else if let Some(path) = &spec.ca_file {
-        let file = |why: String| BuildHandlerError::File { key: "ca-file", path: path.clone(), why };
-        let pem = std::fs::read(path).map_err(|error| file(error.to_string()))?;
-        let authorities = Certificate::from_pem_bundle(&pem).map_err(|error| file(error.to_string()))?;
-        if authorities.is_empty() {
-            return Err(file("it holds no certificate in PEM form".to_owned()));
-        }
-        // On top of the system's.
-        builder = builder.tls_certs_merge(authorities);
-    }
-    builder.build().map_err(|error| BuildHandlerError::Client { why: words(&error) })
+/// By what it speaks.
+#[derive(Debug)]
+pub(super) enum Client {
+    Http1(Box<Pool>),
+    Http2(Box<Http2>),
 }
 
-/// The words of an error and of what lies behind it.
-fn words(error: &dyn std::error::Error) -> String {
-    match error.source() {
-        Some(source) => format!("{error}: {}", words(source)),
-        None => error.to_string(),
+/// It follows no redirect and knows no proxy. By itself it repeats only a request that never reached a connection.
+pub(super) type Pool = legacy::Client<Connector, Full<Bytes>>;
+
+type Connector = MapFuture<Timed, fn(Connecting) -> Pin<Box<Connecting>>>;
+type Timed = Timeout<HttpsConnector<HttpConnector>>;
+type Connecting = <Timed as Service<Uri>>::Future;
+
+/// What it sends.
+pub(super) type Request = hyper::Request<Full<Bytes>>;
+
+/// The client for calls to `url` that may take `timeout`.
+pub(super) fn new(spec: &HttpHandler, url: &Url, timeout: Duration) -> Result<Client, BuildHandlerError> {
+    // Ends before the call's own time limit does, so that a host that does not answer at all is told from one
+    // that was asked: nothing was sent.
+    let to_connect = timeout / 2;
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_keepalive(Some(KEEP_ALIVE));
+    tcp.set_keepalive_interval(Some(KEEP_ALIVE));
+    tcp.set_keepalive_retries(Some(3));
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(Some(KEEP_ALIVE * 2));
+    // Here it is shared among the addresses of a name.
+    tcp.set_connect_timeout(Some(to_connect));
+    let connector = Timeout::new(HttpsConnector::from((tcp, tls(spec, url)?)), to_connect);
+    let pool = |builder: &mut legacy::Builder, kept| {
+        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE).pool_max_idle_per_host(kept);
+        builder.build(Connector::new(connector.clone(), Box::pin))
+    };
+    Ok(match spec.protocol {
+        HttpProtocol::Http1 => {
+            Client::Http1(Box::new(pool(&mut legacy::Builder::new(TokioExecutor::new()), spec.concurrency)))
+        }
+        HttpProtocol::Http2 => {
+            let mut builder = legacy::Builder::new(OneAtATime::default());
+            builder.http2_only(true).timer(TokioTimer::new());
+            // A call that times out leaves its connection open: a dead one would take all further calls with it.
+            builder.http2_keep_alive_interval(timeout).http2_keep_alive_timeout(timeout);
+            builder.http2_keep_alive_while_idle(true);
+            // Until the server has told its limit. Nobody knows what became of a call that waits for a stream at a GOAWAY.
+            builder.http2_initial_max_send_streams(spec.concurrency + 1);
+            let (shared, apart) = (pool(&mut builder, 1), pool(&mut builder, 0));
+            Client::Http2(Box::new(Http2 { shared, apart, to_connect }))
+        }
+    })
+}
+
+fn tls(spec: &HttpHandler, url: &Url) -> Result<ClientConfig, BuildHandlerError> {
+    let unusable = |error: rustls::Error| BuildHandlerError::Client { why: error.to_string() };
+    // The one that the program has chosen, if it has.
+    let provider =
+        CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
+    let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
+    let trusting = if url.scheme() == "http" {
+        // No TLS, so no roots: a machine without any can still call plain HTTP.
+        builder.with_root_certificates(RootCertStore::empty())
+    } else {
+        let further = spec.ca_file.as_deref().map(authorities).transpose()?.unwrap_or_default();
+        let system = Verifier::new_with_extra_roots(further, provider).map_err(unusable)?;
+        // The only way to any verifier but the built-in one; this one checks chain and name as the system does.
+        builder.dangerous().with_custom_certificate_verifier(Arc::new(system))
+    };
+    let mut config = trusting.with_no_client_auth();
+    config.alpn_protocols = vec![match spec.protocol {
+        HttpProtocol::Http1 => b"http/1.1".to_vec(),
+        HttpProtocol::Http2 => b"h2".to_vec(),
+    }];
+    Ok(config)
+}
+
+fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, BuildHandlerError> {
+    let file = |why: String| BuildHandlerError::File { key: "ca-file", path: path.to_owned(), why };
+    let pem = std::fs::read(path).map_err(|error| file(error.to_string()))?;
+    match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if all.is_empty() => Err(file("it holds no certificate in PEM form".to_owned())),
+        all => all.map_err(|error| file(error.to_string())),
     }
 }

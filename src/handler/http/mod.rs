@@ -4,19 +4,19 @@
 //! the record is decided in the core.
 //!
 //! **What was sent.** A side effect is possible as soon as the first byte of a request may have left. So
-//! [`Cause::NotSent`] is said only where there was no connection to send on. HTTP/1.1 only: there a request that
-//! met a closed connection can be told from one that was sent. The client repeats by itself only requests that
-//! never reached a connection; nothing else is repeated here but, once, a call whose token was refused.
+//! [`Cause::NotSent`] is said only where there was no connection to send on, or where HTTP/2 promises that the request
+//! was not processed. Nothing but such requests is repeated here and, once, a call whose token was refused.
 
 use std::error::Error;
 use std::time::Duration;
 
-use reqwest::header::{AUTHORIZATION, HeaderValue};
-use reqwest::{Client, Request, StatusCode};
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HeaderValue};
 
 use crate::core::event::Delivery;
 use crate::core::outcome::{Cause, Failure, Finding, Outcome};
 use crate::handler::http::answer::{Reader, Whole};
+use crate::handler::http::client::{Client, Request};
 use crate::handler::http::request::Form;
 use crate::handler::http::token::{Renewal, Token};
 use crate::handler::http::verify::Verifier;
@@ -26,6 +26,7 @@ use crate::topology::model::{HttpHandler, Pipeline};
 
 mod answer;
 mod client;
+mod http2;
 mod request;
 mod retry_after;
 mod token;
@@ -65,15 +66,15 @@ impl Http {
     /// A call, and once more where the token was refused and there is a newer one.
     async fn send(&self, client: &Client, request: impl Fn() -> Request) -> Result<Whole, Failure> {
         let Some(token) = &self.token else {
-            return call(client, request(), None).await;
+            return call(client, &request, None).await;
         };
         let bearer = token.current();
-        let whole = call(client, request(), Some(bearer.clone())).await?;
+        let whole = call(client, &request, Some(bearer.clone())).await?;
         if whole.status != StatusCode::UNAUTHORIZED {
             return Ok(whole);
         }
         match token.renew(&bearer).await {
-            Renewal::Newer(bearer) => call(client, request(), Some(bearer)).await,
+            Renewal::Newer(bearer) => call(client, &request, Some(bearer)).await,
             Renewal::Same => Ok(whole),
             Renewal::Unreadable(detail) => Err(Failure { cause: Cause::NoToken, detail, retry_after: None }),
         }
@@ -99,12 +100,33 @@ impl Handler for Http {
 }
 
 /// One request and its whole answer. Where that ends early, the outcome is unknown, whatever its head said.
-async fn call(client: &Client, mut request: Request, bearer: Option<HeaderValue>) -> Result<Whole, Failure> {
-    if let Some(bearer) = bearer {
-        request.headers_mut().insert(AUTHORIZATION, bearer);
-    }
-    let response = client.execute(request).await.map_err(|error| broken(&error))?;
-    Whole::read(response).await.map_err(|error| broken(&error))
+async fn call(
+    client: &Client,
+    request: &impl Fn() -> Request,
+    bearer: Option<HeaderValue>,
+) -> Result<Whole, Failure> {
+    let request = || {
+        let mut request = request();
+        if let Some(bearer) = &bearer {
+            request.headers_mut().insert(AUTHORIZATION, bearer.clone());
+        }
+        request
+    };
+    let response = match client {
+        Client::Http1(pool) => {
+            let sent = pool.request(request()).await;
+            sent.map_err(|error| {
+                broken(if error.is_connect() { Cause::NotSent } else { Cause::Cut }, &error)
+            })?
+        }
+        Client::Http2(client) => http2::send(client, request).await?,
+    };
+    Whole::read(response).await.map_err(|error| broken(Cause::Cut, &*error))
+}
+
+/// An error and what lies behind it.
+fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
 }
 
 async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
@@ -115,24 +137,8 @@ async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T, Failu
     })?
 }
 
-/// What a call that ended without a whole answer was.
-fn broken(error: &reqwest::Error) -> Failure {
-    let cause = if error.is_connect() || error.is_builder() {
-        Cause::NotSent
-    } else if error.is_timeout() {
-        Cause::TimedOut
-    } else {
-        Cause::Cut
-    };
-    // The error's own text holds the URL, which may hold secrets: only what lies behind it is shown.
-    let mut detail = String::new();
-    let mut next = error.source();
-    while let Some(source) = next {
-        if !detail.is_empty() {
-            detail.push_str(": ");
-        }
-        detail.push_str(&source.to_string());
-        next = source.source();
-    }
+/// A call that ended without a whole answer. The client's words do not hold the URL, which may hold secrets.
+fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
+    let detail = chain(error).map(ToString::to_string).collect::<Vec<_>>().join(": ");
     Failure { cause, detail, retry_after: None }
 }

@@ -5,12 +5,16 @@ use std::str::FromStr;
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
-use reqwest::header::{AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue};
-use reqwest::{Body, Method, Request, Url};
+use hyper::header::{
+    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue,
+};
+use hyper::{Method, Uri};
+use url::Url;
 
 use crate::core::event::Delivery;
 use crate::core::record::HeaderName as KafkaName;
 use crate::handler::BuildHandlerError;
+use crate::handler::http::client::Request;
 use crate::handler::http::value;
 use crate::topology::model::{FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Pipeline, Shown, VerifyMethod};
 
@@ -27,10 +31,14 @@ const VERSION: HeaderName = HeaderName::from_static("redrive-version");
 const DUE: HeaderName = HeaderName::from_static("redrive-due");
 const TOMBSTONE: HeaderName = HeaderName::from_static("redrive-tombstone");
 
+/// Room for the headers that differ from call to call, and those that the client adds.
+const OF_EACH_CALL: usize = 12;
+
 /// What is the same in every call of a handler.
 #[derive(Debug)]
 pub(super) struct Form {
     url: Url,
+    uri: Uri,
     headers: HeaderMap,
     forward: Vec<(KafkaName, HeaderName)>,
 }
@@ -41,7 +49,7 @@ impl Form {
         let mut headers = HeaderMap::new();
         for (name, text) in &spec.headers {
             let key = match name.eq_ignore_ascii_case("host") {
-                true => reqwest::header::HOST,
+                true => hyper::header::HOST,
                 false => own_name(name)?,
             };
             if key == AUTHORIZATION && spec.token.is_some() {
@@ -64,7 +72,8 @@ impl Form {
         let source = format!("/{app}/{}", pipeline.name);
         headers.insert(CE_SOURCE, value::text(&Bytes::from(source)));
         headers.insert(CE_TYPE, value::text(&Bytes::copy_from_slice(pipeline.source.as_str().as_bytes())));
-        Ok(Self { url: url(&spec.url)?, headers, forward })
+        let (url, uri) = url(&spec.url)?;
+        Ok(Self { url, uri, headers, forward })
     }
 
     /// Where the calls go.
@@ -74,13 +83,13 @@ impl Form {
 
     /// The request of one execution. Shares the value's bytes.
     pub(super) fn request(&self, delivery: &Delivery) -> Request {
-        let mut request = self.head(Method::POST, self.url.clone(), delivery);
+        let mut request = self.head(Method::POST, self.uri.clone(), delivery);
         set_body(&mut request, delivery.envelope.value.clone().unwrap_or_default());
         request
     }
 
     /// The request of one verification: the headers of an execution, and no value.
-    pub(super) fn question(&self, method: VerifyMethod, url: Url, delivery: &Delivery) -> Request {
+    pub(super) fn question(&self, method: VerifyMethod, url: Uri, delivery: &Delivery) -> Request {
         let mut request = self.head(Method::GET, url, delivery);
         // A 404 may be cached without saying so (RFC 9110, section 15.1).
         request.headers_mut().append(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
@@ -93,11 +102,15 @@ impl Form {
         request
     }
 
-    fn head(&self, method: Method, url: Url, delivery: &Delivery) -> Request {
+    fn head(&self, method: Method, url: Uri, delivery: &Delivery) -> Request {
         let envelope = &delivery.envelope;
-        let mut request = Request::new(method, url);
+        let mut request = Request::default();
+        (*request.method_mut(), *request.uri_mut()) = (method, url);
         let headers = request.headers_mut();
-        headers.clone_from(&self.headers);
+        headers.reserve(self.headers.len() + self.forward.len() + OF_EACH_CALL);
+        for (name, value) in &self.headers {
+            headers.append(name, value.clone());
+        }
         let event_id = envelope.event_id();
         let operation_id = envelope.identity.operation_id.as_ref().unwrap_or(&event_id);
         headers.insert(IDEMPOTENCY_KEY, value::text(operation_id));
@@ -124,6 +137,7 @@ impl Form {
                 headers.append(http, value);
             }
         }
+        headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
         if envelope.value.is_none() {
             headers.insert(TOMBSTONE, HeaderValue::from_static("true"));
         }
@@ -136,7 +150,7 @@ fn set_body(request: &mut Request, body: Bytes) {
         // The client leaves it out, and some servers then answer 411 (RFC 9110, 8.6 asks for it).
         request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
-    *request.body_mut() = Some(Body::from(body));
+    *request.body_mut() = body.into();
 }
 
 /// The name of a header that the topology adds, as HTTP spells it.
@@ -155,8 +169,8 @@ fn header(name: &str, why: &'static str) -> BuildHandlerError {
     BuildHandlerError::Header { name: name.to_owned(), why }
 }
 
-/// The URL, if it can be called.
-pub(super) fn url(text: &str) -> Result<Url, BuildHandlerError> {
+/// The URL in normal form and as the client takes it, if it can be called.
+pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
     let refuse = |url: &str, why: &str, hint| {
         Err(BuildHandlerError::Url { url: url.to_owned(), why: why.to_owned(), hint })
     };
@@ -172,5 +186,8 @@ pub(super) fn url(text: &str) -> Result<Url, BuildHandlerError> {
         let _ = url.set_password(None);
         return refuse(url.as_str(), "it holds a user or a password", "use `token` or `headers`");
     }
-    Ok(url)
+    match Uri::try_from(url.as_str()) {
+        Ok(uri) => Ok((url, uri)),
+        Err(error) => refuse(text, &error.to_string(), "percent-encode what HTTP does not carry"),
+    }
 }

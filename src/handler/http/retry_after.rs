@@ -2,7 +2,7 @@
 
 use std::time::{Duration, SystemTime};
 
-use reqwest::header::{DATE, HeaderMap, RETRY_AFTER};
+use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 
 /// The wait that `Retry-After` asks for, in seconds or as a date. A date is counted from the answer's own `Date`, so
 /// a clock that differs from the endpoint's does no harm; this machine's clock serves where there is none. A date

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
 
-use reqwest::header::HeaderValue;
+use hyper::header::HeaderValue;
 
 use crate::handler::BuildHandlerError;
 use crate::topology::model::Token as Spec;

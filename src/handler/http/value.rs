@@ -1,7 +1,7 @@
 //! Text and time as header values, and text in a URL.
 
 use bytes::Bytes;
-use reqwest::header::HeaderValue;
+use hyper::header::HeaderValue;
 
 use crate::core::time::Timestamp;
 

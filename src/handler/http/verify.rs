@@ -3,12 +3,14 @@
 //! A 404 lets the work be done again. So a question goes to exactly the URL of its operation or nowhere, and no cache
 //! may answer it.
 
-use reqwest::{Client, Url};
+use hyper::Uri;
+use url::Url;
 
 use crate::core::class::{Class, ReasonName};
 use crate::core::event::Delivery;
 use crate::core::outcome::{Cause, Failure, Finding};
 use crate::handler::BuildHandlerError;
+use crate::handler::http::client::Client;
 use crate::handler::http::{Http, client, request, value};
 use crate::topology::model::{HttpHandler, Said, Verify};
 
@@ -30,7 +32,7 @@ pub(super) struct Verifier {
 
 impl Verifier {
     pub(super) fn new(handler: &HttpHandler, spec: &Verify) -> Result<Self, BuildHandlerError> {
-        let template = request::url(&spec.url.replace(Verify::PLACEHOLDER, MARK))?;
+        let (template, _) = request::url(&spec.url.replace(Verify::PLACEHOLDER, MARK))?;
         if !template.path().contains(MARK) && !template.query().is_some_and(|query| query.contains(MARK)) {
             return Err(BuildHandlerError::Url {
                 url: spec.url.split('?').next().unwrap_or_default().to_owned(),
@@ -60,12 +62,13 @@ impl Verifier {
 
     /// `None` where the id cannot be spelled. Parsers resolve `.` and `..` even as `%2E`
     /// (<https://url.spec.whatwg.org/#double-dot-path-segment>), and proxies such as nginx do so between `%2F`, too.
-    fn url(&self, id: &[u8]) -> Option<Url> {
+    fn url(&self, id: &[u8]) -> Option<Uri> {
         let has_dots = id.split(|byte| matches!(byte, b'/' | b'\\')).any(|part| matches!(part, b"." | b".."));
         if id.is_empty() || (has_dots && self.spec.has_id_in_path()) {
             return None;
         }
         let text = self.template.as_str().replace(MARK, &value::in_url(id));
-        Url::parse(&text).ok().filter(|url| url.as_str() == text)
+        Url::parse(&text).ok().filter(|url| url.as_str() == text)?;
+        Uri::try_from(text).ok()
     }
 }

@@ -1,8 +1,6 @@
-//! What is in flight and what failed, told by the client's delivery reports.
+//! What became of records, told by the client's delivery reports.
 
-use std::sync::atomic::{AtomicUsize, Ordering};
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
@@ -13,7 +11,6 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 use crate::core::event::Flaw;
 use crate::core::position::Offset;
 use crate::core::state::is_held_key;
-use crate::kafka::stopwatch::Stopwatch;
 
 /// A record that was not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,16 +21,10 @@ pub(in crate::kafka) struct DeliveryFailure {
     pub(in crate::kafka) code: RDKafkaErrorCode,
 }
 
-/// Records were still in flight when the time was over.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(in crate::kafka) struct StillInFlight(pub(in crate::kafka) usize);
-
-/// Counts the records of one producer. Written by the client's thread, read by the transactor's.
+/// Keeps what became of the records of one producer. Written by the client's thread, read by the transactor's.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    in_flight: AtomicUsize,
     told: Mutex<Told>,
-    none_in_flight: Condvar,
 }
 
 #[derive(Debug, Default)]
@@ -55,15 +46,6 @@ impl Ledger {
         told.refused.clear();
         told.not_added.clear();
         told.stored.clear();
-    }
-
-    /// Before the record is handed to the client, since its report may come at once.
-    pub(super) fn sent(&self) {
-        self.in_flight.fetch_add(1, Ordering::AcqRel);
-    }
-
-    pub(super) fn not_sent(&self) {
-        self.landed();
     }
 
     pub(super) fn failure(&self) -> Option<DeliveryFailure> {
@@ -92,33 +74,6 @@ impl Ledger {
 
     pub(super) fn authentication_failure(&self) -> Option<String> {
         self.lock().authentication.clone()
-    }
-
-    pub(super) fn wait_until_none_in_flight(&self, bound: Duration) -> Result<(), StillInFlight> {
-        let clock = Stopwatch::start();
-        let mut told = self.lock();
-        loop {
-            match self.in_flight.load(Ordering::Acquire) {
-                0 => return Ok(()),
-                in_flight => {
-                    let Some(left) = clock.left_of(bound) else {
-                        return Err(StillInFlight(in_flight));
-                    };
-                    told = self
-                        .none_in_flight
-                        .wait_timeout(told, left)
-                        .map_or_else(|poisoned| poisoned.into_inner().0, |(told, _)| told);
-                }
-            }
-        }
-    }
-
-    fn landed(&self) {
-        if self.in_flight.fetch_sub(1, Ordering::AcqRel) == 1 {
-            // Under the lock: a waiter that has just read the count is not yet asleep.
-            let _told = self.lock();
-            self.none_in_flight.notify_all();
-        }
     }
 
     /// Every step under the lock is whole.
@@ -216,7 +171,6 @@ impl ProducerContext for Ledger {
                 told.failure = Some(DeliveryFailure { index, code });
             }
         }
-        self.landed();
     }
 }
 

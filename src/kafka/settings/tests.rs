@@ -23,7 +23,7 @@ fn with(property: &str, value: &str, shown: Shown) -> Kafka {
 #[test]
 fn the_client_takes_the_settings_of_every_kind() {
     let (kafka, pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
-    for config in [source_consumer(&kafka, &pipeline, "t.p.0.0"), lane_consumer(&kafka, &pipeline)] {
+    for config in [source_consumer(&kafka, &pipeline, "t.p.0.0", 1), lane_consumer(&kafka, &pipeline)] {
         let made: Result<BaseConsumer<_>, _> = create(&config, DefaultConsumerContext, &kafka);
         assert_eq!(made.err(), None);
     }
@@ -38,10 +38,13 @@ fn users_overrule_defaults_and_never_what_carries_a_guarantee() {
     let pipeline = fixture::pipeline("p");
 
     let kafka = with("fetch.wait.max.ms", "7", Shown::Plain);
-    assert_eq!(source_consumer(&kafka, &pipeline, "t.p.0.0").get("fetch.wait.max.ms"), Some("7"));
+    assert_eq!(source_consumer(&kafka, &pipeline, "t.p.0.0", 1).get("fetch.wait.max.ms"), Some("7"));
 
     let kafka = with("isolation.level", "read_uncommitted", Shown::Plain);
-    assert_eq!(source_consumer(&kafka, &pipeline, "t.p.0.0").get("isolation.level"), Some("read_committed"));
+    assert_eq!(
+        source_consumer(&kafka, &pipeline, "t.p.0.0", 1).get("isolation.level"),
+        Some("read_committed")
+    );
 
     let kafka = with("enable.auto.commit", "true", Shown::Plain);
     assert_eq!(lane_consumer(&kafka, &pipeline).get("enable.auto.commit"), Some("false"));
@@ -55,7 +58,7 @@ fn another_name_of_our_property_is_no_way_around_it() {
     let (kafka, pipeline) = (with("queue.buffering.max.ms", "500", Shown::Plain), fixture::pipeline("p"));
     let config = transactional_producer(&kafka, &pipeline, "id", 1000);
     let native = config.create_native_config().unwrap();
-    assert_eq!(native.get("linger.ms").unwrap().trim_end_matches('\0'), "0");
+    assert_eq!(native.get("linger.ms").unwrap().trim_end_matches('\0'), "20");
 }
 
 #[test]
@@ -63,13 +66,13 @@ fn an_unknown_property_is_named_and_a_secret_is_hidden() {
     let pipeline = fixture::pipeline("p");
     let kafka = with("no.such.property", "1", Shown::Plain);
     let made: Result<BaseConsumer<_>, _> =
-        create(&source_consumer(&kafka, &pipeline, "t.p.0.0"), DefaultConsumerContext, &kafka);
+        create(&source_consumer(&kafka, &pipeline, "t.p.0.0", 1), DefaultConsumerContext, &kafka);
     let text = made.err().unwrap().to_string();
     assert!(text.contains("`no.such.property`"), "{text}");
 
     let kafka = with("security.protocol", "hunter2", Shown::Masked);
     let made: Result<BaseConsumer<_>, _> =
-        create(&source_consumer(&kafka, &pipeline, "t.p.0.0"), DefaultConsumerContext, &kafka);
+        create(&source_consumer(&kafka, &pipeline, "t.p.0.0", 1), DefaultConsumerContext, &kafka);
     let text = made.err().unwrap().to_string();
     assert!(text.contains("`security.protocol`") && !text.contains("hunter2"), "{text}");
 }
@@ -88,7 +91,7 @@ fn the_client_takes_the_longest_session() {
     let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     pipeline.workers.session_timeout = Duration::from_secs(30 * 60);
     let made: Result<BaseConsumer<_>, _> =
-        create(&source_consumer(&kafka, &pipeline, "t.p.0.0"), DefaultConsumerContext, &kafka);
+        create(&source_consumer(&kafka, &pipeline, "t.p.0.0", 1), DefaultConsumerContext, &kafka);
     assert_eq!(made.err(), None);
 }
 
@@ -98,7 +101,7 @@ fn the_client_takes_every_protocol_with_either_membership() {
         for membership in [Membership::Dynamic, Membership::Static] {
             let (mut kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
             (kafka.protocol, pipeline.workers.membership) = (protocol, membership);
-            let config = source_consumer(&kafka, &pipeline, "t.p.0.0");
+            let config = source_consumer(&kafka, &pipeline, "t.p.0.0", 1);
             let made: Result<BaseConsumer<_>, _> = create(&config, DefaultConsumerContext, &kafka);
             assert_eq!(made.err(), None, "{protocol:?} {membership:?}");
             let name = (membership == Membership::Static).then_some("t.p.0.0");

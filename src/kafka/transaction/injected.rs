@@ -193,7 +193,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         timestamp: None,
         key: Some(Bytes::from_static(b"key")),
         value: Some(Bytes::copy_from_slice(value)),
-        headers: Vec::new(),
+        headers: Default::default(),
     };
     let writes: Vec<Write> = values.iter().map(write).collect();
     Transaction { id: TransactionId(number), tasks, records: writes.len(), writes, probe: None }

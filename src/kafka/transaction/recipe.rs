@@ -398,7 +398,7 @@ fn suspects(places: Vec<usize>, flaw: Flaw, transaction: &Transaction, batch_byt
 /// What a record takes on the way, at least.
 fn bytes_of(write: &Write) -> usize {
     let size = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let headers = write.headers.iter().map(|header| header.name.as_str().len() + size(&header.value));
+    let headers = write.headers.iter().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
     size(&write.key) + size(&write.value) + headers.sum::<usize>()
 }
 

@@ -113,7 +113,7 @@ fn texts(found: Vec<broker::Found>) -> Vec<String> {
 
 /// A member of the pipeline's group that owns all partitions.
 fn member(kafka: &Kafka, pipeline: &Pipeline) -> BaseConsumer<DefaultConsumerContext> {
-    let config = settings::source_consumer(kafka, pipeline, "t.p.0.0");
+    let config = settings::source_consumer(kafka, pipeline, "t.p.0.0", 1);
     let member: BaseConsumer<_> = settings::create(&config, DefaultConsumerContext, kafka).unwrap();
     member.subscribe(&[pipeline.source.as_str()]).unwrap();
     while member.assignment().unwrap().count() == 0 {
@@ -201,6 +201,7 @@ fn write(target: Target, value: impl Into<Bytes>) -> Write {
         timestamp: None,
         key: Some(Bytes::from_static(b"key")),
         value: Some(value.into()),
-        headers: vec![Header { name: HeaderName::from_static("h"), value: Some(Bytes::from_static(b"v")) }],
+        headers: vec![Header { name: HeaderName::from_static("h"), value: Some(Bytes::from_static(b"v")) }]
+            .into(),
     }
 }

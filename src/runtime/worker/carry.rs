@@ -4,6 +4,7 @@ use crate::core::event::{AbortCause, Action, Transaction, TransactionResult};
 use crate::core::position::{Epoch, Lane, Offset, Partition};
 use crate::fail_point::fail_point;
 use crate::kafka::reader::LaneId;
+use crate::runtime::demands::Demand;
 use crate::runtime::worker::{Step, UnderWay, Worker, WorkerError};
 
 impl Worker {
@@ -24,7 +25,8 @@ impl Worker {
             Action::Fetch { partition, epoch, lane, most } => {
                 if self.epochs.is_current(partition, epoch) {
                     let id = LaneId { partition, lane };
-                    let met = self.reading.demand(id, epoch, most);
+                    self.reading.demands.add(id, Demand { epoch, most });
+                    let met = self.reading.woke(id);
                     self.met(id, met);
                 }
             }
@@ -51,12 +53,12 @@ impl Worker {
             }
             Action::Handle(delivery) => {
                 if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
-                    self.due.extend(self.deliveries.begin(*delivery));
+                    self.outcomes.extend(self.deliveries.begin(delivery));
                 }
             }
             Action::Verify(delivery) => {
                 if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
-                    self.deliveries.verify(*delivery);
+                    self.deliveries.verify(delivery);
                 }
             }
             Action::Transact(transaction) => self.transact(transaction),
@@ -88,7 +90,7 @@ impl Worker {
     /// The group's metadata is captured here, where group changes are served, so that it fits the batch.
     fn transact(&mut self, transaction: Box<Transaction>) {
         let (id, records) = (transaction.id, transaction.records);
-        let since = self.clock.now().mono;
+        let since = self.clock.mono();
         self.under_way = Some(UnderWay { id, records, since });
         self.begun(since);
         if let Some(group) = self.reading.source.metadata() {

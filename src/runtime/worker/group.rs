@@ -10,15 +10,18 @@ use crate::kafka::reader::LaneId;
 use crate::runtime::reading::Met;
 use crate::runtime::worker::{Reach, Revoked, SERVE_EVERY, Worker, WorkerError};
 
+/// So many lanes of which nothing was heard are looked at each time: what an idle worker costs does not grow with them.
+const QUIET_LANES: usize = 128;
+
 impl Worker {
-    /// Serves both consumers where that is due.
+    /// Serves the consumers where that is due.
     pub(super) fn serve(&mut self) -> Result<(), WorkerError> {
-        let now = self.clock.now().mono;
+        let now = self.clock.mono();
         if !self.wakes.take_consumer() && now.since(self.served) < SERVE_EVERY {
             return Ok(());
         }
         self.served = now;
-        self.meet_demands()?;
+        self.meet_demands(QUIET_LANES)?;
         self.reading.tiers.serve()?;
         for change in self.reading.source.serve()? {
             self.changed(change)?;
@@ -39,11 +42,12 @@ impl Worker {
         Ok(())
     }
 
-    /// Tries to meet every demand, and tells how far the lanes have come that gave nothing.
-    pub(super) fn meet_demands(&mut self) -> Result<(), WorkerError> {
+    /// Tries to meet the demands of lanes that stirred and of so many `quiet` ones, and tells how far those have come that
+    /// gave nothing.
+    pub(super) fn meet_demands(&mut self, quiet: usize) -> Result<(), WorkerError> {
         let mut idle = Vec::new();
-        // A queue that the client left something in does not wake; what is missed that way waits this long at most.
-        for lane in self.reading.demanded() {
+        // A queue that the client left something in does not wake; what is missed that way waits until here.
+        for lane in self.reading.demands.idle(quiet) {
             let met = self.reading.try_meet(lane);
             if matches!(met, Met::Nothing) {
                 idle.push(lane);

@@ -9,9 +9,10 @@ use crate::core::guard::KeyHasher;
 use crate::core::processor::Processor;
 use crate::fail_point::fail_point;
 use crate::handler::AnyHandler;
-use crate::kafka::epochs::Epochs;
+use crate::kafka::epochs::{Epochs, Owned};
+use crate::kafka::lanes::Lanes;
 use crate::kafka::lookup::Lookup;
-use crate::kafka::reader::{Reader, Wake};
+use crate::kafka::reader::Wake;
 use crate::kafka::recall::Recaller;
 use crate::kafka::source::Source;
 use crate::kafka::sweep::Sweeper;
@@ -88,14 +89,21 @@ impl Worker {
         let sweeper = pipeline.policy.order.forget_after.map(sweeper).transpose()?;
         let wakes = Wakes::new(notes.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
-        let tiers = Reader::of_tiers(kafka, pipeline, wake())?;
+        let tiers = Lanes::new(kafka, pipeline, settings.partitions, wake())?;
         fail_point!(BeforeSubscribe);
-        let source = Source::subscribe(kafka, pipeline, &settings.transactor.transactional_id, wake())?;
+        let source = Source::subscribe(
+            kafka,
+            pipeline,
+            &settings.transactor.transactional_id,
+            settings.partitions,
+            wake(),
+        )?;
         account.started(&settings.transactor.transactional_id);
         let policy = Arc::new(pipeline.policy.clone());
         Ok(Self {
             processor: Processor::new(policy, settings.writer, settings.seed),
             due: VecDeque::new(),
+            outcomes: Vec::new(),
             deliveries: Deliveries::new(handler, runtime, notes, account.telemetry(), clock),
             seat: Seat::new(settings.writer),
             lookup,
@@ -103,10 +111,10 @@ impl Worker {
             sweeper,
             transactor,
             reading: Reading::new(source, tiers, Codec::new(pipeline)),
-            epochs,
+            epochs: Owned::new(epochs),
             revoked: None,
             misplaced: BTreeSet::new(),
-            served: clock.now().mono,
+            served: clock.mono(),
             clock,
             inbox,
             wakes,

@@ -44,7 +44,7 @@ impl Worker {
 
     /// It says that it is still at it.
     pub(super) fn goes_on(&mut self) {
-        let heard = self.clock.now().mono;
+        let heard = self.clock.mono();
         self.note_transaction(self.watch.at.map(|at| Transacting { heard, ..at }));
     }
 
@@ -60,7 +60,7 @@ impl Worker {
     /// Tells once of a transaction that takes long.
     pub(super) fn watch_transaction(&mut self) {
         let (Some(transacting), Told::No) = (self.watch.at, self.watch.told) else { return };
-        let age = self.clock.now().mono.since(transacting.since);
+        let age = self.clock.mono().since(transacting.since);
         if age > transacting.late_after() {
             self.watch.told = Told::Yes;
             self.account.transaction_late(age);

@@ -9,7 +9,7 @@ use crate::topology::address;
 use crate::topology::code::Code;
 use crate::topology::handler::verify;
 use crate::topology::keys;
-use crate::topology::model::{FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Text, Token};
+use crate::topology::model::{FRAMING_HEADERS, HttpHandler, HttpProtocol, IDENTITY_HEADERS, Text, Token};
 use crate::topology::reading::{Place, Read, Reading};
 use crate::topology::section::{Field, Section};
 use crate::topology::source::any_pointer;
@@ -30,11 +30,14 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
     let timeout =
         or(section.field("timeout"), Duration::from_secs(5), |field| field.duration(reading, &TIMEOUTS));
     let concurrency = or(section.field("concurrency"), 64, |field| field.number(reading, &(1..=10_000)));
+    let protocol = or(section.field("protocol"), HttpProtocol::Http1, |field| {
+        field.word(reading, &[("http1", HttpProtocol::Http1), ("http2", HttpProtocol::Http2)])
+    });
     let ca_file = or(section.field("ca-file"), None, |field| ca_file(reading, &field).map(Some));
     let forwarded = or(section.field("forward-headers"), Vec::new(), |field| forwarded(reading, &field));
     let named = section.open_section(reading, "headers").fields();
     check_once(reading, section.field("token").as_ref(), &named, &forwarded);
-    let headers = named.iter().filter_map(|field| header(reading, field).ok()).collect();
+    let headers = named.iter().filter_map(|field| header(reading, field, protocol).ok()).collect();
     let token = or(section.field("token"), None, |field| token(reading, &field).map(Some));
     let forward_headers = forwarded.into_iter().map(|(name, _)| name).collect();
     let code =
@@ -45,6 +48,7 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
         url: url?,
         timeout,
         concurrency,
+        protocol,
         headers,
         token,
         ca_file,
@@ -54,9 +58,15 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
     })
 }
 
-fn header(reading: &Reading<'_>, field: &Field<'_>) -> Read<(String, Text)> {
+fn header(reading: &Reading<'_>, field: &Field<'_>, protocol: HttpProtocol) -> Read<(String, Text)> {
     // Another host than the URL's is how a gateway is told which service is meant.
     let is_host = field.name.eq_ignore_ascii_case("host");
+    if is_host && protocol == HttpProtocol::Http2 {
+        // RFC 9113, section 8.3.1.
+        let message = format!("`{}` cannot be sent with `protocol = \"http2\"`", field.name);
+        let hint = "HTTP/2 names the host of `url`: put it there, or leave `protocol` out";
+        return Err(reading.report_with_hint(Code::BadHeader, &field.key_at, message, hint));
+    }
     let name = if is_host { Ok(()) } else { check_name(reading, &field.key_at, field.name) };
     let value = field.text(reading)?;
     name?;

@@ -17,8 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 pub(super) async fn run(url: &str, source: &str, records: u32) -> Result<()> {
-    let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = Client::builder().no_proxy().tls_certs_only([]).timeout(TIMEOUT).build()?;
+    let client = Client::builder().no_proxy().timeout(TIMEOUT).build()?;
     let mut callers = JoinSet::new();
     for first in 0..CONCURRENCY {
         let numbers = (first.into()..records).step_by(CONCURRENCY.into());

@@ -135,8 +135,10 @@ impl Loop {
     }
 
     fn sender(&self, slot: u32) -> Result<Sender> {
+        let mut config = found::client(&self.bootstrap);
+        config.set("linger.ms", "0").set("delivery.report.only.error", "true");
         let id = format!("{}.{slot}", self.output);
-        let sender = Sender::transactional(found::client(&self.bootstrap).set("linger.ms", "0"), &id)?;
+        let sender = Sender::transactional(&mut config, &id)?;
         [&self.output, &self.tier].into_iter().chain(&self.state).try_for_each(|topic| sender.find(topic))?;
         Ok(sender)
     }

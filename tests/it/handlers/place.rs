@@ -17,8 +17,8 @@ use redrive::core::time::Timestamp;
 use redrive::handler::{AnyHandler, Handlers, build};
 use redrive::topology::environment::Process;
 use redrive::topology::model::{
-    Cleanup, Format, HandlerSpec, HttpHandler, Membership, OwnTopic, Pipeline, Start, TopicSettings,
-    Topology, Workers,
+    Cleanup, Format, HandlerSpec, HttpHandler, HttpProtocol, Membership, OwnTopic, Pipeline, Start,
+    TopicSettings, Topology, Workers,
 };
 
 /// Longer than anything here takes, so that a test that waits for it fails.
@@ -66,6 +66,7 @@ fn policy() -> Policy {
         handler_timeout: LONG,
         flow: Flow {
             window: 1,
+            batch: 5_000,
             commit_interval: LONG,
             drain: LONG,
             revoke: LONG,
@@ -82,6 +83,7 @@ fn policy() -> Policy {
 
 pub(crate) fn http(url: &str) -> HttpHandler {
     HttpHandler {
+        protocol: HttpProtocol::Http1,
         url: url.into(),
         timeout: LONG,
         concurrency: 64,

@@ -8,7 +8,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use redrive::core::outcome::{Cause, Finding, Outcome};
-use redrive::topology::model::HttpHandler;
+use redrive::topology::model::{HttpHandler, HttpProtocol};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};
@@ -101,4 +101,14 @@ async fn a_question_trusts_the_private_authority_though_executions_are_plain() {
     let finding = declared("http://localhost/", &keys).verify(delivery(envelope(None))).await;
     assert_eq!(finding, Finding::Applied(Outcome::done()));
     assert_eq!(serving.join().unwrap(), 1);
+}
+
+#[tokio::test]
+async fn calls_that_wait_for_one_handshake_that_never_ends_were_all_sent_nothing() {
+    let silent = TcpListener::bind("127.0.0.1:0").unwrap();
+    let url = format!("https://localhost:{}/", silent.local_addr().unwrap().port());
+    let (protocol, timeout) = (HttpProtocol::Http2, Duration::from_secs(2));
+    let handler = writing(HttpHandler { protocol, timeout, ca_file: Some(fixture("ca.pem")), ..http(&url) });
+    let causes = futures_util::future::join_all((0..8).map(|_| cause(&handler))).await;
+    assert_eq!(causes, [const { Cause::NotSent }; 8]);
 }

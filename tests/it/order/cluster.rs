@@ -313,7 +313,7 @@ impl Cluster {
                     .collect();
                 self.processor.handle(Event::Recalled { partition, epoch, entries }, self.time());
             }
-            Action::Handle(delivery) => self.running.push(*delivery),
+            Action::Handle(delivery) => self.running.push(delivery),
             Action::Transact(transaction) => {
                 assert!(self.open.is_none(), "two transactions at a time");
                 self.open = Some(transaction);
@@ -412,18 +412,18 @@ impl Cluster {
                 }
                 continue;
             }
-            let told = told_of(write.key.as_ref(), write.value.as_ref(), &write.headers, None);
+            let told = told_of(write.key.as_ref(), write.value.as_ref(), &write.headers.to_vec(), None);
             let own = silent.iter().position(|record| *record == told);
             silent.remove(own.unwrap_or_else(|| panic!("{write:?} is of no record that it consumes")));
             match write.target {
                 Target::Output => self.history.outputs.push(told),
                 Target::DeadLetter => {
-                    self.history.dead.push((told, text(&write.headers, "redrive-reason").unwrap()));
+                    self.history.dead.push((told, text(&write.headers.to_vec(), "redrive-reason").unwrap()));
                 }
                 Target::StaleOutput => self.history.aside.push(told),
                 Target::Tier(tier) => {
                     let Write { partition, key, value, headers, .. } = write.clone();
-                    self.append(partition, Lane::Tier(tier), key, value, headers);
+                    self.append(partition, Lane::Tier(tier), key, value, headers.to_vec());
                 }
                 Target::Named(_) | Target::State | Target::Cases | Target::Audit => panic!("{write:?}"),
             }
@@ -447,8 +447,8 @@ impl Cluster {
 fn held_by(write: &Write) -> Option<Told> {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref()).unwrap();
     let StateEntry::Held { held: Some(held), .. } = read else { return None };
-    let envelope = held.envelope(write.headers.clone()).unwrap();
-    Some(told_of(envelope.key.as_ref(), envelope.value.as_ref(), &write.headers, None))
+    let envelope = held.envelope(write.headers.to_vec()).unwrap();
+    Some(told_of(envelope.key.as_ref(), envelope.value.as_ref(), &write.headers.to_vec(), None))
 }
 
 fn told_of(key: Option<&Bytes>, value: Option<&Bytes>, headers: &[Header], event: Option<String>) -> Told {
@@ -467,5 +467,13 @@ fn text(headers: &[Header], name: &str) -> Option<String> {
 
 fn as_record(write: &Write, offset: Offset) -> Record {
     let Write { timestamp, key, value, headers, .. } = write.clone();
-    Record { offset, timestamp: timestamp.unwrap(), key, value, headers, unnamed_headers: 0, decoded: None }
+    Record {
+        offset,
+        timestamp: timestamp.unwrap(),
+        key,
+        value,
+        headers: headers.to_vec(),
+        unnamed_headers: 0,
+        decoded: None,
+    }
 }

@@ -219,7 +219,13 @@ impl Plan {
         let tiers = random.between(2, 3) as usize;
         let workers = random.between(3, 4) as usize;
         let partitions = random.between(3, 5) as i32;
-        let policy = Policy { order: super::versions::order(seed), ..policy(&mut random, tiers) };
+        let mut policy = Policy { order: super::versions::order(seed), ..policy(&mut random, tiers) };
+        // Not drawn, and for none of the seeds that once failed without it.
+        policy.flow.batch = match seed % 10 {
+            1 => 3,
+            5 | 7 => 5_000,
+            _ => 0,
+        };
         let faults_end = random.time(Duration::from_secs(20), Duration::from_secs(120));
         let count = random.between(56, 84);
         let mut faults: Vec<(Duration, Fault)> = (0..count)
@@ -340,6 +346,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         due: None,
         flow: Flow {
             window: *random.pick(&[1, 4, 16, 64]),
+            batch: 0,
             commit_interval: random.millis(1, 100),
             drain: Duration::from_secs(20),
             revoke: Duration::from_secs(3),

@@ -208,7 +208,7 @@ impl World {
             Target::Tier(_) | Target::DeadLetter | Target::State | Target::Cases => write.partition.0,
             Target::Audit => 0,
         };
-        let mut headers: Vec<Header> = write.headers.clone();
+        let mut headers: Vec<Header> = write.headers.to_vec();
         let foreign = headers.iter().position(|header| !header.name.as_str().starts_with("redrive-"));
         if let Some(index) = foreign
             && self.bug == Some(Bug::HeaderDropped)

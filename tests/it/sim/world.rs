@@ -377,7 +377,7 @@ impl World {
             Action::Verify(delivery) => self.verify(slot, &delivery),
             Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
-            Action::Handle(delivery) => self.handle(slot, *delivery),
+            Action::Handle(delivery) => self.handle(slot, delivery),
             Action::Transact(transaction) => self.begin_job(slot, transaction),
             Action::ReadBack { transaction, partitions } => {
                 let partitions = partitions.into_iter().map(|partition| partition.0).collect();

@@ -55,6 +55,7 @@ fn what_is_left_out_has_the_documented_start_value() {
         policy.flow,
         Flow {
             window: 256,
+            batch: 5_000,
             commit_interval: Duration::from_millis(50),
             drain: Duration::from_secs(20),
             revoke: Duration::from_secs(5),

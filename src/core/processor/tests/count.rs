@@ -206,7 +206,7 @@ fn without_room_behind_its_key_a_version_waits_in_the_first_tier_and_its_gap_goe
     let mut policy = contiguous(GAP);
     policy.order.held.per_key = 2;
     let mut guarding = without_room(policy);
-    let due = header(&guarding.copies["3"].headers, "redrive-gap-due");
+    let due = header(&guarding.copies["3"].headers.clone().into(), "redrive-gap-due");
     assert!(due.unwrap().parse::<u64>().unwrap() >= GAP * 1_000);
     // Still full.
     guarding.comes_back(3);

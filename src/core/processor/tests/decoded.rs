@@ -270,7 +270,7 @@ fn waiting(decoded: Decoded) -> Record {
     let copy = worker.end(TransactionResult::Committed).writes.remove(0);
     assert_eq!(header(&copy.headers, "redrive-version").unwrap(), "2");
     let Write { key, value, headers, timestamp, .. } = copy;
-    Record { key, value, headers, timestamp: timestamp.unwrap(), ..read(0, "", decoded) }
+    Record { key, value, headers: headers.to_vec(), timestamp: timestamp.unwrap(), ..read(0, "", decoded) }
 }
 
 #[test]

@@ -57,7 +57,15 @@ fn a_record_that_always_fails_has_exactly_the_attempts_and_executions_of_the_lad
         let timestamp = timestamp.unwrap();
         worker.fetch(
             Lane::Tier(tier),
-            vec![Record { offset, timestamp, key, value, headers, unnamed_headers: 0, decoded: None }],
+            vec![Record {
+                offset,
+                timestamp,
+                key,
+                value,
+                headers: headers.to_vec(),
+                unnamed_headers: 0,
+                decoded: None,
+            }],
         );
         assert!(worker.deliveries.is_empty(), "never early");
         let delay = worker.core.policy.ladder.delay(tier).unwrap();

@@ -185,7 +185,7 @@ impl Deployment {
                     let finding = self.findings.pop_front().unwrap_or(Finding::NotApplied);
                     self.answers
                         .push_back((at + self.takes, Event::Verified { delivery: delivery.id, finding }));
-                    self.calls.push(Call { at, asks: true, delivery: *delivery });
+                    self.calls.push(Call { at, asks: true, delivery });
                 }
                 Action::Report(Report::Broken(_)) => self.worker.others.push(action),
                 _ => {}

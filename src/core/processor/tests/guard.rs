@@ -241,7 +241,7 @@ fn a_tombstone_may_count_as_the_next_version_which_it_keeps() {
     guarding.fetch(Lane::Source, Record { value: None, ..record(1, KEY) });
     guarding.worker.answer(fails(Class::Transient));
     let copy = copy_in(&guarding.commit(), 0);
-    assert_eq!(header(&copy.headers, "redrive-version").as_deref(), Some("11"));
+    assert_eq!(header(&copy.headers.clone().into(), "redrive-version").as_deref(), Some("11"));
     guarding.fetch(Lane::Source, versioned(2, 12, Some("v")));
     guarding.worker.answer(done());
     guarding.commit();

@@ -129,7 +129,7 @@ impl Guarding {
     pub(super) fn keys(&self) -> Keys {
         let mut keys = Keys::new(KeyHasher::new(1), &self.policy.order);
         for (offset, Write { key, value, headers, .. }) in (0..).zip(&self.state) {
-            let other = keys.take(Offset(offset), key.as_deref(), value.as_deref(), || headers.clone());
+            let other = keys.take(Offset(offset), key.as_deref(), value.as_deref(), || headers.to_vec());
             assert_eq!(other, Ok(None));
             assert_eq!(keys.unreadable(), None);
         }
@@ -319,7 +319,7 @@ impl Guarding {
 
 /// A handler that gives back the version of what it is given.
 pub(super) fn echo(delivery: &Delivery) -> Outcome {
-    let value = header(&delivery.envelope.foreign, "rev").map(Bytes::from);
+    let value = header(&delivery.envelope.foreign.clone().into(), "rev").map(Bytes::from);
     Outcome::Done(vec![Output { to: OutputName::Main, key: None, value, headers: vec![] }])
 }
 
@@ -335,7 +335,7 @@ pub(super) fn as_record(write: &Write, offset: i64) -> Record {
         timestamp: write.timestamp.unwrap(),
         key: write.key.clone(),
         value: write.value.clone(),
-        headers: write.headers.clone(),
+        headers: write.headers.to_vec(),
         unnamed_headers: 0,
         decoded: None,
     }

@@ -10,9 +10,13 @@ fn committed_records_are_visible_with_their_bytes() {
         value: value.map(Bytes::from_static),
     };
     let headers = vec![header("a", None), header("a", Some(b"")), header("b", Some(b"\xff"))];
-    let bare = Write { key: None, value: None, headers, ..write(TIER, "") };
-    let empty =
-        Write { key: Some(Bytes::new()), value: Some(Bytes::new()), headers: Vec::new(), ..write(TIER, "") };
+    let bare = Write { key: None, value: None, headers: headers.into(), ..write(TIER, "") };
+    let empty = Write {
+        key: Some(Bytes::new()),
+        value: Some(Bytes::new()),
+        headers: Default::default(),
+        ..write(TIER, "")
+    };
 
     let result = rig.transact(transaction(1, vec![bare, empty]));
 
@@ -94,7 +98,7 @@ fn two_producers_take_turns_and_the_order_of_a_partition_is_that_of_the_transact
 #[test]
 fn a_transaction_may_hold_more_records_than_the_queue_of_the_client() {
     let rig = Rig::new();
-    let writes = (0..120_000).map(|_| Write { headers: Vec::new(), ..write(TIER, "v") }).collect();
+    let writes = (0..120_000).map(|_| Write { headers: Default::default(), ..write(TIER, "v") }).collect();
     assert_eq!(rig.transact(transaction(1, writes)), TransactionResult::Committed);
     assert_eq!(rig.values(TIER).len(), 120_000);
 }

@@ -17,7 +17,7 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
     let old = rig.group();
 
     // The epochs of all members rise when one joins that gets something.
-    let config = settings::source_consumer(&rig.kafka, &rig.pipeline, "t.p.1.0");
+    let config = settings::source_consumer(&rig.kafka, &rig.pipeline, "t.p.1.0", 1);
     let second: BaseConsumer<_> = settings::create(&config, DefaultConsumerContext, &rig.kafka).unwrap();
     second.subscribe(&[rig.pipeline.source.as_str()]).unwrap();
     while second.assignment().unwrap().count() == 0 {

@@ -191,5 +191,5 @@ fn root_of(write: &Write) -> Option<Root> {
         let Ok(StateEntry::Applied { applied: Some(applied), .. }) = read else { return None };
         return Root::new(applied.topic, applied.partition.0.into(), applied.offset.0);
     }
-    lineage::origin_of_write(&write.headers, write.value.as_ref())
+    lineage::origin_of_write(&write.headers.to_vec(), write.value.as_ref())
 }

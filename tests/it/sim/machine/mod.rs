@@ -11,10 +11,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use redrive::core::envelope::DeliveryId;
 use redrive::core::event::{
     Action, Delivery, Event, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
 use redrive::core::floor::Floor;
+use redrive::core::outcome::Outcome;
 use redrive::core::policy::Policy;
 use redrive::core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
 use redrive::core::processor::Processor;
@@ -30,6 +32,9 @@ use refused::{accuse, forgets, leave_behind};
 
 /// The number of a transaction that no core has begun.
 const IDLE: TransactionId = TransactionId(u64::MAX);
+
+/// How long an outcome waits for another.
+const GATHER: Duration = Duration::from_millis(3);
 
 /// One worker's core.
 pub(crate) struct Machine {
@@ -54,6 +59,8 @@ pub(crate) struct Machine {
     idle: Option<Box<Transaction>>,
     /// Whether the last transaction was aborted.
     aborted: bool,
+    /// Of a shell that tells outcomes together: those that wait for the next other event.
+    gathered: Option<Vec<(DeliveryId, Outcome)>>,
 }
 
 impl std::fmt::Debug for Machine {
@@ -78,6 +85,7 @@ impl Machine {
             deaf: Deaf::default(),
             followers: Followers::new(seed),
             aborted: false,
+            gathered: (bug.is_none() && matches!(seed % 10, 1 | 5)).then(Vec::new),
             idle: None,
         }
     }
@@ -98,6 +106,14 @@ impl Machine {
                 self.processor.handle(heard, now);
             }
             return;
+        }
+        if let Some(gathered) = &mut self.gathered {
+            if let Event::Handled { delivery, outcome } = event {
+                return gathered.push((delivery, outcome));
+            }
+            if !gathered.is_empty() {
+                self.processor.handle_outcomes(gathered.drain(..), now);
+            }
         }
         self.processor.handle(event, now);
         // The only worker of its process.
@@ -128,7 +144,8 @@ impl Machine {
     }
 
     pub(crate) fn poll_timeout(&self, now: Now) -> Option<Duration> {
-        self.processor.poll_timeout(now)
+        let waits = self.gathered.as_ref().is_some_and(|gathered| !gathered.is_empty());
+        self.processor.poll_timeout(now).into_iter().chain(waits.then_some(GATHER)).min()
     }
 
     fn spoil_event(&mut self, bug: Bug, event: &mut Event) {
@@ -166,7 +183,7 @@ impl Machine {
                     }
                     TransactionResult::Aborted(cause) if forgets(bug, cause) => {
                         if let Some(delivery) = open.and_then(|open| self.delivered_in(&open)) {
-                            self.added.push_back(Action::Handle(Box::new(delivery)));
+                            self.added.push_back(Action::Handle(delivery));
                         }
                     }
                     TransactionResult::Aborted(_)
@@ -231,7 +248,7 @@ impl Machine {
             Action::Handle(delivery) => {
                 let origin = &delivery.envelope.origin;
                 self.attempts.insert(Root::source(origin.partition.0, origin.offset.0), delivery.attempt);
-                self.deliveries.push((**delivery).clone());
+                self.deliveries.push(delivery.clone());
                 self.followers.handed(delivery);
             }
             Action::Transact(transaction) => {
@@ -311,17 +328,19 @@ impl Machine {
         if !matches!(write.target, Target::Tier(_)) {
             return;
         }
-        let number = |name| lineage::number(&write.headers, name).unwrap_or(0);
+        let mut headers = write.headers.to_vec();
+        let number = |name| lineage::number(&headers, name).unwrap_or(0);
         let source = Root::source(number("redrive-origin-partition") as i32, number("redrive-origin-offset"));
         let attempt = u32::try_from(number("redrive-attempt")).ok();
         let is_retry = self.attempts.get(&source).copied() == attempt;
         match bug {
-            Bug::HopCountsAsAttempt if !is_retry => add_to(&mut write.headers, "redrive-attempt", 1),
-            Bug::AttemptNotCounted if is_retry => add_to(&mut write.headers, "redrive-attempt", -1),
-            Bug::OriginChanged => add_to(&mut write.headers, "redrive-origin-offset", 1),
-            Bug::DeadlineMoved => add_to(&mut write.headers, "redrive-deadline-at", 1_000),
+            Bug::HopCountsAsAttempt if !is_retry => add_to(&mut headers, "redrive-attempt", 1),
+            Bug::AttemptNotCounted if is_retry => add_to(&mut headers, "redrive-attempt", -1),
+            Bug::OriginChanged => add_to(&mut headers, "redrive-origin-offset", 1),
+            Bug::DeadlineMoved => add_to(&mut headers, "redrive-deadline-at", 1_000),
             _ => {}
         }
+        write.headers = headers.into();
     }
 }
 

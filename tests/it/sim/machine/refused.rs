@@ -44,10 +44,11 @@ pub(super) fn forgets(bug: Bug, cause: &AbortCause) -> bool {
 
 /// Has a dead letter name the origin instead of its value.
 pub(super) fn leave_behind(write: &mut Write) {
-    let text = |name| lineage::text(&write.headers, name).unwrap_or_default();
+    let headers = write.headers.to_vec();
+    let text = |name| lineage::text(&headers, name).unwrap_or_default();
     let (topic, partition) = (text("redrive-origin-topic"), text("redrive-origin-partition"));
     let origin = format!("{topic}/{partition}/{}", text("redrive-origin-offset"));
     let name = HeaderName::from_static("redrive-payload-ref");
-    write.headers.push(Header { name, value: Some(Bytes::from(origin)) });
+    write.headers = [headers, vec![Header { name, value: Some(Bytes::from(origin)) }]].concat().into();
     write.value = None;
 }
