@@ -19,7 +19,7 @@ use crate::topology::Draft;
 
 /// Lets little be fetched at once, so that much of what is deleted was not.
 fn short_fetches(draft: Draft) -> Draft {
-    draft.property("fetch.message.max.bytes", "10000")
+    draft.property("fetch.message.max.bytes", "10000").property("batch.num.messages", "100")
 }
 
 /// What is told on `/metrics` of records lost in a lane, by partition.
@@ -55,7 +55,8 @@ fn held(probes: &Probes) -> (Scene, Binary, Vec<Found>) {
     scene.send(400, |_| Plan::Succeeds);
     scene.drain();
     scene.handler.hold();
-    scene.send(12_000, |_| Plan::Succeeds);
+    // In parts: a batch is fetched whole, however large it is.
+    (0..12).for_each(|_| scene.send(1_000, |_| Plan::Succeeds));
     eventually("some are being handled", || scene.handler.unanswered() > 0);
     let all = scene.kafka.read(scene.pipeline.source.as_str());
     (scene, process, all)
