@@ -69,7 +69,7 @@ const FORBIDDEN: [(&str, &str); 41] = [
     ("message.send.max.retries", "a record is sent again until its transaction ends"),
     ("message.timeout.ms", "a record is sent again until its transaction ends"),
     ("delivery.timeout.ms", "a record is sent again until its transaction ends"),
-    ("delivery.report.only.error", "a transaction commits when it must be known what became of every record"),
+    ("delivery.report.only.error", "a transaction commits when it is known what became of every record"),
     ("linger.ms", "a transaction commits as soon as it is whole"),
     ("queue.buffering.max.ms", "a transaction commits as soon as it is whole"),
     ("queuing.strategy", "records are written in order"),
