@@ -171,7 +171,9 @@ impl Reader {
                     let record = self.converter.record(&found);
                     if record.offset >= open.next {
                         open.next = record.offset.next();
-                        records.reserve_exact(if records.is_empty() { most.min(USUAL_FETCH) } else { 0 });
+                        if records.is_empty() {
+                            records.reserve_exact(most.min(USUAL_FETCH));
+                        }
                         records.push(record);
                     }
                 }

@@ -252,10 +252,7 @@ impl Layers {
 
     fn consumer_defaults(self) -> Self {
         // A full queue sleeps this long before it is refilled; the client's own 1 s costs three quarters of the throughput.
-        self.default("fetch.queue.backoff.ms", "5")
-            // An idle fetch holds back the others of its connection this long (500 ms).
-            .default("fetch.wait.max.ms", "100")
-            .default("fetch.error.backoff.ms", "100")
+        self.default("fetch.queue.backoff.ms", "5").default("fetch.error.backoff.ms", "100")
     }
 
     fn consumer(self, group: &str) -> Self {

@@ -174,12 +174,7 @@ fn the_longest_default_id_can_be_read_back() {
     let origin = Origin { topic, partition: Partition(i32::MAX), offset: Offset(i64::MAX) };
     let (envelope, _) = from_source(record(Vec::new()), None, origin, &IdentityPolicy::default());
     assert!(
-        read_waiting(
-            &waiting(&Envelope { life: failed(record(Vec::new())).life, ..envelope }),
-            &TopicName::new("orders"),
-            DAY
-        )
-        .is_ok()
+        read_back(&waiting(&Envelope { life: failed(record(Vec::new())).life, ..envelope }), DAY).is_ok()
     );
 }
 
