@@ -28,7 +28,8 @@ test: ## the whole gate, with the tests on a real Kafka
 verify: ## the gate without a broker
 	@scripts/gate no-broker
 
-soak: setup ## the simulation with 34,000 seeds, the broker tests at full size, and a million records under chaos; SOAK_MINUTES bounds that
+soak: ## the simulation with 34,000 seeds, the broker tests at full size, and a million records under chaos; SOAK_MINUTES bounds that
+	@scripts/setup test
 	$(cargo_soak)
 	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
 	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
