@@ -1,0 +1,107 @@
+// A `Lag` for each state of the page. live.js holds their shape against what a real redrive sends.
+
+export const NOW = Date.UTC(2026, 0, 15, 9, 30);
+const WEEK = 7 * 86400;
+const DELAYS = { 'source': null, 'retry.5s': 5, 'retry.1m': 60, 'retry.1h': 3600, 'control': null };
+const SPANS = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
+const COUNTS = ['due', 'waiting', 'uncommitted', 'lost', 'classic'];
+const AT_REST = {
+  due: 0, waiting: 0, uncommitted: 0, lost: 0, classic: 0, due_lag_seconds: 0, next_due_seconds: null,
+  retention_margin: 4_800_000, expires_in_seconds: null, stalled_seconds: 0, pinned_seconds: 0,
+};
+
+/** The sum of the counts, and the worst of the rest. */
+function total(parts) {
+  return Object.fromEntries(Object.keys(AT_REST).map(field => {
+    const known = parts.map(part => part[field]).filter(value => value != null);
+    const worst = /^(next|retention|expires)/.test(field) ? Math.min : Math.max;
+    return [field, known.length ? known.reduce((a, b) => COUNTS.includes(field) ? a + b : worst(a, b)) : null];
+  }));
+}
+
+/** `load` is what partition 7 has; the others have less. */
+function lane(pipeline, name, tasks, { retention = WEEK, ...load } = {}) {
+  const partitions = tasks.map(partition => {
+    const numbers = { ...AT_REST, ...load };
+    if (partition !== 7) for (const field of COUNTS) numbers[field] = Math.floor(numbers[field] * (0.4 + partition * 37 % 50 / 100));
+    const { due, waiting, uncommitted, retention_margin: committed } = numbers;
+    numbers.classic = due + waiting + uncommitted;
+    if (numbers.classic) numbers.expires_in_seconds = retention - numbers.due_lag_seconds - (DELAYS[name] ?? 0);
+    return { partition, log_start: 0, committed, last_stable: committed + due + waiting, high_watermark: committed + numbers.classic, ...numbers };
+  });
+  return {
+    lane: name, topic: name === 'source' ? pipeline : `shop.${pipeline}.${name}`, delay_seconds: DELAYS[name],
+    retention_seconds: retention, lateness_seconds: load.waiting ? 0.012 : null, ...total(partitions), partitions,
+  };
+}
+
+function calls(rate, used) {
+  const share = part => ({ calls: 90_000 * part, per_second: used * part });
+  return { rate, tokens: 12, shares: { new: share(0.9), replay: share(0), retry: share(0.1) } };
+}
+
+const finding = (state, reason, next = 'redrive lag payments --partitions') =>
+  ({ state, reason, needs_person: !['OK', 'WAITING', 'BEHIND'].includes(state), next });
+
+export function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [0, 0], drain = null, breaker = 'closed', ...rest } = {}) {
+  const tasks = [...Array(size).keys()];
+  const lanes = Object.keys(DELAYS).map(of => lane(name, of, tasks, load[of]));
+  const [{ state, reason, next }] = findings;
+  const [, soon, minute, hour] = lanes.map(of => of.waiting);
+  const upcoming = [soon, minute * 0.4, minute * 0.6, ...[0.02, 0.06, 0.12, 0.34, 0.23, 0.15, 0.08].map(part => hour * part)];
+  const open = breaker !== 'closed';
+  return {
+    pipeline: name, group: `shop.${name}`, at: NOW, took_seconds: 0.02, state, reason, next, findings,
+    exit_code: Number(findings.some(of => of.needs_person)), tasks: size, total: total(lanes), lanes,
+    held: [{ partition: 7, records: hour ? 38 : 0, oldest_seconds: hour ? 740 : 0, version_keys: 52_310 }],
+    forecast: {
+      arrivals_per_second: rates[0], completions_per_second: rates[1], dead_letters_per_second: rates[1] / 5000,
+      keeps_up: !load.source?.due, drain_seconds: drain,
+    },
+    timeline: SPANS.map((within_seconds, place) => ({ within_seconds, records: Math.ceil(upcoming[place]) })),
+    workers: [0, 1, 2].map(instance => ({
+      name: `${instance}/0`, tasks: tasks.filter(task => task % 3 === instance), breaker, open, since: open ? NOW - 95_000 : null,
+      ...calls(1000, rates[1] / 2.7),
+    })),
+    together: calls(3000, rates[1] / 0.9), losses: [], paused: [], blocked: [], restoring: [], on_trial: [], ...rest,
+  };
+}
+
+export const lag = (...pipelines) => ({ app: 'shop', refresh_seconds: 2, pipelines });
+
+const RETRIES = {
+  'retry.5s': { waiting: 90, next_due_seconds: 2 }, 'retry.1m': { waiting: 410, next_due_seconds: 11 }, 'retry.1h': { waiting: 1900, next_due_seconds: 70 },
+};
+const backlog = (due, due_lag_seconds, more) => ({ ...RETRIES, source: { due, due_lag_seconds, ...more } });
+const behind = time => finding('BEHIND', `the oldest record of \`source\` has been due for ${time}`);
+const NOBODY = { workers: [], together: null, forecast: null, held: [] };
+
+export const busy = more => pipeline([behind('42s')], { load: backlog(6200, 42), rates: [1240, 2150], drain: 82, ...more });
+export const waitingOnly = more => pipeline([finding('WAITING', 'nothing is due; records wait for their time')], { load: RETRIES, ...more });
+export const empty = more => pipeline([finding('OK', 'nothing is due, nothing waits', 'redrive lag --watch')], more);
+export const stalled = more => pipeline([finding('STALLED', 'records of `source` are due, and nothing was committed for 4m'), behind('4m')],
+  { load: backlog(9100, 245, { stalled_seconds: 240 }), rates: [310, 0], ...more });
+export const pausedByOperator = more => pipeline([{ ...finding('PAUSED', 'paused by on-call', 'redrive resume payments'), needs_person: false }],
+  { paused: [{ tasks: [1, 2], by: 'on-call', at: NOW - 60_000, ticket: 'OPS-1' }], ...more });
+
+export const STATES = {
+  'busy': lag(busy()),
+  'waiting-only': lag(waitingOnly()),
+  'stalled': lag(stalled()),
+  'breaker-open': lag(pipeline([finding('PAUSED', 'the breaker is open: the handler is failing', 'redrive status payments'), behind('95s')],
+    { load: backlog(3600, 95), rates: [310, 0], breaker: 'failing' })),
+  'retention-risk': lag(pipeline([finding('RETENTION_RISK', 'the backlog needs 2h to drain, and retention may delete its oldest record in 25m'), behind('5h 35m')],
+    { load: backlog(1_080_000, 20_100, { retention: 21_600 }), rates: [900, 2700], drain: 7200 })),
+  'empty': lag(empty()),
+  'lost': lag(pipeline([finding('LOST', '1204 records were deleted before they were read', 'redrive lag ack payments --yes')],
+    { losses: [{ partition: 3, records: 1204, at: NOW - 600_000 }], rates: [310, 310] })),
+  'stopped': lag(pipeline([finding('STOPPED', 'no worker is alive', 'redrive run')], { load: backlog(800, 25), timeline: null, ...NOBODY })),
+  'unknown': lag(pipeline([finding('UNKNOWN', 'the brokers at `localhost:9092` did not answer within 10s', 'redrive status payments')],
+    { total: null, lanes: [], timeline: null, ...NOBODY })),
+  'several': lag(
+    pausedByOperator(),
+    pipeline([finding('LSO_STUCK', 'an open transaction has pinned `source` for 3m', 'redrive lag invoices --partitions')],
+      { name: 'invoices', load: { source: { uncommitted: 500, pinned_seconds: 180 } } }),
+    pipeline([finding('BLOCKED', 'dead letters cannot be written', 'redrive status refunds')],
+      { name: 'refunds', blocked: [{ tasks: [4], by: 'dlq', why: 'not authorised to write `shop.refunds.dlq`' }], restoring: [5], on_trial: [6] })),
+};

@@ -1,0 +1,248 @@
+// The page in Chromium, fed with fixtures: `npm test` here, after `scripts/setup test`.
+
+import assert from 'node:assert/strict';
+import { after, before, describe, it } from 'node:test';
+import axe from 'axe-core';
+import { SCREENSHOTS, assertWhole, launch, says, screenshot, tab, unfold, words } from './browser.js';
+import { NOW, STATES, busy, empty, lag, pausedByOperator, stalled, waitingOnly } from './fixtures.js';
+import { serve } from './server.js';
+
+const RENDER_GOAL_MS = 200;
+
+/** What a person must be able to read in each state, with nothing unfolded. */
+const TOLD = {
+  'busy': [/No pipeline needs a person/, /Due 51,026 the oldest for 42 s/, /Drained in 1 min 22 s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
+    /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has 6,200 due/],
+  'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2 s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
+  'stalled': [/STALLED needs a person/, /Stuck for 4 min/, /also ▲ BEHIND/, /Does not drain/, /At risk Not yet/],
+  'breaker-open': [/Stuck 12 partitions paused by the breaker/, /Breaker open on 3 of 3 workers: failing/, /Next redrive status payments/],
+  'retention-risk': [/At risk in 25 min/, /source ▲ 25 min left of 6 h/, /Drained in 2 h/],
+  'empty': [/✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
+  'lost': [/At risk 1,204 lost/, /Lost · partition 3/, /Next redrive lag ack payments --yes/],
+  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None without a worker/],
+  'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
+  'several': [/2 pipelines need a person/, /Stuck 1 partition blocked: dlq/, /Stuck for 3 min [\d,]+ behind an open transaction/,
+    /Paused · partitions 1, 2 · by on-call .* ticket OPS-1/, /Restoring · partition 5 On trial · partition 6/,
+    /Dead letters · blocked/, /source \/ 7 has 500 uncommitted/],
+};
+
+/** Runs in the browser: its time passes only by `pass`, and each event is timed until its frame is painted. */
+function instrument(now) {
+  const later = setTimeout;
+  const timers = new Map();
+  let last = 0;
+  Date.now = () => now;
+  // Timers of a second and more are the page's; shorter ones are axe's.
+  window.setTimeout = (run, ms) => ms >= 1000 ? (timers.set(--last, { run, at: now + ms }), last) : later(run, ms);
+  window.setInterval = run => timers.set(--last, { run, at: 0, repeats: true });
+  const clear = clearTimeout;
+  window.clearTimeout = id => timers.delete(id) || clear(id);
+  window.pass = seconds => {
+    now += seconds * 1000;
+    for (const [id, { run, at, repeats }] of [...timers]) if (at <= now && (repeats || timers.delete(id))) run();
+  };
+  window.renders = [];
+  window.failures = 0;
+  window.EventSource = class extends EventSource {
+    constructor(url) {
+      super(url);
+      this.addEventListener('error', () => window.failures++);
+      this.addEventListener('message', () => {
+        const began = performance.now();
+        requestAnimationFrame(() => later(() => window.renders.push(performance.now() - began)));
+      });
+    }
+  };
+}
+
+describe('the page', () => {
+  let browser, page, faults, server;
+
+  before(async () => {
+    browser = await launch();
+    ({ page, faults } = await tab(browser));
+    await page.addInitScript(instrument, NOW);
+  });
+  after(async () => {
+    await browser?.close();
+    console.log(`screenshots: ${SCREENSHOTS}`);
+  });
+
+  /** A test on a page that was just opened, and has no numbers yet. */
+  const test = (name, body) => it(name, async t => {
+    server = await serve();
+    try {
+      await look(1280, 'light');
+      await page.goto(server.url);
+      await body(t);
+      assert.deepEqual(faults.splice(0), []);
+    } finally {
+      server.close();
+    }
+  });
+
+  /** Sends it, and tells how many milliseconds it took to show. */
+  async function show(data) {
+    await page.evaluate(() => { window.renders = []; });
+    server.send(data);
+    await page.waitForFunction(() => window.renders.length);
+    return page.evaluate(() => window.renders[0]);
+  }
+
+  async function look(width, colorScheme) {
+    await page.setViewportSize({ width, height: 800 });
+    await page.emulateMedia({ colorScheme });
+  }
+
+  const pass = seconds => page.evaluate(seconds => window.pass(seconds), seconds);
+  const focused = () => page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent.split(' · ')[0]);
+  const selection = () => page.evaluate(() => getSelection().toString());
+
+  /** Only a table may be wider than its place, and then it scrolls by itself. */
+  async function assertFits(where) {
+    const wide = await page.$$eval('html, .card, .answers > *, .panels > *, .node > ul, .column', all =>
+      all.filter(box => box.scrollWidth > box.clientWidth + 1).map(box => `${box.tagName}: ${box.textContent.slice(0, 40)}`));
+    assert.deepEqual(wide, [], `${where}: too wide: ${wide}`);
+  }
+
+  async function assertAccessible(where) {
+    if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(`${axe.source};0`);
+    const found = await page.evaluate(async () => (await window.axe.run({ resultTypes: ['violations'], preload: false })).violations
+      .map(({ id, nodes: [node] }) => `${id}: ${node.html}: ${node.failureSummary}`));
+    assert.deepEqual(found, [], `${where}: ${found.join('\n')}`);
+  }
+
+  /** Structure goes with the width and colours with the scheme: two of the four looks show axe all of both. */
+  async function inEveryLook(name) {
+    for (const [width, scheme, audit] of [[1280, 'light', assertAccessible], [1280, 'dark'], [400, 'dark', assertAccessible], [400, 'light']]) {
+      const where = `${name}-${width}-${scheme}`;
+      await look(width, scheme);
+      await screenshot(page, where);
+      await assertFits(where);
+      await audit?.(where);
+    }
+  }
+
+  // One after the other on one page, so that what a state leaves behind is seen in the next.
+  test('tells each state in words, fits 1280 and 400 px, and is accessible in light and dark', async () => {
+    for (const [name, data] of Object.entries(STATES)) {
+      await show(data);
+      await inEveryLook(name);
+      await assertWhole(page);
+      const text = await words(page);
+      for (const pattern of TOLD[name]) assert.match(text, pattern, `${name} lacks ${pattern}: ${text}`);
+    }
+    await show(STATES['breaker-open']);
+    await unfold(page);
+    await inEveryLook('unfolded');
+  });
+
+  test('draws bars to scale', async () => {
+    await show(STATES['retention-risk']);
+    const percent = selector => page.$eval(selector, bar => Math.round(100 * bar.offsetWidth / bar.parentNode.offsetWidth));
+    assert.deepEqual([await percent('.retention i'), await percent('.forecast i')], [93, 33]);
+  });
+
+  test('puts first what needs a person, then the worse state', async () => {
+    await show(lag(empty({ name: 'a' }), waitingOnly({ name: 'b' }), pausedByOperator({ name: 'c' }), stalled({ name: 'd' })));
+    assert.deepEqual(await page.locator('h2').allTextContents(), ['d', 'c', 'b', 'a']);
+    assert.equal(await page.title(), 'STALLED · shop · redrive');
+  });
+
+  test('is used by keyboard in the order in which it is read', async () => {
+    await show(lag(empty({ name: 'refunds' }), stalled()));
+    const steps = [
+      ['Tab', /STALLEDpayments/], ['Tab', /OKrefunds/], ['Tab', /^Copy redrive lag payments/], ['Enter', /^Copied/],
+      ['Tab', /^Worst partitions$/], ['Enter', /^Worst partitions$/], ['Tab', /^Worst partitions of payments$/], ['Tab', /^Lanes$/], ['Tab', /^Workers$/],
+      ['Tab', /^Copy redrive lag --watch/], ['Tab', /^Worst/], ['Tab', /^Lanes/], ['Tab', /^Workers/], ['Tab', /^JSON/], ['Tab', /^metrics/],
+    ];
+    for (const [key, reached] of steps) {
+      await page.keyboard.press(key);
+      assert.match(await focused(), reached);
+      assert.equal(await page.evaluate(() => getComputedStyle(document.activeElement).outlineStyle), 'solid');
+    }
+    await page.context().grantPermissions(['clipboard-read']);
+    assert.equal(await page.evaluate(() => navigator.clipboard.readText()), 'redrive lag payments --partitions');
+  });
+
+  test('keeps focus, selection and what is unfolded while numbers, states and places change', async () => {
+    await show(lag(busy({ name: 'refunds' }), waitingOnly()));
+    await page.locator('#pipeline-payments summary').first().press('Enter');
+    await page.$eval('#pipeline-payments .answers b', ({ firstChild: due }) => getSelection().setBaseAndExtent(due, 0, due, due.length));
+    for (const payments of [stalled(), waitingOnly()]) {
+      await show(lag(busy({ name: 'refunds' }), payments));
+      assert.equal(await words(page, 'h2'), payments.exit_code ? 'payments' : 'refunds');
+      assert.equal(await focused(), 'Worst partitions');
+      assert.equal(await selection(), payments.total.due.toLocaleString('en'));
+      assert.equal(await page.locator('#pipeline-payments details[open]').count(), 1);
+    }
+  });
+
+  test('shows markup in any text as text, however long', async () => {
+    const markup = `"'><img src=x>\`<img src=x>\`${'w'.repeat(250)}`;
+    await look(400, 'light');
+    await show(JSON.parse(JSON.stringify(STATES.several), (field, value) => typeof value === 'string' && field !== 'state' ? value + markup : value));
+    await unfold(page);
+    assert.equal(await words(page, 'h2'), `refunds${markup}`);
+    assert.equal(await page.locator('img').count(), 0);
+    await assertFits('long texts');
+  });
+
+  test('says that the connection is lost, keeps the last numbers, and comes back after a 502', async () => {
+    await says(page, /Waiting for the first numbers/);
+    await show(STATES['waiting-only']);
+    server.fail();
+    await says(page, /Not live Connection lost.* as of 2026-01-15 09:30:00 UTC .* Due 0/);
+    assert.doesNotMatch(await words(page), /No pipeline needs a person/);
+    await inEveryLook('connection-lost');
+    await pass(2);
+    await page.waitForFunction(() => window.failures === 2);
+    server.send(STATES.stalled);
+    await pass(2);
+    await says(page, /● Live .* STALLED/);
+    assert.equal(await words(page, '#notice'), '');
+  });
+
+  test('says that data is stale where a stream is silent, and opens another', async () => {
+    await show(STATES.busy);
+    server.forget();
+    server.send(lag(stalled({ at: NOW + 60_000 })));
+    await pass(9);
+    assert.equal(await words(page, '#notice'), '');
+    await pass(2);
+    assert.match(await words(page, '#notice'), /^Stale data/);
+    await pass(50);
+    await pass(2);
+    await says(page, /● Live .* STALLED/);
+  });
+
+  test('tells a pipeline that is not refreshed from a clock that is behind', async () => {
+    const at = NOW - 3_600_000;
+    await show(lag(busy({ at }), empty({ name: 'refunds', at })));
+    assert.match(await words(page, '#notice'), /for payments, refunds\./);
+    await show(lag(busy({ at: at + 2000 }), empty({ name: 'refunds', at })));
+    assert.match(await words(page, '#notice'), /for refunds\./);
+  });
+
+  test('says so where it cannot read an event', async () => {
+    await show(STATES.busy);
+    await show(lag({ pipeline: 'payments' }));
+    assert.match(await words(page), /Not live Unreadable data.* BEHIND/);
+  });
+
+  test('renders 1,000 partitions in time', async t => {
+    const [first, updates] = [[], []];
+    for (let round = 0; round < 5; round++) {
+      await show(lag());
+      first.push(await show(lag(busy({ size: 1000 }))));
+      await unfold(page);
+      updates.push(await show(lag(stalled({ size: 1000 }))));
+    }
+    assert.match(await words(page, 'tbody tr'), /^source \/ 7 9,100 /);
+    for (const [what, times] of Object.entries({ 'from nothing': first, 'an update': updates })) {
+      const [, , median, , slowest] = times.map(Math.round).sort((a, b) => a - b);
+      t.diagnostic(`1,000 partitions × 5 lanes, ${what}: median ${median} ms, slowest ${slowest} ms; the goal is ${RENDER_GOAL_MS} ms`);
+      assert(median <= 5 * RENDER_GOAL_MS, `${what} took ${median} ms, over five times the goal`);
+    }
+  });
+});

@@ -1,0 +1,40 @@
+// Serves the page below a path, as a proxy may, with the events that a test sends.
+
+import { once } from 'node:events';
+import { readFileSync } from 'node:fs';
+import { createServer } from 'node:http';
+
+const PAGE = readFileSync(new URL('../../src/admin/page.html', import.meta.url));
+const POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:";
+const BASE = '/behind/a/proxy/';
+
+export async function serve() {
+  const streams = new Set();
+  let latest = ':\n\n';
+  const http = createServer((request, response) => {
+    if (request.url === BASE) {
+      response.writeHead(200, { 'content-type': 'text/html', 'content-security-policy': POLICY }).end(PAGE);
+    } else if (request.url === `${BASE}events` && latest) {
+      response.writeHead(200, { 'content-type': 'text/event-stream' }).write(latest);
+      streams.add(response.on('close', () => streams.delete(response)));
+    } else {
+      response.writeHead(502).end();
+    }
+  });
+  await once(http.listen(0, '127.0.0.1'), 'listening');
+  return {
+    url: `http://127.0.0.1:${http.address().port}${BASE}`,
+    send(lag) {
+      latest = `data: ${JSON.stringify(lag)}\n\n`;
+      for (const stream of streams) stream.write(latest);
+    },
+    /** Ends the streams, and answers 502 until the next `send`. */
+    fail() {
+      latest = null;
+      for (const stream of streams) stream.destroy();
+    },
+    /** The streams that are open stay so, and get nothing more. */
+    forget: () => streams.clear(),
+    close: () => http.close().closeAllConnections(),
+  };
+}
