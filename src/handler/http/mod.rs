@@ -8,6 +8,7 @@
 //! was not processed. Nothing but such requests is repeated here and, once, a call whose token was refused.
 
 use std::error::Error;
+use std::io;
 use std::time::Duration;
 
 use hyper::StatusCode;
@@ -25,7 +26,7 @@ use crate::handler::{BuildHandlerError, Handler};
 use crate::topology::model::{HttpHandler, Pipeline};
 
 mod answer;
-mod client;
+pub(crate) mod client;
 mod http2;
 mod request;
 mod retry_after;
@@ -139,6 +140,36 @@ async fn within<T>(timeout: Duration, work: impl Future<Output = Result<T, Failu
 
 /// A call that ended without a whole answer. The client's words do not hold the URL, which may hold secrets.
 fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
-    let detail = chain(error).map(ToString::to_string).collect::<Vec<_>>().join(": ");
-    Failure { cause, detail, retry_after: None }
+    // The system has time limits of its own: for keep-alive, and for bytes that are not acknowledged.
+    let mut of_system = chain(error).filter_map(|error| {
+        error.downcast_ref().or_else(|| error.downcast_ref().and_then(h2::Error::get_io))
+    });
+    let timed_out =
+        cause == Cause::Cut && of_system.any(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut);
+    Failure {
+        cause: if timed_out { Cause::TimedOut } else { cause },
+        detail: in_words(error),
+        retry_after: None,
+    }
+}
+
+/// An error and its causes on one line.
+pub(crate) fn in_words(error: &(dyn Error + 'static)) -> String {
+    chain(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_limit_of_the_system_is_a_timeout_once_the_request_was_sent() {
+        let cause = |cause, kind| {
+            let error = anyhow::Error::new(io::Error::from(kind)).context("connection error");
+            broken(cause, error.as_ref()).cause
+        };
+        assert_eq!(cause(Cause::Cut, io::ErrorKind::TimedOut), Cause::TimedOut);
+        assert_eq!(cause(Cause::Cut, io::ErrorKind::ConnectionReset), Cause::Cut);
+        assert_eq!(cause(Cause::NotSent, io::ErrorKind::TimedOut), Cause::NotSent);
+    }
 }
