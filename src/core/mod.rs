@@ -39,3 +39,4 @@ pub mod state;
 pub mod sweep;
 mod task;
 pub mod time;
+pub mod trace;

@@ -14,7 +14,7 @@ use crate::core::event::Delivery;
 use crate::core::outcome::{Cause, Failure, Finding, Outcome};
 
 mod build;
-mod http;
+pub(crate) mod http;
 mod passthrough;
 mod registry;
 
@@ -27,6 +27,8 @@ pub use registry::Handlers;
 /// switch. The future may be dropped when the task is given to another worker: the delivery then begins anew there,
 /// with the same operation id. Effects outside Kafka are therefore at least once; the operation id of the record's
 /// envelope is the same on every attempt and makes them idempotent.
+///
+/// [`TraceContext::of`](crate::core::trace::TraceContext::of) the envelope's foreign headers is the parent for spans of its own.
 ///
 /// A handler says what happened; what follows from it (executions in place, tiers, a dead letter) is the topology's:
 ///

@@ -21,6 +21,8 @@ pub(crate) fn kafka(bootstrap: &str) -> Kafka {
 pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
     Topology {
+        log_level: None,
+        tracing: None,
         app: "t".to_owned(),
         kafka: kafka(bootstrap),
         http: Http { listen },

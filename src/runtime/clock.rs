@@ -36,6 +36,12 @@ impl Clock {
     }
 }
 
+/// The calendar as finely as the system has it, for spans.
+#[expect(clippy::disallowed_methods, reason = "time enters here")]
+pub(super) fn calendar() -> SystemTime {
+    SystemTime::now()
+}
+
 #[cfg(not(feature = "broker-tests"))]
 const fn skew() -> i64 {
     0

@@ -10,20 +10,23 @@ use tokio::task::AbortHandle;
 
 use crate::core::envelope::DeliveryId;
 use crate::core::event::Delivery;
-use crate::core::outcome::Outcome;
+use crate::core::outcome::{Finding, Outcome};
 use crate::core::position::Partition;
+use crate::core::trace;
 use crate::handler::{AnyHandler, Begun, Caller};
 use crate::runtime::clock::Clock;
 use crate::runtime::inbox::Note;
 use crate::runtime::panic::AbortOnPanic;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::{ExecutionEnded, ExecutionStarted};
+use crate::telemetry::span::{Call, Span, Tracer};
 
 /// The handler of a worker and what it is working on.
 #[derive(Debug)]
 pub(super) struct Deliveries {
     handler: AnyHandler,
     caller: Caller,
+    tracer: Option<Arc<Tracer>>,
     outcomes: UnboundedSender<(DeliveryId, Outcome)>,
     runtime: Handle,
     notes: Sender<Note>,
@@ -36,6 +39,7 @@ impl Deliveries {
     /// Handlers that are not ready at once run on `runtime` and end with a note.
     pub(super) fn new(
         handler: AnyHandler,
+        tracer: Option<Arc<Tracer>>,
         runtime: Handle,
         notes: Sender<Note>,
         telemetry: Arc<Telemetry>,
@@ -45,6 +49,7 @@ impl Deliveries {
         runtime.spawn(gather(ended, notes.clone()));
         Self {
             caller: handler.caller(),
+            tracer,
             outcomes,
             handler,
             runtime,
@@ -56,8 +61,9 @@ impl Deliveries {
     }
 
     /// Begins one execution. A handler that is ready at its first poll costs no task switch and answers here.
-    pub(super) fn begin(&mut self, delivery: Delivery) -> Option<(DeliveryId, Outcome)> {
+    pub(super) fn begin(&mut self, mut delivery: Delivery) -> Option<(DeliveryId, Outcome)> {
         let (id, clock) = (delivery.id, self.clock);
+        let span = self.span(Call::Execution, &mut delivery);
         let began = clock.mono();
         self.telemetry.emit(ExecutionStarted { delivery: &delivery });
         let work = match self.caller.begin(delivery.clone()) {
@@ -65,7 +71,7 @@ impl Deliveries {
             Begun::Ended(outcome) => {
                 let took = clock.mono().since(began);
                 self.telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
-                return Some((id, outcome));
+                return Some((id, traced(outcome, &delivery, span)));
             }
         };
         let (outcomes, telemetry) = (self.outcomes.clone(), Arc::clone(&self.telemetry));
@@ -75,20 +81,28 @@ impl Deliveries {
             let took = clock.mono().since(began);
             telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
             // A worker that is gone has given the task up; whoever has it now delivers the record again.
-            let _ = outcomes.send((id, outcome));
+            let _ = outcomes.send((id, traced(outcome, &delivery, span)));
         });
         self.running.insert(id, task.abort_handle());
         None
     }
 
     /// Begins one verification.
-    pub(super) fn verify(&mut self, delivery: Delivery) {
+    pub(super) fn verify(&mut self, mut delivery: Delivery) {
         let (id, notes) = (delivery.id, self.notes.clone());
-        let work = self.handler.verify(delivery);
+        let span = self.span(Call::Verification, &mut delivery);
+        let work = self.handler.verify(delivery.clone());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
+            let mut finding = work.await;
+            if let Some(span) = span {
+                span.verified(&finding);
+            }
+            if let Finding::Applied(outcome) = &mut finding {
+                trace::pass_on(&delivery.envelope.foreign, outcome);
+            }
             // A worker that is gone waits for no answer.
-            let _ = notes.send(Note::Verified(id, work.await));
+            let _ = notes.send(Note::Verified(id, finding));
         });
         self.running.insert(id, task.abort_handle());
     }
@@ -108,6 +122,19 @@ impl Deliveries {
             ours
         });
     }
+
+    fn span(&self, call: Call, delivery: &mut Delivery) -> Option<Box<Span>> {
+        self.tracer.as_ref()?.begin(call, delivery)
+    }
+}
+
+/// Ends the span of an execution, and passes its context on to the output.
+fn traced(mut outcome: Outcome, delivery: &Delivery, span: Option<Box<Span>>) -> Outcome {
+    if let Some(span) = span {
+        span.handled(&outcome);
+    }
+    trace::pass_on(&delivery.envelope.foreign, &mut outcome);
+    outcome
 }
 
 /// Wakes the worker once for all executions that end before the runtime has nothing else to do.

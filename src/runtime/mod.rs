@@ -22,6 +22,7 @@ use crate::topology::model::{Pipeline, Topology};
 mod account;
 mod allotment;
 pub(crate) mod clock;
+mod collector;
 mod deliveries;
 mod demands;
 mod ended;
@@ -99,6 +100,7 @@ fn run_within(
     let mut built = build_all(topology, handlers)?.into_iter();
     let clock = Clock::start();
     let metrics = Metrics::new(&topology.app);
+    let export = collector::export(topology, instance, &metrics)?;
     let names = topology.pipelines.iter().flat_map(|pipeline| {
         (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
     });
@@ -127,6 +129,7 @@ fn run_within(
             let Some((account, handler)) = accounts.next().zip(built.next()) else { continue };
             let parts = Parts {
                 handler,
+                tracer: export.as_ref().map(|export| export.tracer(&pipeline)),
                 runtime: runtime.handle().clone(),
                 clock,
                 account,

@@ -47,10 +47,11 @@ struct Shared {
     named_reasons: Mutex<BTreeSet<String>>,
 }
 
-/// The metrics with their labels; every one has `app`, and all but `build` have `pipeline` first.
+/// The metrics with their labels; every one has `app`, and all but `build` and `spans` have `pipeline` first.
 #[derive(Debug)]
 pub(super) struct Families {
     pub(super) records: IntCounterVec,
+    pub(super) spans: IntCounterVec,
     pub(super) record_bytes: IntCounterVec,
     pub(super) attempts: IntCounterVec,
     pub(super) executions: HistogramVec,
@@ -141,6 +142,11 @@ impl Families {
                 "records_total",
                 "Records by lane and fate, counted when their transaction is committed.",
                 &["pipeline", "lane", "fate"],
+            ),
+            spans: count(
+                "spans_total",
+                "Spans by result: exported, failed (the collector did not take them) or dropped (no room).",
+                &["result"],
             ),
             record_bytes: count(
                 "record_bytes_total",

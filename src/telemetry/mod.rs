@@ -17,6 +17,7 @@ pub mod blocked;
 pub mod event;
 pub mod metrics;
 mod series;
+pub(crate) mod span;
 
 /// What one worker tells: its series are looked up once, so that counting a record is one addition. Shared between
 /// the worker's threads.

@@ -29,14 +29,37 @@ pub(crate) fn listener(reading: &Reading<'_>, told: &Told) -> Read<SocketAddr> {
     })
 }
 
-/// Where to POST. A URL that may hold a password is not shown.
+/// What is at a URL, in the words of diagnostics.
+pub(crate) struct Peer {
+    name: &'static str,
+    example: &'static str,
+    secrets: &'static str,
+}
+
+const HANDLER: Peer = Peer {
+    name: "a handler",
+    example: "like `http://localhost:8080/orders`",
+    secrets: "take them from outside, in `headers` or `token`",
+};
+pub(crate) const COLLECTOR: Peer = Peer {
+    name: "a collector",
+    example: "like `http://localhost:4318`: OTLP over HTTP, not gRPC",
+    secrets: "take them from outside, in `headers`",
+};
+
+/// Where a handler is.
 pub(crate) fn url(reading: &Reading<'_>, told: &Told) -> Read<String> {
+    url_of(reading, told, &HANDLER)
+}
+
+/// Where to POST. A URL that may hold a password is not shown.
+pub(crate) fn url_of(reading: &Reading<'_>, told: &Told, peer: &Peer) -> Read<String> {
     let text = told.text.as_str();
     let rest = ["http://", "https://"].into_iter().find_map(|scheme| text.strip_prefix(scheme));
     let authority = rest.and_then(|rest| rest.split(['/', '?', '#']).next());
     let wrong = if authority.is_some_and(|authority| authority.contains('@')) {
         reading.hide(&told.at);
-        ("the URL holds a user or a password".to_owned(), "take them from outside, in `headers` or `token`")
+        ("the URL holds a user or a password".to_owned(), peer.secrets)
     } else if text.contains(|c: char| c.is_whitespace() || c.is_control())
         || !authority.is_some_and(is_authority)
     {
@@ -45,7 +68,7 @@ pub(crate) fn url(reading: &Reading<'_>, told: &Told) -> Read<String> {
             From::Variable(ref name) => format!("the value of environment variable `{name}`"),
             From::File(ref path) => format!("the text of file `{}`", path.display()),
         };
-        (format!("{shown} is not a URL of a handler"), "like `http://localhost:8080/orders`")
+        (format!("{shown} is not a URL of {}", peer.name), peer.example)
     } else if text.contains('#') {
         (format!("{told} has a fragment, which is never sent"), "leave out what follows `#`")
     } else {

@@ -18,6 +18,7 @@ use crate::topology::neighbour;
 use crate::topology::pipeline;
 use crate::topology::reading::{Read, Reading};
 use crate::topology::section::Section;
+use crate::topology::telemetry;
 use crate::topology::topics;
 use crate::topology::value::or;
 
@@ -61,6 +62,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
         check_part(reading, &told.at, "an app", &told.text)?;
         Ok((topics::audit(reading, &told.text, &told.at)?, told.text))
     });
+    let (log_level, tracing) = (telemetry::log_level(reading, top), telemetry::tracing(reading, top));
     let kafka = kafka::read(reading, top);
     let http = top.section(reading, "http", keys::HTTP);
     let listen = or(http.field("listen"), LISTEN, |field| {
@@ -71,7 +73,16 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
     let pipelines = pipelines(reading, top, named, protocol);
     let ((audit, app), pipelines) = (app?, pipelines?);
     let fixed = Fixed::of(text, reading.environment);
-    Ok(Topology { app, kafka: kafka?, http: Http { listen }, audit, pipelines, fixed })
+    Ok(Topology {
+        app,
+        kafka: kafka?,
+        http: Http { listen },
+        audit,
+        pipelines,
+        log_level,
+        tracing: tracing?,
+        fixed,
+    })
 }
 
 fn pipelines(

@@ -1,4 +1,4 @@
-//! What a topology file says that is fixed while a process runs: everything but its `limits`.
+//! What a topology file says that is fixed while a process runs: everything but its `limits` and `log`.
 //!
 //! Goes by the keys of the file, not by the compiled form, so that no key can be left out and a change has the name that its
 //! author knows.
@@ -37,7 +37,7 @@ impl Fixed {
 
     fn add(&mut self, path: &[&str], value: &Value, environment: &dyn Environment) {
         match (path, value) {
-            (["defaults", "limits"] | ["pipeline", _, "limits"], _) => {}
+            (["log"] | ["defaults", "limits"] | ["pipeline", _, "limits"], _) => {}
             (_, Value::Table(table)) => {
                 table.iter().for_each(|(key, value)| self.add(&[path, &[key]].concat(), value, environment));
             }

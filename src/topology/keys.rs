@@ -11,7 +11,7 @@ pub(crate) struct Keys {
 }
 
 pub(crate) const TOP: Keys =
-    Keys { table: "top level", names: &["app", "kafka", "http", "defaults", "pipeline"] };
+    Keys { table: "top level", names: &["app", "kafka", "http", "log", "tracing", "defaults", "pipeline"] };
 pub(crate) const KAFKA: Keys = Keys { table: "kafka", names: &["bootstrap", "protocol", "properties"] };
 pub(crate) const HTTP: Keys = Keys { table: "http", names: &["listen"] };
 pub(crate) const DEFAULTS: Keys = Keys {
@@ -66,6 +66,7 @@ pub(crate) const HANDLER_HTTP: Keys = Keys {
         "token",
         "ca-file",
         "forward-headers",
+        "trace-context",
         "code",
         "verify",
     ],
@@ -138,13 +139,16 @@ pub(crate) const WORKERS: Keys = Keys {
         "static-membership",
     ],
 };
+pub(crate) const LOG: Keys = Keys { table: "log", names: &["level"] };
+pub(crate) const TRACING: Keys =
+    Keys { table: "tracing", names: &["endpoint", "headers", "ca-file", "sample", "parent-based"] };
 pub(crate) const TEXT: Keys = Keys { table: "strings", names: &["env", "default", "file"] };
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    const ALL: [Keys; 26] = [
+    const ALL: [Keys; 28] = [
         TOP,
         KAFKA,
         HTTP,
@@ -171,6 +175,8 @@ mod tests {
         DEAD_LETTER,
         TOPICS,
         WORKERS,
+        LOG,
+        TRACING,
     ];
 
     #[test]

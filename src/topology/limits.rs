@@ -127,7 +127,7 @@ fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
 }
 
 /// `0.5` or `"50%"`; also `"0.5"`, as the environment gives it.
-fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
+pub(super) fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
     let (text, shown) = match field.value {
         DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
         DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),

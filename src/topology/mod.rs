@@ -32,6 +32,7 @@ mod secret;
 mod section;
 mod size;
 mod source;
+mod telemetry;
 mod topics;
 mod value;
 mod workers;

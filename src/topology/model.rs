@@ -13,8 +13,10 @@ use crate::core::record::HeaderName;
 use crate::core::time::Timestamp;
 use crate::topology::fixed::Fixed;
 
+pub use telemetry::{LogLevel, Tracing};
 pub use verify::{Said, Verify, VerifyMethod};
 
+mod telemetry;
 mod verify;
 
 /// One deployment: where Kafka is, and the pipelines.
@@ -31,6 +33,10 @@ pub struct Topology {
     pub audit: OwnTopic,
     /// The pipelines, in the order of the file.
     pub pipelines: Vec<Pipeline>,
+    /// What the file says is logged; `None`: the command line says it.
+    pub log_level: Option<LogLevel>,
+    /// Where spans go; `None`: none are made.
+    pub tracing: Option<Tracing>,
     /// What of its file takes a restart to change.
     pub(crate) fixed: Fixed,
 }
@@ -264,6 +270,8 @@ pub struct HttpHandler {
     pub ca_file: Option<PathBuf>,
     /// Foreign headers that are handed on.
     pub forward_headers: Vec<HeaderName>,
+    /// Whether calls carry the trace context of their record.
+    pub trace_context: bool,
     /// Where the body of an answer has its business code.
     pub code: Option<Pointer>,
     /// How to ask whether work was done.

@@ -10,4 +10,5 @@ mod server;
 mod sharing;
 mod tls;
 mod token;
+mod trace;
 mod verify;

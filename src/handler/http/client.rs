@@ -40,7 +40,7 @@ pub(super) enum Client {
 }
 
 /// It follows no redirect and knows no proxy. By itself it repeats only a request that never reached a connection.
-pub(super) type Pool = legacy::Client<Connector, Full<Bytes>>;
+pub(crate) type Pool = legacy::Client<Connector, Full<Bytes>>;
 
 type Connector = MapFuture<Timed, fn(Connecting) -> Pin<Box<Connecting>>>;
 type Timed = Timeout<HttpsConnector<HttpConnector>>;
@@ -54,21 +54,8 @@ pub(super) fn new(spec: &HttpHandler, url: &Url, timeout: Duration) -> Result<Cl
     // Ends before the call's own time limit does, so that a host that does not answer at all is told from one
     // that was asked: nothing was sent.
     let to_connect = timeout / 2;
-    let mut tcp = HttpConnector::new();
-    tcp.enforce_http(false);
-    tcp.set_nodelay(true);
-    tcp.set_keepalive(Some(KEEP_ALIVE));
-    tcp.set_keepalive_interval(Some(KEEP_ALIVE));
-    tcp.set_keepalive_retries(Some(3));
-    #[cfg(target_os = "linux")]
-    tcp.set_tcp_user_timeout(Some(KEEP_ALIVE * 2));
-    // Here it is shared among the addresses of a name.
-    tcp.set_connect_timeout(Some(to_connect));
-    let connector = Timeout::new(HttpsConnector::from((tcp, tls(spec, url)?)), to_connect);
-    let pool = |builder: &mut legacy::Builder, kept| {
-        builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE).pool_max_idle_per_host(kept);
-        builder.build(Connector::new(connector.clone(), Box::pin))
-    };
+    let connector = connector(tls(url, spec.ca_file.as_deref(), spec.protocol)?, to_connect);
+    let pool = |builder: &mut legacy::Builder, kept| pool(builder, connector.clone(), kept);
     Ok(match spec.protocol {
         HttpProtocol::Http1 => {
             Client::Http1(Box::new(pool(&mut legacy::Builder::new(TokioExecutor::new()), spec.concurrency)))
@@ -87,7 +74,36 @@ pub(super) fn new(spec: &HttpHandler, url: &Url, timeout: Duration) -> Result<Cl
     })
 }
 
-fn tls(spec: &HttpHandler, url: &Url) -> Result<ClientConfig, BuildHandlerError> {
+/// A client for one call at a time, by HTTP/1.1.
+pub(crate) fn single(
+    url: &Url,
+    ca_file: Option<&Path>,
+    timeout: Duration,
+) -> Result<Pool, BuildHandlerError> {
+    let connector = connector(tls(url, ca_file, HttpProtocol::Http1)?, timeout / 2);
+    Ok(pool(&mut legacy::Builder::new(TokioExecutor::new()), connector, 1))
+}
+
+fn pool(builder: &mut legacy::Builder, connector: Timed, kept: usize) -> Pool {
+    builder.pool_timer(TokioTimer::new()).pool_idle_timeout(IDLE).pool_max_idle_per_host(kept);
+    builder.build(Connector::new(connector, Box::pin))
+}
+
+fn connector(tls: ClientConfig, to_connect: Duration) -> Timed {
+    let mut tcp = HttpConnector::new();
+    tcp.enforce_http(false);
+    tcp.set_nodelay(true);
+    tcp.set_keepalive(Some(KEEP_ALIVE));
+    tcp.set_keepalive_interval(Some(KEEP_ALIVE));
+    tcp.set_keepalive_retries(Some(3));
+    #[cfg(target_os = "linux")]
+    tcp.set_tcp_user_timeout(Some(KEEP_ALIVE * 2));
+    // Here it is shared among the addresses of a name.
+    tcp.set_connect_timeout(Some(to_connect));
+    Timeout::new(HttpsConnector::from((tcp, tls)), to_connect)
+}
+
+fn tls(url: &Url, ca_file: Option<&Path>, protocol: HttpProtocol) -> Result<ClientConfig, BuildHandlerError> {
     let unusable = |error: rustls::Error| BuildHandlerError::Client { why: error.to_string() };
     // The one that the program has chosen, if it has.
     let provider =
@@ -98,13 +114,13 @@ fn tls(spec: &HttpHandler, url: &Url) -> Result<ClientConfig, BuildHandlerError>
         // No TLS, so no roots: a machine without any can still call plain HTTP.
         builder.with_root_certificates(RootCertStore::empty())
     } else {
-        let further = spec.ca_file.as_deref().map(authorities).transpose()?.unwrap_or_default();
+        let further = ca_file.map(authorities).transpose()?.unwrap_or_default();
         let system = Verifier::new_with_extra_roots(further, provider).map_err(unusable)?;
         // The only way to any verifier but the built-in one; this one checks chain and name as the system does.
         builder.dangerous().with_custom_certificate_verifier(Arc::new(system))
     };
     let mut config = trusting.with_no_client_auth();
-    config.alpn_protocols = vec![match spec.protocol {
+    config.alpn_protocols = vec![match protocol {
         HttpProtocol::Http1 => b"http/1.1".to_vec(),
         HttpProtocol::Http2 => b"h2".to_vec(),
     }];

@@ -13,6 +13,7 @@ use url::Url;
 
 use crate::core::event::Delivery;
 use crate::core::record::HeaderName as KafkaName;
+use crate::core::trace::{self, TraceContext};
 use crate::handler::BuildHandlerError;
 use crate::handler::http::client::Request;
 use crate::handler::http::value;
@@ -30,9 +31,11 @@ const EXECUTION: HeaderName = HeaderName::from_static("redrive-execution");
 const VERSION: HeaderName = HeaderName::from_static("redrive-version");
 const DUE: HeaderName = HeaderName::from_static("redrive-due");
 const TOMBSTONE: HeaderName = HeaderName::from_static("redrive-tombstone");
+const TRACEPARENT: HeaderName = HeaderName::from_static(trace::TRACEPARENT);
+const TRACESTATE: HeaderName = HeaderName::from_static(trace::TRACESTATE);
 
 /// Room for the headers that differ from call to call, and those that the client adds.
-const OF_EACH_CALL: usize = 12;
+const OF_EACH_CALL: usize = 14;
 
 /// What is the same in every call of a handler.
 #[derive(Debug)]
@@ -41,6 +44,7 @@ pub(super) struct Form {
     uri: Uri,
     headers: HeaderMap,
     forward: Vec<(KafkaName, HeaderName)>,
+    trace_context: bool,
 }
 
 impl Form {
@@ -66,14 +70,17 @@ impl Form {
             if headers.contains_key(&key) || (key == AUTHORIZATION && spec.token.is_some()) {
                 return Err(header(name.as_str(), "it is forwarded, and the handler sets it as well"));
             }
-            forward.push((name.clone(), key));
+            // The context is sent anyway, and only where it is well-formed.
+            if !(spec.trace_context && matches!(name.as_str(), trace::TRACEPARENT | trace::TRACESTATE)) {
+                forward.push((name.clone(), key));
+            }
         }
         headers.insert(CE_SPECVERSION, HeaderValue::from_static("1.0"));
         let source = format!("/{app}/{}", pipeline.name);
         headers.insert(CE_SOURCE, value::text(&Bytes::from(source)));
         headers.insert(CE_TYPE, value::text(&Bytes::copy_from_slice(pipeline.source.as_str().as_bytes())));
         let (url, uri) = url(&spec.url)?;
-        Ok(Self { url, uri, headers, forward })
+        Ok(Self { url, uri, headers, forward, trace_context: spec.trace_context })
     }
 
     /// Where the calls go.
@@ -135,6 +142,15 @@ impl Form {
             let values = found.filter_map(|header| header.value.clone());
             for value in values.filter_map(|value| HeaderValue::from_maybe_shared(value).ok()) {
                 headers.append(http, value);
+            }
+        }
+        if self.trace_context
+            && let Some(context) = TraceContext::of(&envelope.foreign)
+        {
+            for (name, value) in [(TRACEPARENT, Some(context.traceparent())), (TRACESTATE, context.state)] {
+                if let Some(Ok(value)) = value.map(HeaderValue::from_maybe_shared) {
+                    headers.insert(name, value);
+                }
             }
         }
         headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));

@@ -27,12 +27,15 @@ use crate::runtime::patience::Starting;
 use crate::runtime::reading::Reading;
 use crate::runtime::seat::Seat;
 use crate::runtime::worker::{Reach, Watch, Worker, WorkerError, WorkerSettings};
+use crate::telemetry::span::Tracer;
 
 /// What a worker is given besides its settings.
 #[derive(Debug)]
 pub(crate) struct Parts {
     /// The handler of its pipeline.
     pub(crate) handler: AnyHandler,
+    /// Makes its spans, where any are exported.
+    pub(crate) tracer: Option<Arc<Tracer>>,
     /// Where handlers run that are not ready at once.
     pub(crate) runtime: tokio::runtime::Handle,
     /// The process's clock.
@@ -53,6 +56,7 @@ impl Worker {
     pub(crate) fn start(settings: WorkerSettings, parts: Parts) -> Result<Self, WorkerError> {
         let Parts {
             handler,
+            tracer,
             runtime,
             clock,
             mut account,
@@ -104,7 +108,7 @@ impl Worker {
             processor: Processor::new(policy, settings.writer, settings.seed),
             due: VecDeque::new(),
             outcomes: Vec::new(),
-            deliveries: Deliveries::new(handler, runtime, notes, account.telemetry(), clock),
+            deliveries: Deliveries::new(handler, tracer, runtime, notes, account.telemetry(), clock),
             seat: Seat::new(settings.writer),
             lookup,
             recaller,

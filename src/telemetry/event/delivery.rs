@@ -6,6 +6,7 @@ use tracing::debug;
 
 use crate::core::event::Delivery;
 use crate::core::outcome::Outcome;
+use crate::core::trace::TraceContext;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::Happening;
 
@@ -41,10 +42,13 @@ impl Happening for ExecutionEnded<'_> {
         let Outcome::Failed(failure) = self.outcome else {
             return;
         };
+        let context = || TraceContext::of(&self.delivery.envelope.foreign);
         debug!(
             pipeline = t.pipeline,
             worker = t.worker,
             origin = %self.delivery.envelope.origin,
+            trace_id = context().map(|context| format!("{:032x}", context.trace_id)),
+            span_id = context().map(|context| format!("{:016x}", context.span_id)),
             attempt = self.delivery.attempt,
             execution = self.delivery.execution,
             took = ?self.took,

@@ -40,6 +40,7 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
     let headers = named.iter().filter_map(|field| header(reading, field, protocol).ok()).collect();
     let token = or(section.field("token"), None, |field| token(reading, &field).map(Some));
     let forward_headers = forwarded.into_iter().map(|(name, _)| name).collect();
+    let trace_context = or(section.field("trace-context"), true, |field| field.switch(reading, false, true));
     let code =
         section.field("code").map(|field| any_pointer(reading, &field, &field.told(reading)?)).transpose();
     let verify = section.section_unless_off(reading, "verify", keys::VERIFY);
@@ -53,12 +54,17 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
         token,
         ca_file,
         forward_headers,
+        trace_context,
         code: code?,
         verify,
     })
 }
 
-fn header(reading: &Reading<'_>, field: &Field<'_>, protocol: HttpProtocol) -> Read<(String, Text)> {
+pub(crate) fn header(
+    reading: &Reading<'_>,
+    field: &Field<'_>,
+    protocol: HttpProtocol,
+) -> Read<(String, Text)> {
     // Another host than the URL's is how a gateway is told which service is meant.
     let is_host = field.name.eq_ignore_ascii_case("host");
     if is_host && protocol == HttpProtocol::Http2 {
@@ -119,7 +125,7 @@ fn token(reading: &Reading<'_>, field: &Field<'_>) -> Read<Token> {
     Ok(field.file().map_or(Token::Fixed(text), |path| Token::File(PathBuf::from(path))))
 }
 
-fn ca_file(reading: &Reading<'_>, field: &Field<'_>) -> Read<PathBuf> {
+pub(crate) fn ca_file(reading: &Reading<'_>, field: &Field<'_>) -> Read<PathBuf> {
     let path = PathBuf::from(field.string(reading)?);
     // RFC 7468, section 5.1.
     if field.content(reading, &path)?.contains("-----BEGIN CERTIFICATE-----") {

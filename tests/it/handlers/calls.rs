@@ -102,18 +102,17 @@ async fn foreign_headers_are_forwarded_only_by_name_and_where_http_can_carry_the
     let server = Server::saying(bytes(204, &[], b"")).await;
     let mut envelope = envelope(Some(b""));
     envelope.foreign = vec![
-        header("traceparent", Some(b"one")),
+        header("tenant", Some(b"one")),
         header("other", Some(b"kept back")),
-        header("traceparent", None),
-        header("traceparent", Some(b"line\nbreak")),
-        header("Traceparent", Some(b"another name to Kafka")),
-        header("traceparent", Some(b"tw\xc3\xb6")),
+        header("tenant", None),
+        header("tenant", Some(b"line\nbreak")),
+        header("Tenant", Some(b"another name to Kafka")),
+        header("tenant", Some(b"tw\xc3\xb6")),
     ];
-    let spec =
-        HttpHandler { forward_headers: vec![HeaderName::from_static("traceparent")], ..http(&server.url) };
+    let spec = HttpHandler { forward_headers: vec![HeaderName::from_static("tenant")], ..http(&server.url) };
     assert_eq!(writing(spec).handle(delivery(envelope)).await, Outcome::done());
     let seen = server.only();
-    assert_eq!(seen.all("traceparent"), [&b"one"[..], b"tw\xc3\xb6"]);
+    assert_eq!(seen.all("tenant"), [&b"one"[..], b"tw\xc3\xb6"]);
     assert_eq!(seen.header("other"), None);
 }
 

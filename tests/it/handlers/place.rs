@@ -91,6 +91,7 @@ pub(crate) fn http(url: &str) -> HttpHandler {
         token: None,
         ca_file: None,
         forward_headers: Vec::new(),
+        trace_context: true,
         code: None,
         verify: None,
     }

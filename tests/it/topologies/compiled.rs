@@ -343,3 +343,20 @@ fn pipelines_may_share_a_source_and_an_output_and_feed_each_other() {
     ));
     assert_eq!(topology.pipelines.len(), 3);
 }
+
+#[test]
+fn the_endpoint_of_tracing_gets_its_path_once_and_an_empty_one_is_off() {
+    let url = |endpoint: &str| {
+        let topology = compiled(&format!(
+            "tracing = {{ endpoint = {endpoint}, headers.x-team = {{ env = 'TOKEN' }} }}\n\
+             pipeline.p = {{ source = 's', start = 'latest', handler.passthrough = {{}}, retry.tiers = [] }}"
+        ));
+        assert!(!format!("{topology:?}").contains("from-the-environment"));
+        topology.tracing.map(|tracing| tracing.url)
+    };
+    for endpoint in ["'http://c:4318'", "'http://c:4318/'", "'http://c:4318/v1/traces'"] {
+        assert_eq!(url(endpoint).unwrap(), "http://c:4318/v1/traces");
+    }
+    assert_eq!(url("'https://c/otlp?a=1'").unwrap(), "https://c/otlp/v1/traces?a=1");
+    assert_eq!(url("{ env = 'OTEL_EXPORTER_OTLP_ENDPOINT', default = '' }"), None);
+}

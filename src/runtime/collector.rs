@@ -1,0 +1,129 @@
+//! The connection to the collector of spans: OTLP over HTTP, with the handler's kind of client.
+
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::{BodyExt, Full, Limited};
+use hyper::header::{HeaderMap, HeaderName, HeaderValue};
+use hyper::{Request, Response};
+use opentelemetry::{Key, KeyValue};
+use opentelemetry_http::{HttpClient, HttpError};
+use opentelemetry_otlp::{Protocol, WithExportConfig, WithHttpConfig};
+use opentelemetry_sdk::Resource;
+use opentelemetry_sdk::error::{OTelSdkError, OTelSdkResult};
+use opentelemetry_sdk::trace::{SpanData, SpanExporter};
+use tokio::runtime::Runtime;
+use url::Url;
+
+use crate::handler::http::client::{self, Pool};
+use crate::handler::http::in_words;
+use crate::runtime::{Ended, RunError, clock};
+use crate::telemetry::metrics::Metrics;
+use crate::telemetry::span::Export;
+use crate::topology::model::{Topology, Tracing};
+
+/// Of one export: the specification's default.
+const TIMEOUT: Duration = Duration::from_secs(10);
+/// An answer holds a count and a sentence at most.
+const LONGEST_ANSWER: usize = 1 << 20;
+
+/// Starts the export of spans, where the topology has one. Opens no connection.
+pub(super) fn export(
+    topology: &Topology,
+    instance: &str,
+    metrics: &Metrics,
+) -> Result<Option<Export>, RunError> {
+    let Some(spec) = &topology.tracing else { return Ok(None) };
+    let collector = Collector::new(spec, &resource(&topology.app, instance)).map_err(|error| RunError {
+        ended: Ended::BadConfiguration,
+        detail: format!("spans cannot be exported: {error}\nhint: correct [tracing], or leave it out"),
+    })?;
+    Ok(Some(Export::start(collector, spec, metrics, clock::calendar)))
+}
+
+/// Who the spans are from. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` have the last word.
+fn resource(app: &str, instance: &str) -> Resource {
+    let detected = Resource::builder().build();
+    let is_open =
+        |key: &Key| detected.get(key).is_none_or(|value| value.as_str().starts_with("unknown_service"));
+    let ours = [("service.name", app), ("service.instance.id", instance)];
+    let ours = ours.into_iter().map(|(key, value)| KeyValue::new(key, value.to_owned()));
+    Resource::builder().with_attributes(ours.filter(|pair| is_open(&pair.key))).build()
+}
+
+#[derive(Debug)]
+struct Collector {
+    otlp: opentelemetry_otlp::SpanExporter,
+    connection: Arc<Connection>,
+}
+
+impl Collector {
+    fn new(spec: &Tracing, resource: &Resource) -> Result<Self, HttpError> {
+        let url = Url::parse(&spec.url)?;
+        // Not the library's to set: it would percent-decode them.
+        let mut headers = HeaderMap::new();
+        for (name, text) in &spec.headers {
+            let mut value = HeaderValue::try_from(&text.plain)?;
+            value.set_sensitive(true);
+            headers.append(HeaderName::try_from(name)?, value);
+        }
+        let connection = Arc::new(Connection {
+            pool: client::single(&url, spec.ca_file.as_deref(), TIMEOUT)?,
+            headers,
+            runtime: Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?),
+            trouble: Mutex::default(),
+        });
+        let builder =
+            opentelemetry_otlp::SpanExporter::builder().with_http().with_protocol(Protocol::HttpBinary);
+        let builder = builder.with_endpoint(url).with_timeout(TIMEOUT);
+        let mut otlp = builder.with_shared_http_client(Arc::<Connection>::clone(&connection)).build()?;
+        otlp.set_resource(resource);
+        Ok(Self { otlp, connection })
+    }
+}
+
+impl SpanExporter for Collector {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let result = self.otlp.export(batch).await;
+        let trouble = self.connection.trouble.lock().unwrap_or_else(PoisonError::into_inner).take();
+        result.map_err(|error| trouble.map_or(error, OTelSdkError::InternalFailure))
+    }
+}
+
+#[derive(Debug)]
+struct Connection {
+    pool: Pool,
+    headers: HeaderMap,
+    /// Driven by the thread that exports, so that handlers share nothing with it. `None` once dropped.
+    runtime: Option<Runtime>,
+    /// Why the last request had no answer: the library says "network error" of them all.
+    trouble: Mutex<Option<String>>,
+}
+
+#[async_trait::async_trait]
+impl HttpClient for Connection {
+    async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
+        request.headers_mut().extend(self.headers.clone());
+        let call = async {
+            let (head, body) = self.pool.request(request.map(Full::new)).await?.into_parts();
+            let body = Limited::new(body, LONGEST_ANSWER).collect().await?;
+            Ok::<_, HttpError>(Response::from_parts(head, body.to_bytes()))
+        };
+        let runtime = self.runtime.as_ref().ok_or("the export has ended")?;
+        let answer = runtime.block_on(async { tokio::time::timeout(TIMEOUT, call).await });
+        let answer = answer.unwrap_or_else(|_| Err(format!("no whole answer within {TIMEOUT:?}").into()));
+        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) =
+            answer.as_ref().err().map(|error| in_words(&**error));
+        answer
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // Or the end of the process would wait for a name server that does not answer.
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}
