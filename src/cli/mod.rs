@@ -21,6 +21,7 @@ mod answer;
 mod asker;
 mod check;
 mod file_flag;
+mod log;
 mod pause;
 mod resume;
 mod run;

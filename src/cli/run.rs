@@ -1,46 +1,38 @@
 //! `redrive run`: the workers of a topology, until they are told to stop.
 
-use std::io::{self, IsTerminal};
 use std::path::Path;
 use std::process::ExitCode;
 
 use anyhow::Context;
-use tracing_subscriber::EnvFilter;
 
-use crate::cli::{BadInput, compiled};
+use crate::cli::compiled;
+use crate::cli::log::LogArgs;
 use crate::handler::Handlers;
 use crate::runtime::{self, Reload, Shutdown};
 use crate::topology::environment::Process;
 use crate::topology::model::Topology;
 
-/// Run the pipelines of a topology until SIGTERM or SIGINT. SIGHUP reloads their limits
+/// Run the pipelines of a topology until SIGTERM or SIGINT. SIGHUP reloads their limits and the log level
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
     /// The number of this process: the same after a restart, and no other running process's. Where it is not given: the
     /// number at the end of the host name, else 0
     #[arg(long, value_name = "N", env = "REDRIVE_INSTANCE")]
     instance: Option<u32>,
-    /// What is logged, to stderr: error, warn, info, debug or trace, for parts also as in `info,redrive::kafka=debug`
-    #[arg(long, value_name = "LEVEL", env = "REDRIVE_LOG_LEVEL", default_value = "info")]
-    log_level: String,
+    #[command(flatten)]
+    log: LogArgs,
 }
 
 /// Runs all pipelines. Exit code 0 once everything settled is committed.
 pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
     let reload = Reload::on_sighup(file, Process).context("signals cannot be received")?;
-    compiled(file, |topology| work(args, topology, reload))
+    compiled(file, |topology| work(args, topology, reload)).or_else(|error| args.log.end_with(error))
 }
 
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
-    crate::fail_point::arm().map_err(BadInput::from)?;
-    let filter = EnvFilter::try_new(&args.log_level)
-        .map_err(|error| BadInput::LogLevel { filter: args.log_level.clone(), why: error.to_string() })?;
-    tracing_subscriber::fmt()
-        .with_env_filter(filter)
-        .with_writer(io::stderr)
-        .with_ansi(io::stderr().is_terminal())
-        .init();
+    crate::fail_point::arm().map_err(super::BadInput::from)?;
+    let reload = reload.inspect(args.log.start(topology)?);
     let instance = args.instance.unwrap_or_else(|| trailing_number(&host_name()));
     let shutdown = Shutdown::on_signals().context("signals cannot be received")?;
     runtime::run_reloading(topology, &Handlers::new(), &instance.to_string(), &shutdown, reload)?;

@@ -40,6 +40,13 @@ impl Reload {
         })
     }
 
+    /// Hands every topology that is reloaded to `also` first: the log, and so its level, is the program's.
+    #[must_use]
+    pub fn inspect(self, also: impl Fn(&Topology) + Send + 'static) -> Self {
+        let Self { signals, load } = self;
+        Self { signals, load: Box::new(move || load().inspect(&also)) }
+    }
+
     /// Acts on every signal, those that have come included, until what is returned is dropped.
     pub(super) fn serve(mut self, running: Topology, allotment: Allotment) -> io::Result<Serving> {
         let serving = Serving(self.signals.handle());

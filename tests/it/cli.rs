@@ -27,7 +27,9 @@ const FAIL_POINT: &str = "REDRIVE_FAIL_POINT";
 fn redrive(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
     command.args(arguments).stdin(Stdio::null());
-    for name in ["REDRIVE_TOPOLOGY", "REDRIVE_INSTANCE", "REDRIVE_LOG_LEVEL", FAIL_POINT] {
+    for name in
+        ["REDRIVE_TOPOLOGY", "REDRIVE_INSTANCE", "REDRIVE_LOG_LEVEL", "REDRIVE_LOG_FORMAT", FAIL_POINT]
+    {
         command.env_remove(name);
     }
     command
@@ -147,6 +149,15 @@ fn run_refuses_what_it_cannot_run_before_it_connects() {
     let (code, _, stderr) = ended(&mut redrive(&["run", "-f", path, "--log-level", "loud=very"]));
     assert_eq!(code, 2);
     assert!(stderr.starts_with("error: `loud=very` is no log level: "), "{stderr}");
+}
+
+#[test]
+fn a_log_in_json_ends_with_its_error_in_json() {
+    let (_folder, path) = file(TOPOLOGY);
+    let (code, _, stderr) = ended(redrive(&["run", "--log-format", "json", "-f"]).arg(path));
+    let line: serde_json::Value = serde_json::from_str(&stderr).expect(&stderr);
+    assert_eq!((code, line["level"].as_str(), line["exit_code"].as_i64()), (2, Some("ERROR"), Some(2)));
+    assert!(line["detail"].as_str().unwrap().starts_with("no handler is registered"), "{line}");
 }
 
 #[test]
