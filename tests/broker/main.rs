@@ -99,6 +99,7 @@ mod stale;
 mod state_moves;
 mod tasks_move;
 mod tiers_change;
+mod traced;
 mod trouble;
 mod truncated;
 mod twins;

@@ -51,7 +51,13 @@ impl Binary {
         Self::heard_with(topology, instance, "info", &[(VARIABLE, orders)])
     }
 
-    fn heard_with(topology: &str, instance: u32, level: &str, variables: &[(&str, &str)]) -> (Self, Words) {
+    /// As [`Self::heard`], at this level and with these variables.
+    pub(crate) fn heard_with(
+        topology: &str,
+        instance: u32,
+        level: &str,
+        variables: &[(&str, &str)],
+    ) -> (Self, Words) {
         let (words, stderr) = Words::kept();
         (Self::run_at(level, topology, instance, variables, stderr), words)
     }
