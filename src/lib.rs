@@ -15,7 +15,8 @@
 //! | [`codec`] | reads JSON: what a pipeline goes by that stands in values |
 //! | [`handler`] | the trait [`handler::Handler`], HTTP, passthrough |
 //! | `kafka` | the only home of the Kafka client: consumers, transactions, topics |
-//! | `admin` | probes and metrics over HTTP |
+//! | [`lag`] | what is due, waits, is stuck or at risk, and why |
+//! | `admin` | probes, metrics and the page over HTTP |
 //! | [`runtime`] | threads, clocks and signals around the core |
 //! | `cli` | one file per subcommand, in the binary |
 //!
@@ -83,6 +84,8 @@ pub mod fail_point;
 pub mod handler;
 #[cfg(feature = "runtime")]
 pub(crate) mod kafka;
+#[cfg(feature = "runtime")]
+pub mod lag;
 #[cfg(feature = "runtime")]
 pub mod runtime;
 #[cfg(feature = "runtime")]

@@ -176,6 +176,15 @@ impl WorkerHealth {
         });
     }
 
+    /// What blocks any of the worker, and what its tasks ask a person to type.
+    pub(crate) fn hindrances(&self) -> (Vec<BlockedBy>, BTreeMap<Partition, String>) {
+        self.shared
+            .workers
+            .get(self.index)
+            .map(|notes| (notes.blocked(), notes.asks().clone()))
+            .unwrap_or_default()
+    }
+
     fn note(&self, write: impl FnOnce(&Notes)) {
         if let Some(notes) = self.shared.workers.get(self.index) {
             write(notes);
@@ -184,6 +193,11 @@ impl WorkerHealth {
 }
 
 impl Notes {
+    fn blocked(&self) -> Vec<BlockedBy> {
+        let blocked = self.blocked.load(Ordering::Relaxed);
+        BlockedBy::ALL.into_iter().filter(|by| blocked & bit(*by) != 0).collect()
+    }
+
     fn asks(&self) -> MutexGuard<'_, BTreeMap<Partition, String>> {
         self.asks.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -195,7 +209,6 @@ impl Notes {
     fn read(&self) -> Worker {
         let begun = self.begun.load(Ordering::Acquire);
         let beat = moment(self.beat.load(Ordering::Relaxed));
-        let blocked = self.blocked.load(Ordering::Relaxed);
         Worker {
             name: self.name.clone(),
             pulse: if begun { Pulse::Turning { last: beat } } else { Pulse::Starting { last: beat } },
@@ -205,7 +218,7 @@ impl Notes {
                 OUTSIDE => Membership::Outside { since: moment(self.outside_since.load(Ordering::Relaxed)) },
                 _ => Membership::Joining,
             },
-            blocked: BlockedBy::ALL.into_iter().filter(|by| blocked & bit(*by) != 0).collect(),
+            blocked: self.blocked(),
             name_until: moment(self.name_until.load(Ordering::Relaxed)),
             transacting: *self.transacting.lock().unwrap_or_else(PoisonError::into_inner),
             asks: self.asks().values().cloned().collect(),

@@ -1,7 +1,7 @@
-//! The HTTP listener for machines: is it alive, is it ready, how is it doing.
+//! The HTTP listener for machines and people: is it alive, is it ready, how is it doing.
 //!
-//! Owns `/live`, `/ready` and `/metrics`. It only reads what workers have noted in [`health::Health`] and counted in
-//! [`Metrics`]; it asks no broker and no worker, so a probe is answered in any state.
+//! Owns `/live`, `/ready`, `/metrics` and the page. It only reads what workers have noted in [`health::Health`] and counted in
+//! [`Metrics`], and the last lag of a [`Feed`]; it asks no broker and no worker, so a probe is answered in any state.
 
 use std::io;
 use std::net::SocketAddr;
@@ -15,13 +15,17 @@ use axum::response::{IntoResponse, Response};
 use axum::routing::get;
 use tokio::net::TcpListener;
 use tokio::sync::oneshot;
+use tokio::task::JoinError;
 
 use crate::admin::health::Health;
 use crate::admin::probe::Verdict;
 use crate::core::time::Monotonic;
+use crate::lag::Feed;
+use crate::telemetry::event::Probed;
 use crate::telemetry::metrics::Metrics;
 
 pub mod health;
+mod page;
 pub mod probe;
 
 /// Reads the stopwatch.
@@ -34,6 +38,8 @@ pub struct Sources {
     pub health: Health,
     /// What they have counted.
     pub metrics: Metrics,
+    /// What the brokers and all workers say.
+    pub lag: Feed,
     /// The same stopwatch that the workers read.
     pub now: Stopwatch,
 }
@@ -87,7 +93,11 @@ impl Drop for Listener {
 /// Where the address cannot be had.
 pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenError> {
     let error = |source| ListenError { address, source };
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(error)?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(1)
+        .enable_all()
+        .build()
+        .map_err(error)?;
     let listener = runtime.block_on(TcpListener::bind(address)).map_err(error)?;
     let address = listener.local_addr().map_err(error)?;
     let (stop, stopped) = oneshot::channel::<()>();
@@ -109,6 +119,8 @@ fn routes(sources: Sources) -> Router {
         .route("/live", get(live))
         .route("/ready", get(ready))
         .route("/metrics", get(metrics))
+        .route("/metrics/process", get(process_metrics))
+        .merge(page::routes(sources.lag.clone()))
         .with_state(sources)
 }
 
@@ -121,8 +133,34 @@ async fn ready(State(sources): State<Sources>) -> Response {
 }
 
 async fn metrics(State(sources): State<Sources>) -> Response {
-    let kind = [(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")];
-    (kind, sources.metrics.text()).into_response()
+    aside(move || exposition(sources.lag.metrics() + &of_process(&sources))).await
+}
+
+/// Without lag, and so without series for every partition.
+async fn process_metrics(State(sources): State<Sources>) -> Response {
+    exposition(of_process(&sources))
+}
+
+fn of_process(sources: &Sources) -> String {
+    let health = sources.health.snapshot();
+    if !health.workers.is_empty() {
+        Probed { ready: probe::ready(&health, (sources.now)()).is_good() }.tell(&sources.metrics);
+    }
+    sources.metrics.text()
+}
+
+fn exposition(text: String) -> Response {
+    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+}
+
+/// Writes what may be megabytes on another thread than that of the probes.
+async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(write).await.map_err(JoinError::try_into_panic) {
+        Ok(written) => written,
+        Err(Ok(bug)) => std::panic::resume_unwind(bug),
+        // The listener ends.
+        Err(Err(_)) => std::future::pending().await,
+    }
 }
 
 /// 200, or 503 and why, one reason a line.

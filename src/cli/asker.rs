@@ -51,11 +51,6 @@ impl Asker {
 }
 
 impl Asking {
-    /// For a question that changes nothing and is not audited.
-    pub(super) fn anybody() -> Self {
-        Self { by: "redrive".to_owned(), ticket: None }
-    }
-
     /// As part of a command that is printed to be pasted.
     pub(super) fn flags(&self) -> String {
         let ticket = self.ticket.as_deref().map(|ticket| format!(" --ticket={}", quoted(ticket)));

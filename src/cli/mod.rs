@@ -21,12 +21,14 @@ mod answer;
 mod asker;
 mod check;
 mod file_flag;
+mod lag;
 mod log;
+mod page;
 mod pause;
 mod resume;
 mod run;
 mod status;
-mod task_list;
+mod survey;
 mod topics;
 mod version;
 mod versions;
@@ -47,7 +49,10 @@ enum Command {
     Check(check::CheckArgs),
     Topics(topics::TopicsArgs),
     Run(run::RunArgs),
-    Status(status::StatusArgs),
+    Lag(lag::LagArgs),
+    /// Show the state of pipelines with their workers, pauses, breakers and rates. Exit code 1 where a person is needed
+    Status(survey::SurveyArgs),
+    Page(page::PageArgs),
     /// Call the handler of a pipeline no more until it is resumed, across restarts. Only says what it would ask until --yes is given
     Pause(pause::RequestArgs),
     /// Lift a pause and close open breakers. Only says what it would ask until --yes is given
@@ -172,6 +177,10 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
         Command::Topics(args) => {
             compiled(named()?, |topology| topics::run(args, topology, &mut io::stdout().lock()))
         }
+        Command::Lag(args) => {
+            compiled(named()?, |topology| lag::run(args, topology, FileFlag(file), &mut io::stdout().lock()))
+        }
+        Command::Page(args) => compiled(named()?, |topology| page::run(args, topology)),
         Command::Status(args) => compiled(named()?, |topology| {
             status::run(args, topology, FileFlag(file), &mut io::stdout().lock())
         }),

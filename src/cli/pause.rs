@@ -11,10 +11,10 @@ use crate::cli::asker::Asker;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
-use crate::cli::task_list::{grouped, named};
 use crate::core::control::{Command, Compliance};
 use crate::core::time::in_words;
 use crate::kafka::desk::Desk;
+use crate::lag::task_list::{grouped, named};
 use crate::topology::model::Topology;
 
 /// Whom a request is for, and who asks.
@@ -92,7 +92,7 @@ pub(super) fn ask_all(
 }
 
 /// Why a task cannot be asked.
-pub(super) const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
+const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
 
 fn is_obeyed(line: &Line) -> bool {
     line.result == Compliance::Obeyed.as_str()

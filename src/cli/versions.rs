@@ -21,7 +21,7 @@ mod show;
 mod skip;
 mod verify;
 mod why;
-pub(super) mod words;
+mod words;
 
 /// Show what is applied of keys, what is held behind them, why, and until when
 #[derive(Debug, clap::Args)]

@@ -117,7 +117,11 @@ mod tests {
                     at: Monotonic::default(),
                 }),
             };
-            state.window.push_back(Entry { offset, stage });
+            state.window.push_back(Entry {
+                offset,
+                stamp: crate::core::time::Timestamp::from_millis(0),
+                stage,
+            });
         }
         state.extend_settled();
         state

@@ -7,12 +7,10 @@
 mod answer;
 mod reply;
 mod request;
-mod status;
 
 pub use answer::{Answer, BadAnswer, Compliance};
 pub use reply::{Reply, Trace};
 pub use request::{BadRequestId, Command, Head, LONGEST_NAME, Refusal, Request, RequestId, read};
-pub use status::{TaskStatus, WorkerStatus};
 
 /// Cuts a text to so many bytes, on a character border, and takes what moves a terminal's cursor out of it.
 fn shown(text: &str, most: usize) -> String {

@@ -63,6 +63,15 @@ pub enum Event {
         /// The offset that the lane will read next.
         next: Offset,
     },
+    /// Records of a task were deleted unread. Comes before the [`Event::Passed`] that jumps over them.
+    Deleted {
+        /// The task.
+        partition: Partition,
+        /// Its epoch.
+        epoch: Epoch,
+        /// How many offsets.
+        records: u64,
+    },
     /// The topic of a lane is gone: no offset of it can be committed.
     Absent {
         /// The lane, of all tasks.

@@ -48,8 +48,9 @@ pub fn per_second(count: u64, time: Duration) -> Option<f64> {
     (!time.is_zero()).then(|| approximate(count) / time.as_secs_f64())
 }
 
+/// A count to calculate with.
 #[expect(clippy::as_conversions, reason = "exact up to 2^53, and an estimate anyway")]
-const fn approximate(count: u64) -> f64 {
+pub const fn approximate(count: u64) -> f64 {
     count as f64
 }
 

@@ -21,12 +21,15 @@ use crate::core::guard::{KeyHash, Version, fingerprint};
 use crate::core::lane::{Disposition, Settled};
 use crate::core::position::Offset;
 use crate::core::state::{Blockers, HeldEntry};
+use crate::core::time::Timestamp;
+use ages::Ages;
 use blocking::step;
 use bodies::Bodies;
 use gaps::{Gaps, HeldAt};
 use recall::Recall;
 use roll_call::RollCall;
 
+mod ages;
 mod blocking;
 mod bodies;
 mod gaps;
@@ -49,6 +52,7 @@ pub(crate) struct Held {
     count: usize,
     /// How many stand in the state topic.
     standing: usize,
+    pub(crate) ages: Ages,
     pub(crate) bodies: Bodies,
     /// The last entry of a held record in the state topic.
     last_stored: Option<Offset>,
@@ -79,6 +83,8 @@ pub(crate) struct HeldRecord {
     body: Body,
     /// The [`fingerprint`] of its value.
     pub(crate) tag: u64,
+    /// Its timestamp in the source.
+    stamp: Timestamp,
 }
 
 /// Where the bytes of a held record are.
@@ -148,6 +154,7 @@ impl Held {
             per_key,
             count: 0,
             standing: 0,
+            ages: Ages::default(),
             bodies: Bodies::default(),
             last_stored: None,
             recall: Recall::default(),
@@ -162,10 +169,11 @@ impl Held {
         if let Some(due) = due {
             self.gaps.open((key, place), due);
         }
-        let HeldEntry { offset, weight, tag, .. } = entry;
+        let HeldEntry { offset, weight, tag, stamp, .. } = entry;
+        self.ages.add(stamp);
         self.standing = self.standing.saturating_add(1);
         self.last_stored = self.last_stored.max(Some(offset));
-        let record = HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, tag };
+        let record = HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, tag, stamp };
         self.count = self.count.saturating_add(1);
         self.keys.entry(key).or_default().records.insert(place, record);
         self.ready.insert(key);
@@ -190,11 +198,13 @@ impl Held {
         if let Disposition::Hold { place, due } = settled.fate {
             let tag = fingerprint(settled.envelope.value.as_deref());
             let body = Body::Here(Arc::clone(&settled.envelope));
-            let record = HeldRecord { stage: HeldStage::Settled, body, tag };
+            let record =
+                HeldRecord { stage: HeldStage::Settled, body, tag, stamp: settled.envelope.origin_timestamp };
+            self.ages.add(record.stamp);
             self.count = self.count.saturating_add(1);
             let of_key = self.keys.entry(key).or_default();
-            if of_key.records.insert(place, record).is_some() {
-                self.forget_record(key, place);
+            if let Some(gone) = of_key.records.insert(place, record) {
+                self.forget_record(key, place, &gone);
             }
             if counts {
                 self.gaps.open((key, place), due);
@@ -238,9 +248,9 @@ impl Held {
         if let Some(place) = settled.held {
             let released = HeldStage::Released(settled.id.offset);
             if of_key.records.get(&place).is_some_and(|record| record.stage == released)
-                && of_key.records.remove(&place).is_some()
+                && let Some(gone) = of_key.records.remove(&place)
             {
-                self.forget_record(key, place);
+                self.forget_record(key, place, &gone);
             }
         }
         let Some(of_key) = self.keys.get_mut(&key) else { return };
@@ -275,15 +285,16 @@ impl Held {
     pub(crate) fn unhold(&mut self, key: KeyHash, place: i64) {
         if let Some(of_key) = self.keys.get_mut(&key)
             && of_key.records.get(&place).is_some_and(|record| record.stage == HeldStage::Settled)
-            && of_key.records.remove(&place).is_some()
+            && let Some(gone) = of_key.records.remove(&place)
         {
-            self.forget_record(key, place);
+            self.forget_record(key, place, &gone);
             self.prune(key);
         }
     }
 
     /// A record is held no more.
-    fn forget_record(&mut self, key: KeyHash, place: i64) {
+    fn forget_record(&mut self, key: KeyHash, place: i64, record: &HeldRecord) {
+        self.ages.remove(record.stamp);
         self.gaps.forget((key, place));
         self.count = self.count.saturating_sub(1);
     }

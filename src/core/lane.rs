@@ -231,6 +231,8 @@ impl Stage {
 #[derive(Clone, Debug)]
 pub(crate) struct Entry {
     pub(crate) offset: Offset,
+    /// Its timestamp in its lane.
+    pub(crate) stamp: Timestamp,
     pub(crate) stage: Stage,
 }
 

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::core::custody::Custody;
+use crate::core::loss::Lost;
 
 /// The number of a partition; also the number of the task that owns it in every lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -22,6 +23,11 @@ impl fmt::Display for Partition {
 pub struct Offset(pub i64);
 
 impl Offset {
+    /// How many offsets lie from `earlier` up to this one; none where it is not later.
+    pub fn since(self, earlier: Self) -> u64 {
+        u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0)
+    }
+
     /// The offset behind this one.
     #[must_use]
     pub const fn next(self) -> Self {
@@ -219,6 +225,8 @@ pub struct CommitMark {
     pub paused: bool,
     /// What its owner may have called the handler for.
     pub custody: Custody,
+    /// What it has lost that nobody has acknowledged.
+    pub lost: Option<Lost>,
 }
 
 /// Whether a task goes on from its committed offset.
@@ -240,6 +248,9 @@ impl fmt::Display for CommitMark {
             write!(f, " id={id}")?;
         }
         write!(f, "{}{}", self.custody, if self.paused { " paused" } else { "" })?;
+        if let Some(lost) = self.lost {
+            write!(f, " lost={lost}")?;
+        }
         match self.going {
             Going::On => Ok(()),
             Going::Holding(count) => write!(f, " held={count}"),
@@ -342,7 +353,7 @@ impl FromStr for CommitMark {
         }
         let (mut sequence, mut writer, mut founding) = (None, None, None);
         let (mut topic, mut going) = (None, Going::On);
-        let (mut paused, mut custody) = (false, Custody::default());
+        let (mut paused, mut custody, mut lost) = (false, Custody::default(), None);
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
                 sequence = number.parse().ok().map(Sequence);
@@ -354,6 +365,8 @@ impl FromStr for CommitMark {
                 topic = id.parse().ok();
             } else if let Some(count) = word.strip_prefix("held=") {
                 going = Going::Holding(count.parse().map_err(|_| bad())?);
+            } else if let Some(text) = word.strip_prefix("lost=") {
+                lost = Lost::read(text);
             } else if word == "stale" {
                 going = Going::Stale;
             } else if word == "paused" {
@@ -364,7 +377,7 @@ impl FromStr for CommitMark {
         }
         match (sequence, writer, founding) {
             (Some(sequence), Some(writer), Some(founding)) => {
-                Ok(Self { sequence, writer, founding, topic, going, paused, custody })
+                Ok(Self { sequence, writer, founding, topic, going, paused, custody, lost })
             }
             (None, ..) | (_, None, _) | (.., None) => Err(bad()),
         }

@@ -13,6 +13,7 @@ use crate::core::event::{Action, Event, LaneStart, Report, Restored, StopReason,
 use crate::core::headers::Packer;
 use crate::core::invariant::{Breach, InvariantId};
 use crate::core::lane::{Disposition, LaneState, Presence};
+use crate::core::loss::Lost;
 use crate::core::outcome::Outcome;
 use crate::core::policy::Policy;
 use crate::core::position::{Epoch, Lane, Offset, Partition, WriterId};
@@ -35,6 +36,7 @@ mod gate;
 mod give_back;
 mod hold;
 mod look;
+mod loss;
 mod obey;
 mod order;
 mod pace;
@@ -44,6 +46,7 @@ mod recall;
 mod refused;
 mod roll_call;
 mod stale;
+mod status;
 mod suspect;
 mod take_back;
 mod trial;
@@ -203,6 +206,7 @@ impl Processor {
                 self.fetched((partition, epoch, lane), records, now);
             }
             Event::Passed { partition, epoch, lane, next } => self.passed((partition, epoch, lane), next),
+            Event::Deleted { partition, epoch, records } => self.deleted(partition, epoch, records, now),
             Event::Absent { lane } => self.is_now(lane, Presence::Absent),
             Event::Present { lane } => self.is_now(lane, Presence::There),
             Event::End { partition, epoch, lane, end } => self.found_end((partition, epoch, lane), end),
@@ -303,6 +307,10 @@ impl Processor {
             task.topics.insert(Lane::Held.index().min(task.topics.len()), None);
         }
         let lost = found.keys.as_ref().zip(found.mark).map_or(0, |(keys, mark)| keys.lost(mark.going));
+        task.lost = found.mark.and_then(|mark| mark.lost);
+        for records in found.deleted.into_iter().chain(u64::try_from(lost).ok().filter(|held| *held > 0)) {
+            task.lost = Some(Lost::after(task.lost, records, now.wall));
+        }
         if lost > 0 {
             self.actions.push_back(Action::Report(Report::HeldLost { partition, count: lost }));
             // Or the next owner would count the same loss again.

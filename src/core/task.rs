@@ -15,6 +15,7 @@ use crate::core::guard::{Entry, KeyHash, KeyHasher, VersionTable};
 use crate::core::held::Held;
 use crate::core::lane::{Effect, LaneState, Lead, Pending, Presence, Settled, Stage};
 use crate::core::limits::ByShare;
+use crate::core::loss::Lost;
 use crate::core::policy::{Guard, OrderPolicy, Policy};
 use crate::core::position::{Epoch, Founding, Lane, OffsetRange, Sequence, TierIndex, TopicId};
 use crate::core::state::{Keys, Pause};
@@ -270,6 +271,10 @@ pub(crate) struct Task {
     pub(crate) catches_up: bool,
     /// Successes that this owner has committed.
     pub(crate) completed: u64,
+    /// Dead letters, likewise.
+    pub(crate) dead_letters: u64,
+    /// What it has lost, until an acknowledgement of that is committed.
+    pub(crate) lost: Option<Lost>,
 }
 
 impl Task {
@@ -296,6 +301,8 @@ impl Task {
             pause_is_noted: false,
             catches_up: false,
             completed: 0,
+            dead_letters: 0,
+            lost: None,
         }
     }
 

@@ -19,7 +19,7 @@ pub(crate) mod plan;
 mod wanted;
 
 use brokers::Brokers;
-pub(super) use brokers::{Refusals, unreachable};
+pub(super) use brokers::{Refusals, block_on, unreachable};
 use drained::Drained;
 use plan::{Change, Plan, Step};
 

@@ -25,7 +25,11 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
         tracing: None,
         app: "t".to_owned(),
         kafka: kafka(bootstrap),
-        http: Http { listen },
+        http: Http { listen, compat: false },
+        bulletins: OwnTopic {
+            name: TopicName::new(&format!("t.{}.bulletins", pipeline.name)),
+            cleanup: Cleanup::Delete(Duration::from_secs(3600)),
+        },
         audit: OwnTopic {
             name: TopicName::new(&format!("t.{}.audit", pipeline.name)),
             cleanup: Cleanup::Delete(Duration::from_secs(90 * 24 * 3600)),

@@ -9,6 +9,7 @@ pub(crate) mod admin;
 #[path = "../../tests/support/kafka.rs"]
 pub(crate) mod broker;
 pub(crate) mod build;
+pub(crate) mod bulletins;
 mod context;
 mod convert;
 pub(crate) mod desk;
@@ -16,6 +17,7 @@ pub(crate) mod epochs;
 pub(crate) mod error;
 #[cfg(test)]
 pub(crate) mod fixture;
+pub(crate) mod gauge;
 pub(crate) mod group;
 pub(crate) mod grow;
 pub(crate) mod lanes;

@@ -1,4 +1,4 @@
-//! What a command can see of a pipeline without asking a worker: its group, and the log of its source.
+//! What a command can see of a pipeline without asking a worker: its group.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -8,8 +8,7 @@ use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::core::position::{CommitMark, Offset, Partition, TopicName};
-use crate::core::time::Timestamp;
+use crate::core::position::{Offset, Partition, TopicName};
 use crate::kafka::admin::{AdminError, Refusals, unreachable};
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
@@ -19,9 +18,6 @@ use crate::topology::model::{Kafka, Pipeline};
 pub(super) const WITHIN: Duration = Duration::from_secs(60);
 /// Between two tries.
 pub(super) const PAUSE: Duration = Duration::from_millis(100);
-/// For a question that a command can do without.
-const GLANCE: Duration = Duration::from_secs(5);
-
 /// The group of a pipeline, seen from outside.
 pub(crate) struct Group<'a> {
     pipeline: &'a Pipeline,
@@ -59,41 +55,7 @@ impl<'a> Group<'a> {
         topic: &TopicName,
         partitions: usize,
     ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.patiently(|| {
-            found(&self.consumer.committed_offsets(listed(topic, partitions), WITHIN)?, |offset, _| {
-                Some(offset)
-            })
-        })
-    }
-
-    /// What the first tasks have said of themselves when they last committed.
-    pub(crate) fn marks(&self, tasks: usize) -> Result<BTreeMap<Partition, CommitMark>, AdminError> {
-        let list = listed(&self.pipeline.source, tasks);
-        self.patiently(|| {
-            found(&self.consumer.committed_offsets(list.clone(), WITHIN)?, |_, mark| mark.parse().ok())
-        })
-    }
-
-    /// Where the source of the first tasks ends for a reader of committed records.
-    pub(crate) fn ends(&self, tasks: usize) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.look_up(tasks, ClientOffset::End)
-    }
-
-    /// Its first records of this time or a later one, where it has any.
-    pub(crate) fn first_since(
-        &self,
-        tasks: usize,
-        time: Timestamp,
-    ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.look_up(tasks, ClientOffset::Offset(time.as_millis()))
-    }
-
-    /// One request to each leader.
-    fn look_up(&self, tasks: usize, time: ClientOffset) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        let mut list = listed(&self.pipeline.source, tasks);
-        list.set_all_offsets(time)
-            .and_then(|()| found(&self.consumer.offsets_for_times(list, GLANCE)?, |offset, _| Some(offset)))
-            .map_err(|error| unreachable(&self.consumer, &error))
+        self.patiently(|| found(&self.consumer.committed_offsets(listed(topic, partitions), WITHIN)?))
     }
 
     /// The coordinator may just be moving, or coming to be.
@@ -122,18 +84,13 @@ fn listed(topic: &TopicName, partitions: usize) -> TopicPartitionList {
     list
 }
 
-/// The partitions of an answer that have an offset, each with what `read` makes of that and its metadata.
-fn found<T>(
-    list: &TopicPartitionList,
-    read: impl Fn(Offset, &str) -> Option<T>,
-) -> KafkaResult<BTreeMap<Partition, T>> {
+/// The partitions of an answer that have an offset.
+fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
     let mut all = BTreeMap::new();
     for found in list.elements() {
         found.error()?;
         if let ClientOffset::Offset(offset) = found.offset() {
-            all.extend(
-                read(Offset(offset), found.metadata()).map(|read| (Partition(found.partition()), read)),
-            );
+            all.insert(Partition(found.partition()), Offset(offset));
         }
     }
     Ok(all)

@@ -138,6 +138,42 @@ pub(super) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientCo
     config
 }
 
+/// For what measures lag, at an `isolation` level: it reads single records, and asks on the same connection.
+pub(super) fn gauge_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: &str) -> ClientConfig {
+    let mut config = lane_consumer(kafka, pipeline);
+    config
+        .set("isolation.level", isolation)
+        .set("enable.partition.eof", "true")
+        .set("fetch.wait.max.ms", "10");
+    config.remove("fetch.message.max.bytes").set("max.partition.fetch.bytes", "4096");
+    config.set("queued.min.messages", "1");
+    config
+}
+
+/// Reads bulletins, of which only the newest count. The client reads nothing without a group: that of any pipeline will do.
+pub(super) fn bulletin_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
+    Layers::of(kafka, group)
+        .user(kafka)
+        .consumer(group)
+        .ours("auto.offset.reset", "latest")
+        .ours("queued.max.messages.kbytes", "4096")
+        .done(kafka)
+}
+
+/// Writes bulletins: one that is late is worth nothing, and the next one follows.
+pub(super) fn bulletin_producer(kafka: &Kafka, app: &str) -> ClientConfig {
+    Layers::of(kafka, app)
+        .user(kafka)
+        .ours("enable.idempotence", "false")
+        .ours("acks", "1")
+        .ours("linger.ms", "0")
+        .ours("message.timeout.ms", "5000")
+        // The broker measures what is compressed.
+        .ours("compression.codec", "lz4")
+        .ours("message.max.bytes", "100000000")
+        .done(kafka)
+}
+
 /// A transactional producer.
 pub(super) fn transactional_producer(
     kafka: &Kafka,

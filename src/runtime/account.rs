@@ -5,14 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use crate::admin::health::{Transacting, WorkerHealth};
-use crate::core::control::WorkerStatus;
 use crate::core::event::{LaneStart, Part, Report, Restored, StopReason, TransactionResult};
 use crate::core::position::{Lane, Offset, Partition};
 use crate::core::record::Record;
+use crate::core::status::WorkerStatus;
 use crate::core::time::{Monotonic, Now};
 use crate::kafka::lookup::{Loss, Progress};
 use crate::kafka::reader::LaneId;
 use crate::kafka::source::NameTaken;
+use crate::lag::bulletin::{self, Bulletin};
 use crate::runtime::clock::Clock;
 use crate::telemetry::Telemetry;
 use crate::telemetry::blocked::BlockedBy;
@@ -25,7 +26,7 @@ use crate::telemetry::event::{
 };
 
 /// Time that tasks were blocked is counted, and the worker sampled, this often.
-const PASS_EVERY: Duration = Duration::from_secs(1);
+const PASS_EVERY: Duration = bulletin::EVERY;
 
 /// The account of one worker.
 #[derive(Debug)]
@@ -96,13 +97,26 @@ impl Account {
     }
 
     /// A turn of the loop ended. How the worker is, is asked only now and then.
-    pub(super) fn turn(&mut self, status: impl FnOnce(Now) -> WorkerStatus) {
+    pub(super) fn turn(&mut self, status: impl FnOnce(&Self, Now) -> WorkerStatus) {
         let now = self.clock.now();
         self.health.beat(now.mono);
         if now.mono.since(self.passed) >= PASS_EVERY {
-            self.telemetry.emit(WorkerSampled(&status(now)));
+            self.telemetry.emit(WorkerSampled(&status(self, now)));
         }
         self.pass(now.mono);
+    }
+
+    /// Adds to a bulletin what the core does not know: which tasks have just left, and all that blocks the others.
+    pub(super) fn complete(&self, bulletin: &mut Bulletin) {
+        let (blocked, mut asks) = self.health.hindrances();
+        let of_all = blocked.into_iter().filter(|by| self.blocked.keys().all(|(of_some, _)| of_some != by));
+        bulletin.blocked = of_all.map(|by| by.as_str().to_owned()).collect();
+        bulletin.tasks.retain(|&task, news| {
+            let blocks = self.blocked.iter().filter(|(_, tasks)| tasks.contains(&Partition(task)));
+            news.blocked = blocks.map(|((by, _), _)| by.as_str().to_owned()).collect();
+            news.asks = asks.remove(&Partition(task));
+            self.tasks.contains_key(&Partition(task))
+        });
     }
 
     fn pass(&mut self, now: Monotonic) {

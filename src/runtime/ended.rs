@@ -103,6 +103,12 @@ impl From<ListenError> for RunError {
     }
 }
 
+impl From<AdminError> for RunError {
+    fn from(error: AdminError) -> Self {
+        VerifyError::Admin(error).into()
+    }
+}
+
 impl From<VerifyError> for RunError {
     fn from(error: VerifyError) -> Self {
         let ended = match &error {

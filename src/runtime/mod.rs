@@ -10,11 +10,12 @@ use std::{io, thread};
 use crossbeam_channel::Sender;
 
 use crate::admin::health::Health;
-use crate::admin::{Sources, listen};
 use crate::core::event::StopReason;
 use crate::handler::{AnyHandler, BuildHandlerError, Handlers, build};
-use crate::kafka::admin::Verified;
+use crate::kafka::admin::{AdminError, Verified};
+use crate::kafka::bulletins::Publisher;
 use crate::kafka::transaction::{TransactorError, TransactorSettings};
+use crate::lag::board::Board;
 use crate::telemetry::Telemetry;
 use crate::telemetry::metrics::Metrics;
 use crate::topology::model::{Pipeline, Topology};
@@ -26,6 +27,8 @@ mod collector;
 mod deliveries;
 mod demands;
 mod ended;
+pub(crate) mod front;
+mod herald;
 mod inbox;
 mod panic;
 mod patience;
@@ -39,6 +42,8 @@ mod writer;
 use account::Account;
 use allotment::Allotment;
 use clock::Clock;
+use front::Front;
+use herald::Herald;
 use inbox::Channel;
 use worker::{Parts, Worker, WorkerError, WorkerSettings};
 
@@ -105,9 +110,8 @@ fn run_within(
         (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
     });
     let health = Health::new(names, clock.mono());
-    let sources =
-        Sources { health: health.clone(), metrics: metrics.clone(), now: Arc::new(move || clock.mono()) };
-    let _listener = listen(topology.http.listen, sources)?;
+    let board = Board::default();
+    let _front = Front::open(topology, health.clone(), metrics.clone(), Some(board.clone()), clock)?;
     let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
     let mut waiting = accounts(&topology.pipelines);
     let Some(verified) = patience::until_verified(topology, &mut waiting, clock, shutdown)? else {
@@ -118,6 +122,7 @@ fn run_within(
     let mut accounts = accounts(&pipelines).into_iter();
 
     let (ends, ended) = crossbeam_channel::unbounded();
+    let publisher = Arc::new(Publisher::open(topology).map_err(AdminError::from)?);
     let mut workers = Vec::new();
     for pipeline in pipelines {
         let pipeline = Arc::new(pipeline);
@@ -127,7 +132,10 @@ fn run_within(
         for thread in 0..pipeline.workers.threads {
             // There are as many accounts and handlers as workers, in this order.
             let Some((account, handler)) = accounts.next().zip(built.next()) else { continue };
+            let (writer, seed) = (writer::draw(), writer::draw().0);
+            let key = format!("{}/{instance}/{thread}", pipeline.name);
             let parts = Parts {
+                herald: Herald::new(key, writer, board.clone(), Arc::clone(&publisher)),
                 handler,
                 tracer: export.as_ref().map(|export| export.tracer(&pipeline)),
                 runtime: runtime.handle().clone(),
@@ -145,7 +153,6 @@ fn run_within(
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
             };
-            let (writer, seed) = (writer::draw(), writer::draw().0);
             workers.push((WorkerSettings { transactor, partitions, writer, seed }, parts));
         }
     }

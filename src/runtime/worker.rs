@@ -27,6 +27,7 @@ use crate::runtime::account::Account;
 use crate::runtime::allotment::Allotment;
 use crate::runtime::clock::Clock;
 use crate::runtime::deliveries::Deliveries;
+use crate::runtime::herald::Herald;
 use crate::runtime::inbox::{Inbox, Note, Wakes};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::reading::{Met, Reading};
@@ -111,6 +112,7 @@ pub(crate) struct Worker {
     wakes: Arc<Wakes>,
     settings: WorkerSettings,
     account: Account,
+    herald: Herald,
     allotment: Allotment,
     /// The transaction that the transactor has.
     under_way: Option<UnderWay>,
@@ -176,7 +178,10 @@ impl Worker {
                 Err(RecvTimeoutError::Timeout | RecvTimeoutError::Disconnected) => {}
             }
             self.serve()?;
-            self.account.turn(|now| self.processor.worker_status(now));
+            self.account.turn(|account, now| {
+                self.herald.tell(&self.processor, account, now);
+                self.processor.worker_status(now)
+            });
             self.watch_transaction();
             // Any other event tells the time as well.
             if self.due.is_empty() && self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO) {
@@ -333,6 +338,11 @@ impl Worker {
                     self.reading.begin_anew(loss.id, loss.to)?;
                     // Committed even if nothing comes behind it, or the next owner would count the same loss again.
                     let LaneId { partition, lane } = loss.id;
+                    self.due.push_back(Event::Deleted {
+                        partition,
+                        epoch,
+                        records: loss.to.since(loss.from),
+                    });
                     self.due.push_back(Event::Passed { partition, epoch, lane, next: loss.to });
                 }
             }

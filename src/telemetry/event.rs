@@ -12,6 +12,7 @@ mod delivery;
 mod lane;
 mod limits;
 mod partitions;
+mod process;
 mod report;
 mod state;
 mod task;
@@ -22,6 +23,7 @@ pub use delivery::{ExecutionEnded, ExecutionStarted};
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use limits::{Reloaded, WorkerSampled};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
+pub use process::{Probed, Published};
 pub use report::Reported;
 pub use state::{HeldMissing, StateUnusable, StateUsable, SweepFailed};
 pub use task::{

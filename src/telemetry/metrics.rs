@@ -47,7 +47,7 @@ struct Shared {
     named_reasons: Mutex<BTreeSet<String>>,
 }
 
-/// The metrics with their labels; every one has `app`, and all but `build` and `spans` have `pipeline` first.
+/// The metrics with their labels; every one has `app`, and all but those of the process have `pipeline` first.
 #[derive(Debug)]
 pub(super) struct Families {
     pub(super) records: IntCounterVec,
@@ -70,6 +70,8 @@ pub(super) struct Families {
     pub(super) breaches: IntCounterVec,
     pub(super) breaker: IntGaugeVec,
     pub(super) tokens: GaugeVec,
+    pub(super) ready: IntGaugeVec,
+    pub(super) skew: GaugeVec,
     pub(super) share_used: IntCounterVec,
     pub(super) paused: IntGaugeVec,
 }
@@ -218,6 +220,14 @@ impl Families {
                         "Calls that a worker could begin at once; absent without a rate.",
                     ),
                     &["pipeline", "worker"],
+                ),
+            ),
+            ready: gauge("ready", "1 while /ready is good, else 0.", &[]),
+            skew: register(
+                registry,
+                GaugeVec::new(
+                    Opts::new("clock_skew_seconds", "How far this clock is ahead of a broker's."),
+                    &[],
                 ),
             ),
             share_used: count(

@@ -59,6 +59,13 @@ impl Telemetry {
         format!("redrive resume {} --accept-repeats {ranges}", self.pipeline)
     }
 
+    /// By lane: how many deliveries of this process had a due time, and their lateness in seconds together.
+    pub(crate) fn lateness(&self) -> impl Iterator<Item = (&str, (u64, f64))> {
+        self.lanes.iter().map(|lane| {
+            (lane.label.as_str(), (lane.lateness.get_sample_count(), lane.lateness.get_sample_sum()))
+        })
+    }
+
     /// Counts the time in which tasks were blocked until now.
     fn pass(&self, now: Monotonic) {
         for (by, time) in self.blocked_clock().pass(now) {
@@ -78,7 +85,7 @@ impl Telemetry {
     }
 
     /// The word of a lane.
-    fn lane_label(&self, lane: Lane) -> &str {
+    pub(crate) fn lane_label(&self, lane: Lane) -> &str {
         self.lane(lane).map_or("none", |series| &series.label)
     }
 

@@ -12,14 +12,14 @@ use crate::topology::environment::Environment;
 use crate::topology::fixed::Fixed;
 use crate::topology::kafka;
 use crate::topology::keys;
-use crate::topology::model::{Http, OwnTopic, Pipeline, Protocol, Topology};
+use crate::topology::model::{Http, Pipeline, Protocol, Topology};
 use crate::topology::name::check_part;
 use crate::topology::neighbour;
 use crate::topology::pipeline;
 use crate::topology::reading::{Read, Reading};
 use crate::topology::section::Section;
 use crate::topology::telemetry;
-use crate::topology::topics;
+use crate::topology::topics::{self, AppTopics};
 use crate::topology::value::or;
 
 /// Where probes and metrics listen.
@@ -60,7 +60,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
     let app = top.required(reading, "app", "app = \"…\"").and_then(|field| {
         let told = field.told(reading)?;
         check_part(reading, &told.at, "an app", &told.text)?;
-        Ok((topics::audit(reading, &told.text, &told.at)?, told.text))
+        Ok((topics::of_app(reading, &told.text, &told.at)?, told.text))
     });
     let (log_level, tracing) = (telemetry::log_level(reading, top), telemetry::tracing(reading, top));
     let kafka = kafka::read(reading, top);
@@ -68,16 +68,18 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
     let listen = or(http.field("listen"), LISTEN, |field| {
         field.told(reading).and_then(|told| address::listener(reading, &told))
     });
+    let compat = or(http.field("compat"), false, |field| field.switch(reading, false, true));
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
-    let named = app.as_ref().map(|(audit, app)| (audit, app.as_str())).map_err(|reported| *reported);
+    let named = app.as_ref().map(|(shared, app)| (shared, app.as_str())).map_err(|reported| *reported);
     let pipelines = pipelines(reading, top, named, protocol);
-    let ((audit, app), pipelines) = (app?, pipelines?);
+    let ((AppTopics { audit, bulletins }, app), pipelines) = (app?, pipelines?);
     let fixed = Fixed::of(text, reading.environment);
     Ok(Topology {
         app,
         kafka: kafka?,
-        http: Http { listen },
+        http: Http { listen, compat },
         audit,
+        bulletins,
         pipelines,
         log_level,
         tracing: tracing?,
@@ -88,7 +90,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
 fn pipelines(
     reading: &Reading<'_>,
     top: &Section<'_>,
-    app: Read<(&OwnTopic, &str)>,
+    app: Read<(&AppTopics, &str)>,
     protocol: Option<Protocol>,
 ) -> Read<Vec<Pipeline>> {
     let defaults = top.section(reading, "defaults", keys::DEFAULTS);
@@ -106,7 +108,7 @@ fn pipelines(
     let complete: Read<()> =
         drafts.iter().try_for_each(|draft| draft.as_ref().map(|_| ()).map_err(|reported| *reported));
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();
-    neighbour::check(reading, &drafts, app.ok().map(|(audit, _)| &audit.name));
+    neighbour::check(reading, &drafts, app.ok().map(|(shared, _)| shared));
     complete?;
     drafts.into_iter().map(|draft| draft.pipeline).collect()
 }

@@ -13,7 +13,7 @@ pub(crate) struct Keys {
 pub(crate) const TOP: Keys =
     Keys { table: "top level", names: &["app", "kafka", "http", "log", "tracing", "defaults", "pipeline"] };
 pub(crate) const KAFKA: Keys = Keys { table: "kafka", names: &["bootstrap", "protocol", "properties"] };
-pub(crate) const HTTP: Keys = Keys { table: "http", names: &["listen"] };
+pub(crate) const HTTP: Keys = Keys { table: "http", names: &["listen", "compat"] };
 pub(crate) const DEFAULTS: Keys = Keys {
     table: "defaults",
     names: &[

@@ -31,6 +31,8 @@ pub struct Topology {
     pub http: Http,
     /// What operators did, of all pipelines; one partition.
     pub audit: OwnTopic,
+    /// What the workers of all pipelines say of themselves; one partition.
+    pub bulletins: OwnTopic,
     /// The pipelines, in the order of the file.
     pub pipelines: Vec<Pipeline>,
     /// What the file says is logged; `None`: the command line says it.
@@ -97,8 +99,10 @@ impl fmt::Debug for Text {
 /// Where probes and metrics listen.
 #[derive(Clone, Debug)]
 pub struct Http {
-    /// Probes, metrics.
+    /// Probes, metrics, the page.
     pub listen: SocketAddr,
+    /// Whether due lag is also exported under the names that kafka-lag-exporter has.
+    pub compat: bool,
 }
 
 /// One source topic, one handler, an optional output, one consumer group, and its own topics.

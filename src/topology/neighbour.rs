@@ -7,12 +7,13 @@ use crate::topology::code::Code;
 use crate::topology::limits;
 use crate::topology::pipeline::Draft;
 use crate::topology::reading::Reading;
-use crate::topology::topics::Named;
+use crate::topology::topics::{AppTopics, Named};
 
 /// Tells every problem between pipelines, and between the topics of one.
-pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], audit: Option<&TopicName>) {
-    if let Some(audit) = audit {
-        check_audit(reading, drafts, audit);
+pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], shared: Option<&AppTopics>) {
+    if let Some(AppTopics { audit, bulletins }) = shared {
+        check_shared(reading, drafts, &audit.name, "what operators did");
+        check_shared(reading, drafts, &bulletins.name, "how its workers are");
     }
     let owners = check_own(reading, drafts);
     for draft in drafts {
@@ -29,16 +30,14 @@ fn metric_name(topic: &TopicName) -> String {
     topic.as_str().replace('.', "_")
 }
 
-/// No pipeline uses the topic that tells what operators did.
-fn check_audit(reading: &Reading<'_>, drafts: &[Draft], audit: &TopicName) {
+/// No pipeline uses a topic of the app, which tells `what`.
+fn check_shared(reading: &Reading<'_>, drafts: &[Draft], shared: &TopicName, what: &str) {
     for draft in drafts {
         let written = draft.written().map(|(_, topic)| topic);
         let used = draft.own.iter().chain(&draft.source).chain(written);
-        for topic in used.filter(|topic| metric_name(&topic.name) == metric_name(audit)) {
-            let message = format!(
-                "topic `{}` of pipeline `{}` is where redrive writes what operators did",
-                topic.name, draft.name
-            );
+        for topic in used.filter(|topic| metric_name(&topic.name) == metric_name(shared)) {
+            let message =
+                format!("topic `{}` of pipeline `{}` is where redrive writes {what}", topic.name, draft.name);
             let hint = "only redrive writes it: use another topic";
             reading.report_with_hint(Code::OwnTopic, &topic.at, message, hint);
         }

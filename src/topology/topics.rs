@@ -20,6 +20,9 @@ const MINUTE: Duration = Duration::from_secs(60);
 const CONTROL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// How long it is known what operators did.
 const AUDIT_RETENTION: Duration = Duration::from_secs(90 * 86_400);
+/// A bulletin is read at once or never.
+const BULLETIN_RETENTION: Duration = Duration::from_secs(3_600);
+
 /// How much longer than a dead letter itself it is known what happened to it.
 const CASES_OUTLIVE: u32 = 3;
 /// Longer than anybody keeps anything in Kafka.
@@ -109,10 +112,19 @@ pub(crate) fn read(
     })
 }
 
-/// The topic that tells what operators did, one for all pipelines of an app whose name stands at `at`.
-pub(crate) fn audit(reading: &Reading<'_>, app: &str, at: &Place) -> Read<OwnTopic> {
-    let name = check_topic(reading, at, &format!("{app}.audit"), "shorten the name of the app")?;
-    Ok(OwnTopic { name, cleanup: Cleanup::Delete(AUDIT_RETENTION) })
+/// The topics that all pipelines of an app share.
+pub(crate) struct AppTopics {
+    pub(crate) audit: OwnTopic,
+    pub(crate) bulletins: OwnTopic,
+}
+
+/// Those of an app whose name stands at `at`.
+pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTopics> {
+    let own = |word: &str, retention| {
+        let name = check_topic(reading, at, &format!("{app}.{word}"), "shorten the name of the app")?;
+        Ok(OwnTopic { name, cleanup: Cleanup::Delete(retention) })
+    };
+    Ok(AppTopics { audit: own("audit", AUDIT_RETENTION)?, bulletins: own("bulletins", BULLETIN_RETENTION)? })
 }
 
 /// The delay of a tier by its lane's word, spelled as redrive spells it.

@@ -61,7 +61,7 @@ impl Process {
         if let Some(status) = self.child.try_wait().context("looking at a process")? {
             bail!("the process ended by itself ({status})\n{}", self.last_words());
         }
-        let metrics = self.probes.ask("/metrics").map(|said| said.text).unwrap_or_default();
+        let metrics = self.probes.ask("/metrics/process").map(|said| said.text).unwrap_or_default();
         let stat = self.read("stat")?;
         // The name stands in brackets and may hold anything. Times are in hundredths of a second.
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();

@@ -69,13 +69,13 @@ impl Operated {
     fn assert_paused(&self, waiting: usize) {
         // By its second answer it has had the time for a record.
         for _ in 0..2 {
-            let status =
-                self.status("all answer", |status| status["exit_code"] == 0 && status["backlog"].is_object());
+            let status = self
+                .status("all answer", |status| status["exit_code"] == 0 && status["restoring"] == json!([]));
             let paused = &status["paused"][0];
             let said = json!([status["state"], paused["tasks"], paused["by"], paused["ticket"]]);
             assert_eq!(said, json!(["PAUSED", [0, 1], "grace", "OPS-1"]));
             assert_eq!(status["together"]["shares"]["new"]["calls"], 0);
-            assert_eq!(status["backlog"]["records"], waiting);
+            assert_eq!(status["lanes"][0]["due"], waiting);
         }
     }
 
@@ -151,7 +151,7 @@ fn status_writes_nothing_to_a_stopped_pipeline_and_shows_it_behind_one_that_cann
     let unmade = "[pipeline.unmade]\nsource = 'unmade'\nstart = 'latest'\nhandler.passthrough = {}\nretry.tiers = []\n[http]";
     it.text = it.text.replace("[http]", unmade);
     let said = it.says(&["status"], 1, &format!("{}  STOPPED", it.pipeline.name));
-    assert!(said.starts_with("unmade  UNKNOWN: topic `test.unmade.control`"));
+    assert!(said.starts_with("unmade  UNKNOWN: there is no topic `unmade`"));
     assert!(said.lines().last().unwrap().starts_with("next: redrive topics plan -f "));
     assert!(Kafka::shared().read(it.pipeline.control.name.as_str()).is_empty());
 }
@@ -161,7 +161,7 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
     let it = Operated::of(&draft().key("limits.rate", "'4/s'"));
     it.send(0..3_000);
     let (process, words) = Binary::heard(&it.text, 0);
-    let drain = |status: &Value| status["backlog"]["forecast"]["drain_seconds"].as_u64();
+    let drain = |status: &Value| status["forecast"]["drain_seconds"].as_u64();
     assert!(drain(&it.status("there is a forecast", |status| drain(status).is_some())) > Some(300));
 
     let faster = it.text.replace("4/s", "5000/s");

@@ -51,7 +51,9 @@ fn probes_tell_what_the_workers_noted() {
     let health = Health::new(["payments/0".to_owned()], at(100));
     let worker = health.worker(0).unwrap();
     let now = Arc::new(move || at(clock.load(Ordering::SeqCst)));
-    let listener = listen(FREE, Sources { health, metrics: Metrics::new("shop"), now }).unwrap();
+    let listener =
+        listen(FREE, Sources { lag: Default::default(), health, metrics: Metrics::new("shop"), now })
+            .unwrap();
 
     assert_eq!(fetch(&listener, "/live"), (200, "ok\n".to_owned()));
     let (status, why) = fetch(&listener, "/ready");
@@ -73,8 +75,12 @@ fn probes_tell_what_the_workers_noted() {
 
 #[test]
 fn an_address_that_is_taken_is_told_and_free_again_afterwards() {
-    let sources =
-        || Sources { health: Health::new([], at(0)), metrics: Metrics::new("shop"), now: Arc::new(|| at(0)) };
+    let sources = || Sources {
+        lag: Default::default(),
+        health: Health::new([], at(0)),
+        metrics: Metrics::new("shop"),
+        now: Arc::new(|| at(0)),
+    };
     let listener = listen(FREE, sources()).unwrap();
     let address = listener.address();
     let error = listen(address, sources()).unwrap_err().to_string();
@@ -260,8 +266,12 @@ fn the_life_of_tasks_and_what_blocks_them_is_counted() {
 fn metrics_are_served_as_text() {
     let metrics = Metrics::new("shop");
     let _telemetry = telemetry(&metrics);
-    let sources =
-        Sources { health: Health::new([], at(0)), metrics: metrics.clone(), now: Arc::new(|| at(0)) };
+    let sources = Sources {
+        lag: Default::default(),
+        health: Health::new([], at(0)),
+        metrics: metrics.clone(),
+        now: Arc::new(|| at(0)),
+    };
     let listener = listen(FREE, sources).unwrap();
     let (status, text) = fetch(&listener, "/metrics");
     assert_eq!(status, 200);

@@ -363,7 +363,11 @@ proptest! {
             writer: WriterId(writer),
             founding: Founding(partitions),
             topic: topic.map(TopicId),
-            going: if stale { Going::Stale } else { Going::On }, paused: false, custody: Default::default()};
+            going: if stale { Going::Stale } else { Going::On },
+            paused: false,
+            custody: Default::default(),
+            lost: None,
+        };
         prop_assert_eq!(format!("{mark}{more}").parse::<CommitMark>().unwrap(), mark);
     }
 }

@@ -16,6 +16,7 @@ use crate::cli::{BadInput, pipeline_of};
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::Partition;
 use crate::core::time::Timestamp;
+use crate::core::time::lasting;
 use crate::kafka::state_log::StateLog;
 use crate::topology::model::Topology;
 
@@ -118,7 +119,7 @@ impl List {
         }
         for Line { key, partition, held, waiting, since, gap_left_ms, .. } in &self.keys {
             let since = Timestamp::from_millis(*since).to_rfc3339();
-            let gap = gap_left_ms.map(|left| words::lasting(Duration::from_millis(left)));
+            let gap = gap_left_ms.map(|left| lasting(Duration::from_millis(left)));
             let gap = gap.map(|gap| format!("  gap {gap}")).unwrap_or_default();
             writeln!(out, "task {partition}  held {held}  waiting {waiting}  since {since}{gap}  `{key}`")?;
         }

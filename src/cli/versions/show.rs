@@ -16,6 +16,7 @@ use crate::core::guard::Version;
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::Partition;
 use crate::core::state::{Blocker, DeadPredecessor};
+use crate::core::time::lasting;
 use crate::core::time::{Timestamp, in_words};
 use crate::kafka::state_log::StateLog;
 use crate::topology::model::Topology;
@@ -236,7 +237,7 @@ impl ShownKey {
             match held.gap_left_ms {
                 Some(0) => writeln!(out, "           its gap may be over")?,
                 Some(left) => {
-                    let left = words::lasting(Duration::from_millis(left));
+                    let left = lasting(Duration::from_millis(left));
                     writeln!(out, "           its gap is over after at most {left} of processing time")?;
                 }
                 None => {}

@@ -1,6 +1,4 @@
-//! Keys and durations, as people type and read them.
-
-use std::time::Duration;
+//! Keys, as people type and read them.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -37,43 +35,9 @@ pub(super) fn argument(key: &[u8]) -> String {
     }
 }
 
-/// A duration in its two largest units, rounded up to seconds: `3d 4h`, `9m 30s`, `1s`.
-pub(in crate::cli) fn lasting(duration: Duration) -> String {
-    let seconds = duration.as_secs().saturating_add(u64::from(duration.subsec_nanos() > 0));
-    let units = [("d", 86_400), ("h", 3_600), ("m", 60), ("s", 1)];
-    let mut left = seconds;
-    let mut parts = Vec::new();
-    for (name, unit) in units {
-        if left >= unit && parts.len() < 2 {
-            parts.push(format!("{}{name}", left / unit));
-            left %= unit;
-        } else if !parts.is_empty() {
-            break;
-        }
-    }
-    if parts.is_empty() { "0s".to_owned() } else { parts.join(" ") }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn a_duration_has_its_two_largest_units() {
-        for (millis, expected) in [
-            (0, "0s"),
-            (1, "1s"),
-            (59_000, "59s"),
-            (60_000, "1m"),
-            (570_000, "9m 30s"),
-            (3_600_000, "1h"),
-            (3_605_000, "1h"),
-            (90_061_000, "1d 1h"),
-            (86_460_000, "1d"),
-        ] {
-            assert_eq!(lasting(Duration::from_millis(millis)), expected);
-        }
-    }
 
     #[test]
     fn a_key_is_shown_as_text_or_escaped_and_never_moves_the_cursor() {

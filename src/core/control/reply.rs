@@ -6,6 +6,7 @@ use serde_json::json;
 use super::{Answer, Head};
 use crate::core::position::Origin;
 use crate::core::state::Pause;
+use crate::core::time::Timestamp;
 
 /// What became of one record of the control lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -23,12 +24,12 @@ pub struct Reply {
 /// What a request leaves behind beside its answer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trace {
-    /// Nothing: it only asked.
-    None,
     /// Its line in the audit.
     Audit,
     /// That line, and whether its task is paused from now on.
     Pause(Option<Pause>),
+    /// That line, and that what its task has lost until then is shown no more.
+    Acknowledged(Timestamp),
 }
 
 impl Reply {
@@ -46,7 +47,7 @@ impl Reply {
             "result": answer.compliance.as_str(),
             "words": answer.words,
             "request": head.id.as_ref().map(ToString::to_string),
-            "asked-at": head.at.map(crate::core::time::Timestamp::as_millis),
+            "asked-at": head.at.map(Timestamp::as_millis),
             "asked-in": place.to_string(),
             "writer": format!("{:016x}", answer.writer.0),
         });

@@ -88,8 +88,8 @@ pub enum Command {
     Pause,
     /// To go on after a pause, and to close the breaker of its worker.
     Resume,
-    /// To tell how it is, as a [`super::TaskStatus`].
-    Status,
+    /// To show no more what it has lost until then.
+    AcknowledgeLoss(Timestamp),
     /// To go on though these records may be handled once more.
     AcceptRepeats(Vec<OffsetRange>),
     /// That the versions of a key up to this one count as applied.
@@ -107,7 +107,7 @@ impl Command {
         match self {
             Self::Pause => "pause",
             Self::Resume => "resume",
-            Self::Status => "status",
+            Self::AcknowledgeLoss(_) => "acknowledge-loss",
             Self::AcceptRepeats(_) => "accept-repeats",
             Self::SkipVersions { .. } => "skip-versions",
         }
@@ -115,7 +115,8 @@ impl Command {
 
     fn arguments(&self) -> Value {
         match self {
-            Self::Pause | Self::Resume | Self::Status => json!({}),
+            Self::Pause | Self::Resume => json!({}),
+            Self::AcknowledgeLoss(until) => json!({ "until": until.as_millis() }),
             Self::AcceptRepeats(ranges) => {
                 json!({ "ranges": ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>() })
             }
@@ -128,7 +129,10 @@ impl Command {
         match word {
             "pause" => Ok(Self::Pause),
             "resume" => Ok(Self::Resume),
-            "status" => Ok(Self::Status),
+            "acknowledge-loss" => {
+                let until = arguments.get("until").and_then(Value::as_i64).map(Timestamp::from_millis);
+                until.map(Self::AcknowledgeLoss).ok_or_else(|| bad("it says no time `until`".to_owned()))
+            }
             "accept-repeats" => {
                 let ranges = arguments.get("ranges").and_then(Value::as_array);
                 let ranges = ranges.filter(|ranges| !ranges.is_empty());
@@ -156,7 +160,8 @@ impl fmt::Display for Command {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.word())?;
         match self {
-            Self::Pause | Self::Resume | Self::Status => Ok(()),
+            Self::Pause | Self::Resume => Ok(()),
+            Self::AcknowledgeLoss(until) => write!(f, " until {}", until.to_rfc3339()),
             Self::AcceptRepeats(ranges) => ranges.iter().try_for_each(|range| write!(f, " {range}")),
             Self::SkipVersions { key, to } => write!(f, " `{}` to {to}", key.escape_ascii()),
         }

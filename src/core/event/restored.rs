@@ -22,6 +22,8 @@ pub struct Restored {
     pub pause: Option<Pause>,
     /// The task has run before, and the group has no mark of it any more.
     pub mark_is_gone: bool,
+    /// So many offsets were deleted unread before where its lanes go on; 0 where nobody knows how many.
+    pub deleted: Option<u64>,
 }
 
 /// Where a lane goes on after a take-over.

@@ -7,6 +7,7 @@ use super::blocks::{Carries, Purpose};
 use super::check::{self, Ended};
 use super::effects::{NewestEffects, apply, commit_keys, effect_write, notes_clock, release_write};
 use super::forget::forgets;
+use super::loss::acknowledges;
 use super::pace::{Budget, MOST_BYTES, MOST_RECORDS};
 use super::positions::{Note, noted, notes_of};
 use super::roll_call::corrections;
@@ -412,11 +413,13 @@ impl Processor {
                         effects
                             .extend(settled.effect.map(|done| (settled.order, (lane, entry.offset), done)));
                         if let Disposition::Obeyed(reply) = &settled.fate {
+                            task.lost.take_if(|lost| acknowledges(&settled, *lost));
                             let reply = reply.clone();
                             self.actions.push_back(Action::Report(Report::Answered { partition, reply }));
                         }
                         let kind = FateKind::from(&settled.fate);
                         task.completed += u64::from(kind == FateKind::Emit);
+                        task.dead_letters += u64::from(matches!(kind, FateKind::DeadLetter(_)));
                         let count = fates.entry((partition, lane, kind)).or_default();
                         *count = count.saturating_add(1);
                         if holds {

@@ -17,7 +17,7 @@ use crate::core::invariant::InvariantId;
 use crate::core::lane::{Disposition, Entry, Form, Pending, Presence, Settled, Stage, Unread};
 use crate::core::position::{Epoch, Lane, Partition};
 use crate::core::record::Record;
-use crate::core::time::{Monotonic, Now};
+use crate::core::time::{Monotonic, Now, Timestamp};
 
 impl Processor {
     pub(super) fn fetched(&mut self, at: (Partition, Epoch, Lane), records: Vec<Record>, now: Now) {
@@ -65,8 +65,9 @@ impl Processor {
             }
             while let Some((Unread { record, release }, epoch)) = self.next_due(partition, lane, now) {
                 let id = DeliveryId { partition, epoch, lane, offset: record.offset };
+                let stamp = record.timestamp;
                 let look = self.look(id, record, now);
-                self.enter(id, look, release, now);
+                self.enter(id, stamp, look, release, now);
             }
             self.ask_for_more(partition, lane, now);
             if lane == Lane::Control {
@@ -118,7 +119,7 @@ impl Processor {
     }
 
     /// Puts a record into the window: settled, with the handler, or behind the record of its key.
-    fn enter(&mut self, id: DeliveryId, look: Look, release: Option<Monotonic>, now: Now) {
+    fn enter(&mut self, id: DeliveryId, stamp: Timestamp, look: Look, release: Option<Monotonic>, now: Now) {
         let Some(task) = self.tasks.get_mut(&id.partition) else { return };
         let (envelope, due) = match look {
             Look::Deliver { envelope, due } => (envelope, due),
@@ -134,7 +135,7 @@ impl Processor {
                 let key = self.policy.order.key_of(&envelope).filter(|_| holds && id.lane != Lane::Control);
                 let key = key.map(|key| task.hash(key));
                 let Some(lane) = task.lane(id.lane) else { return };
-                lane.window.push_back(Entry { offset: id.offset, stage: Stage::Moving });
+                lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Moving });
                 self.put(id, Pending::new(envelope, key), fate, now);
                 return;
             }
@@ -142,7 +143,7 @@ impl Processor {
                 // It waits for nobody's turn: whatever of its key runs is judged anew when it ends.
                 let key = self.policy.order.key_of(&envelope).map(|key| task.hash(key));
                 let Some(lane) = task.lane(id.lane) else { return };
-                lane.window.push_back(Entry { offset: id.offset, stage: Stage::Moving });
+                lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Moving });
                 let pending = Pending { admitted: true, ..Pending::new(envelope, key) };
                 self.put(id, pending, Disposition::Obeyed(reply), now);
                 return;
@@ -162,7 +163,7 @@ impl Processor {
         };
         let pending = Pending { due, release, ..Pending::new(envelope, key) };
         let Some(lane) = task.lane(id.lane) else { return };
-        lane.window.push_back(Entry { offset: id.offset, stage: Stage::Queued(pending) });
+        lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Queued(pending) });
         match key {
             _ if !has_turn => {}
             Some(key) if self.take_turn(key, id, now) == Turn::Passed => self.next_of(key, id, now),

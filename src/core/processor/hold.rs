@@ -76,7 +76,7 @@ impl Processor {
         let Some(lane) = task.lane(Lane::Held) else { return };
         match next {
             Next::Turn(_) => {
-                lane.window.push_back(Entry { offset, stage: Stage::Queued(pending) });
+                lane.window.push_back(Entry { offset, stamp: now.wall, stage: Stage::Queued(pending) });
                 task.keys.insert(key, VecDeque::new());
                 match self.take_turn(key, id, now) {
                     Turn::Taken => self.execute(id, now),
@@ -84,7 +84,7 @@ impl Processor {
                 }
             }
             Next::Follows(_) => {
-                lane.window.push_back(Entry { offset, stage: Stage::Moving });
+                lane.window.push_back(Entry { offset, stamp: now.wall, stage: Stage::Moving });
                 let verdict = Verdict { class: Class::Permanent, reason: Reason::PredecessorDead };
                 let origin = dead.map(|dead| format!("`{}#1`", dead.origin)).unwrap_or_default();
                 let detail =

@@ -78,10 +78,10 @@ impl Processor {
                     trace: Trace::Pause(None),
                 })
             }
-            Command::Status => {
-                let words = self.task_status(partition, now).map(|status| status.to_words());
-                Ok(Done { words: words.unwrap_or_default(), skips: None, trace: Trace::None })
-            }
+            Command::AcknowledgeLoss(seen) => match self.acknowledge(partition, *seen) {
+                Ok(words) => Ok(Done { words, skips: None, trace: Trace::Acknowledged(*seen) }),
+                Err(why) => Err(Refusal::Declined { why }),
+            },
             Command::AcceptRepeats(ranges) => match self.accept_repeats(partition, ranges, now) {
                 Ok(()) => Ok(Done {
                     words: format!("task `{partition}` goes on"),
@@ -146,9 +146,7 @@ pub(super) fn writes_of(
     if let Some(id) = &reply.head.id {
         writes.push(write(Target::Cases, Some(Answer::key(id)), reply.answer.to_bytes()));
     }
-    if reply.trace != Trace::None {
-        writes.push(write(Target::Audit, None, reply.audit(&policy.name)));
-    }
+    writes.push(write(Target::Audit, None, reply.audit(&policy.name)));
     if let Trace::Pause(pause) = &reply.trace {
         writes.push(state_entry(
             partition,

@@ -1,55 +1,17 @@
-//! Tasks that an operator has paused, and what a task tells of itself.
+//! Tasks that an operator has paused.
 //!
 //! A pause holds from when it is read. Should that never be committed, the next owner reads it again before any record.
 
 use super::Processor;
-use crate::core::control::{TaskStatus, Trace, WorkerStatus};
-use crate::core::custody::Standing;
+use crate::core::control::Trace;
 use crate::core::event::{Action, Report};
-use crate::core::lane::{Disposition, Presence, Settled};
+use crate::core::lane::{Disposition, Settled};
 use crate::core::position::{Lane, Partition};
 use crate::core::state::Pause;
 use crate::core::task::Task;
 use crate::core::time::Now;
 
 impl Processor {
-    /// How this worker is.
-    pub fn worker_status(&self, now: Now) -> WorkerStatus {
-        let gate = &self.gate;
-        WorkerStatus {
-            breaker: gate.breaker.state(),
-            since: gate.since,
-            rate: gate.bucket.rate(),
-            tokens: gate.bucket.tokens(now.mono),
-            calls: gate.usage.total,
-            recent: gate.usage.recent(now.mono),
-            paused: self.tasks.values().filter(|task| task.pause.is_some()).count(),
-        }
-    }
-
-    pub(super) fn task_status(&self, partition: Partition, now: Now) -> Option<TaskStatus> {
-        let task = self.tasks.get(&partition)?;
-        let gone =
-            task.lanes().find(|(lane, state)| state.presence == Presence::Absent && self.policy.needs(*lane));
-        let blocked = if let Some(block) = &task.block {
-            Some(format!("{} cannot be written", self.destination(block.target)))
-        } else if let Some((lane, _)) = gone {
-            Some(format!("the topic of `{}` is gone", self.policy.word(lane)))
-        } else if task.stale.is_some() {
-            Some(TaskStatus::STALE.to_owned())
-        } else {
-            task.is_full().then(|| TaskStatus::FULL.to_owned())
-        };
-        Some(TaskStatus {
-            pause: task.pause.clone(),
-            blocked,
-            on_trial: task.tenure.standing == Standing::OnTrial,
-            source: task.lanes.get(Lane::Source.index())?.committed,
-            completed: task.completed,
-            worker: self.worker_status(now),
-        })
-    }
-
     pub(super) fn set_pause(&mut self, partition: Partition, pause: Option<Pause>, now: Now) {
         let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.pause != pause) else { return };
         task.pause.clone_from(&pause);

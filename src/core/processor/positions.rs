@@ -10,6 +10,7 @@
 use std::time::Duration;
 
 use super::commit::{Accepts, accepts};
+use super::loss::lost_after;
 use super::pause::is_paused_after;
 use super::write::entry;
 use super::{Processor, Timer};
@@ -51,6 +52,7 @@ impl Processor {
             founding: task.founding,
             topic: task.topics.get(Lane::Source.index()).copied().flatten(),
             paused: is_paused_after(task, counts),
+            lost: lost_after(task, counts),
             custody: self.custody_after(task, counts),
             going: match (&task.stale, accepts) {
                 (Some(Stale::Asked(_) | Stale::Accepted), Accepts::Nothing) => Going::Stale,

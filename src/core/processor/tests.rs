@@ -32,6 +32,7 @@ mod guarding;
 mod invariant;
 mod lead;
 mod lethal;
+mod loss;
 mod obey;
 mod park;
 mod pause;
@@ -43,6 +44,7 @@ mod roll_call;
 mod rules;
 mod skip;
 mod stale;
+mod status;
 mod suspect;
 mod verify;
 

@@ -9,6 +9,7 @@ use crate::core::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::core::policy::{Guard, OrderPolicy};
 use crate::core::position::{Going, Offset};
 use crate::core::record::Header;
+use crate::core::time::Timestamp;
 
 /// What is known of the keys of a task.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -39,6 +40,8 @@ pub struct HeldEntry {
     pub weight: usize,
     /// The [`fingerprint`] of its value.
     pub tag: u64,
+    /// Its timestamp in the source.
+    pub stamp: Timestamp,
     /// When its gap is over at the earliest, by the clock of its task.
     pub due: Duration,
     /// Whether the order can release it: another one may have held it.
@@ -99,6 +102,7 @@ impl Keys {
                         tag: fingerprint(held.value),
                         fits: held.fits(&self.order, (of, place), &envelope),
                         due: held.due,
+                        stamp: envelope.origin_timestamp,
                     };
                     self.held.insert((of.to_vec(), place), entry);
                 }

@@ -36,11 +36,11 @@ impl Pause {
         Self::from_json(&json.unwrap_or_default())
     }
 
-    pub(crate) fn to_json(&self) -> Value {
+    fn to_json(&self) -> Value {
         json!({ "by": self.by, "at": self.at.map(Timestamp::as_millis), "ticket": self.ticket })
     }
 
-    pub(crate) fn from_json(json: &Value) -> Self {
+    fn from_json(json: &Value) -> Self {
         let text = |name| Some(json.get(name)?.as_str()?.to_owned());
         let at = json.get("at").and_then(Value::as_i64).map(Timestamp::from_millis);
         Self { by: text("by"), at, ticket: text("ticket") }

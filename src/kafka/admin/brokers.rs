@@ -262,7 +262,7 @@ fn options(trial: Trial) -> AdminOptions {
 
 /// Waits for an answer on this thread; the client's own thread wakes it. Needs no runtime, so it can be called from within
 /// one and without one.
-fn block_on<F: Future>(future: F) -> F::Output {
+pub(in crate::kafka) fn block_on<F: Future>(future: F) -> F::Output {
     struct Unpark(Thread);
     impl Wake for Unpark {
         fn wake(self: Arc<Self>) {

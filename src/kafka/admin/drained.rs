@@ -27,6 +27,11 @@ impl Drained {
         found
     }
 
+    /// The same for one pipeline.
+    pub(in crate::kafka) fn tiers_among(pipeline: &Pipeline, topics: &BTreeSet<String>) -> Vec<Tier> {
+        Self::default().of_pipeline(pipeline, topics)
+    }
+
     /// Those of a pipeline, by their delay.
     pub(crate) fn of(&self, pipeline: &str) -> &[Tier] {
         self.tiers.get(pipeline).map_or(&[], Vec::as_slice)

@@ -35,9 +35,9 @@ fn what_plan_lists_apply_does_and_then_nothing_is_left() {
 
     let second = plan(&topology).unwrap();
     assert_eq!(second.verdict(), Verdict::Nothing, "{:?}", steps(&second));
-    let (audit, own) = second.steps()[2..].split_last().unwrap();
+    let (own, shared) = second.steps()[2..].split_last_chunk::<2>().unwrap();
     assert!(own.iter().all(|step| step.change == Change::Keep { partitions: 4 }));
-    assert_eq!(audit.change, Change::Keep { partitions: 1 });
+    assert!(shared.iter().all(|step| step.change == Change::Keep { partitions: 1 }));
     assert_eq!(second.warnings().len(), second.steps().len(), "one node has one replica of everything");
 }
 

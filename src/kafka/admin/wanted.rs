@@ -18,7 +18,7 @@ pub(super) struct Wanted {
     pub(super) topic: TopicName,
     /// The pipeline.
     pub(super) pipeline: String,
-    /// What it is to the pipeline: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`, `cases`, `audit`.
+    /// What it is to the pipeline: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`, `cases`, `audit`, `bulletins`.
     pub(super) role: String,
     /// Who makes it, and how.
     pub(super) kind: Kind,
@@ -51,6 +51,8 @@ pub(super) enum Shape {
     Small(TopicName),
     /// One; at most [`SMALL_RECORD`].
     Single,
+    /// As [`Self::Single`], stamped by the broker's clock, in segments that can soon be deleted.
+    Fleeting,
 }
 
 impl Shape {
@@ -58,7 +60,7 @@ impl Shape {
     pub(super) fn source(&self) -> Option<&TopicName> {
         match self {
             Self::AsSource(source) | Self::Small(source) => Some(source),
-            Self::Single => None,
+            Self::Single | Self::Fleeting => None,
         }
     }
 }
@@ -66,13 +68,17 @@ impl Shape {
 /// All topics of a topology, by pipeline, with the tiers that are only drained; a topic may come more than once.
 pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<Wanted> {
     let settings = topology.pipelines.first().map(|pipeline| pipeline.topics);
-    let audit = settings.map(|settings| Wanted {
-        topic: topology.audit.name.clone(),
-        pipeline: String::new(),
-        role: "audit".to_owned(),
-        kind: Kind::Own { shape: Shape::Single, cleanup: topology.audit.cleanup, settings },
+    let shared =
+        [(&topology.audit, "audit", Shape::Single), (&topology.bulletins, "bulletins", Shape::Fleeting)];
+    let shared = shared.into_iter().filter_map(|(topic, role, shape)| {
+        Some(Wanted {
+            topic: topic.name.clone(),
+            pipeline: String::new(),
+            role: role.to_owned(),
+            kind: Kind::Own { shape, cleanup: topic.cleanup, settings: settings? },
+        })
     });
-    topology.pipelines.iter().flat_map(|pipeline| of_pipeline(pipeline, drained)).chain(audit).collect()
+    topology.pipelines.iter().flat_map(|pipeline| of_pipeline(pipeline, drained)).chain(shared).collect()
 }
 
 /// The topics that a pipeline writes.

@@ -154,6 +154,8 @@ impl Asker {
             });
             losses.extend(lost);
         }
+        let counts = losses.iter().map(|loss| loss.to.since(loss.from)).chain(remade.iter().map(|_| 0));
+        task.deleted = counts.reduce(u64::saturating_add);
         self.watched.borrow_mut().begin(topics);
         Ok(Tried::Answered(Found::Task { partition, epoch, found: Box::new(task), losses, remade }))
     }

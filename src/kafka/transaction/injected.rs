@@ -183,6 +183,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         topic: None,
         going: Going::On,
         paused: false,
+        lost: None,
         custody: Default::default(),
     };
     let offsets = vec![(Lane::Source, offset), (Lane::Tier(TierIndex(0)), offset)];

@@ -190,6 +190,7 @@ fn mark(number: u64) -> CommitMark {
         topic: None,
         going: Going::On,
         paused: false,
+        lost: None,
         custody: Default::default(),
     }
 }

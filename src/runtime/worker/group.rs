@@ -152,6 +152,7 @@ impl Worker {
         self.deliveries.give_up(partition);
         self.reading.give_up(partition)?;
         self.account.closed(partition);
+        self.herald.left(partition);
         Ok(())
     }
 }

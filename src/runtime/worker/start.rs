@@ -21,6 +21,7 @@ use crate::runtime::account::Account;
 use crate::runtime::allotment::Allotment;
 use crate::runtime::clock::Clock;
 use crate::runtime::deliveries::Deliveries;
+use crate::runtime::herald::Herald;
 use crate::runtime::inbox::{Channel, Note, Wakes};
 use crate::runtime::panic::AbortOnPanic;
 use crate::runtime::patience::Starting;
@@ -42,6 +43,8 @@ pub(crate) struct Parts {
     pub(crate) clock: Clock,
     /// Where it tells of its life.
     pub(crate) account: Account,
+    /// Where it tells other processes.
+    pub(crate) herald: Herald,
     /// Where it says how many partitions its source has.
     pub(crate) allotment: Allotment,
     /// Both ends of its channel.
@@ -60,6 +63,7 @@ impl Worker {
             runtime,
             clock,
             mut account,
+            herald,
             allotment,
             channel: Channel { notes, inbox },
             ending,
@@ -124,6 +128,7 @@ impl Worker {
             wakes,
             settings,
             account,
+            herald,
             allotment,
             under_way: None,
             watch: Watch::default(),

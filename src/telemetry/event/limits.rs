@@ -5,8 +5,8 @@ use std::collections::BTreeSet;
 use tracing::{error, info, warn};
 
 use crate::core::breaker::BreakerState;
-use crate::core::control::WorkerStatus;
 use crate::core::limits::Share;
+use crate::core::status::WorkerStatus;
 use crate::telemetry::Telemetry;
 use crate::telemetry::event::Happening;
 use crate::topology::diagnostic::{Diagnostic, Diagnostics};

@@ -4,7 +4,7 @@ use tracing::{debug, error, info, warn};
 
 use crate::core::breaker::{BreakerState, Trip};
 use crate::core::class::Reason;
-use crate::core::control::{Reply, RequestId, Trace};
+use crate::core::control::{Reply, RequestId};
 use crate::core::custody::Charge;
 use crate::core::event::{Fate, FateKind, Part, Report, Target};
 use crate::core::outcome::Verdict;
@@ -207,10 +207,7 @@ fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<Charge
 }
 
 fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
-    let Reply { head, place, answer, trace } = reply;
-    if *trace == Trace::None {
-        return;
-    }
+    let Reply { head, place, answer, .. } = reply;
     info!(
         pipeline = t.pipeline,
         worker = t.worker,

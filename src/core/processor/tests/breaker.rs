@@ -117,7 +117,7 @@ fn a_flood_stops_behind_its_count_and_spares_what_was_under_way() {
     let mut deployment = flooding();
     deployment.send(100);
     deployment.run(10_000);
-    assert_eq!(deployment.status().worker.breaker, Open(Trip::Flood));
+    assert_eq!(deployment.breaker(), Open(Trip::Flood));
     deployment.answers(done());
     deployment.ask(Command::Resume);
     assert!(

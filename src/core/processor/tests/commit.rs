@@ -273,6 +273,7 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
             topic: None,
             going: Going::On,
             paused: false,
+            lost: None,
             custody: Default::default(),
         })
     };

@@ -2,10 +2,11 @@
 
 use super::*;
 use crate::core::breaker::BreakerState;
-use crate::core::control::{Answer, Command, Request, TaskStatus};
+use crate::core::control::{Command, Request};
 use crate::core::floor::Floor;
 use crate::core::limits::Spread;
 use crate::core::outcome::Finding;
+use crate::core::status::TaskStatus;
 
 /// One call of the handler.
 #[derive(Clone, Debug)]
@@ -119,12 +120,8 @@ impl Deployment {
             .for_each(|partition| self.append(Partition(partition), Lane::Control, record.clone()));
     }
 
-    pub(super) fn status(&mut self) -> TaskStatus {
-        self.ask(Command::Status);
-        self.run(60);
-        let write = self.to(Target::Cases).pop().unwrap();
-        let (_, answer) = Answer::read(write.key.as_ref().unwrap(), write.value.as_deref()).unwrap();
-        TaskStatus::from_words(&answer.unwrap().words).unwrap()
+    pub(super) fn status(&self) -> TaskStatus {
+        self.worker.core.task_statuses(self.worker.now()).next().unwrap().1
     }
 
     pub(super) fn breaker(&self) -> BreakerState {

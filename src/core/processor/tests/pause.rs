@@ -1,4 +1,4 @@
-//! Pause, resume and status.
+//! Pause and resume.
 
 use super::deployment::*;
 use super::*;
@@ -19,7 +19,7 @@ fn a_pause_outlives_restarts_and_a_resume_does() {
     deployment.restart_in_order();
     deployment.run(1_000);
     assert_eq!((deployment.calls.len(), deployment.to(Target::Output).len()), (100, 100));
-    assert_eq!(deployment.to(Target::Audit).len(), 4, "a status is not audited");
+    assert_eq!(deployment.to(Target::Audit).len(), 4);
 }
 
 #[test]

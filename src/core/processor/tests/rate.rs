@@ -42,7 +42,7 @@ fn a_new_rate_holds_at_once() {
     let mut deployment = loaded(per_second(1), 1);
     deployment.worker.tell(Event::Limits(Box::new(per_second(100))));
     assert_eq!(deployment.run(10_001).len(), 1_000);
-    let told = deployment.status().worker;
+    let told = deployment.worker.core.worker_status(deployment.worker.now());
     assert_eq!((told.rate, told.recent.new.round(), told.calls.retry), (Some(100.0), 100.0, 0));
     deployment.worker.tell(Event::Limits(Box::default()));
     deployment.run(1_000);

@@ -15,8 +15,9 @@ pub(super) fn own(
     settings: TopicSettings,
     here: &Found,
 ) -> Change {
+    let fleeting = *shape == Shape::Fleeting;
     let needed = match source {
-        None => Needed { partitions: 1, bytes: i128::from(SMALL_RECORD), cleanup },
+        None => Needed { partitions: 1, bytes: i128::from(SMALL_RECORD), cleanup, fleeting },
         Some((_, Found::Present { partitions, config, .. })) => {
             let bytes = match shape {
                 Shape::AsSource(_) => {
@@ -24,9 +25,9 @@ pub(super) fn own(
                         .unwrap_or(i128::try_from(BROKERS_OWN_MAX_MESSAGE_BYTES).unwrap_or(i128::MAX))
                         + i128::from(ROOM_FOR_HEADERS)
                 }
-                Shape::Small(_) | Shape::Single => i128::from(SMALL_RECORD),
+                Shape::Small(_) | Shape::Single | Shape::Fleeting => i128::from(SMALL_RECORD),
             };
-            Needed { partitions: *partitions, bytes, cleanup }
+            Needed { partitions: *partitions, bytes, cleanup, fleeting }
         }
         Some((source, Found::Missing | Found::Hidden { .. })) => {
             return Change::Refuse(vec![Problem {
@@ -78,15 +79,25 @@ struct Needed {
     partitions: usize,
     bytes: i128,
     cleanup: Cleanup,
+    fleeting: bool,
 }
 
 impl Needed {
+    /// Its `message.timestamp.type`, and why.
+    const fn stamps(&self) -> (&'static str, &'static str) {
+        if self.fleeting {
+            ("LogAppendTime", "workers compare their clocks with the broker's by it")
+        } else {
+            ("CreateTime", "the wait in a tier counts from the writer's time")
+        }
+    }
+
     fn new_topic(&self, settings: TopicSettings) -> New {
         let mut config = BTreeMap::from([
             ("max.message.bytes", self.bytes.to_string()),
-            // The wait in a tier counts from the writer's time, not from the broker's.
-            ("message.timestamp.type", "CreateTime".to_owned()),
+            ("message.timestamp.type", self.stamps().0.to_owned()),
         ]);
+        config.extend(self.fleeting.then(|| ("segment.ms", HOUR_MS.to_string())));
         match self.cleanup {
             Cleanup::Delete(retention) => {
                 config.insert("cleanup.policy", "delete".to_owned());
@@ -166,12 +177,9 @@ impl Needed {
             let needed = format!("at least `{}`", self.bytes);
             must("max.message.bytes", &needed, "the source's largest record and its headers must fit");
         }
-        if !is("message.timestamp.type", "CreateTime") {
-            must(
-                "message.timestamp.type",
-                "`CreateTime`",
-                "the wait in a tier counts from the writer's time",
-            );
+        let (stamps, why) = self.stamps();
+        if !is("message.timestamp.type", stamps) {
+            must("message.timestamp.type", &format!("`{stamps}`"), why);
         }
         problems
     }

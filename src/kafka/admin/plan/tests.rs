@@ -88,7 +88,7 @@ fn a_missing_source_or_output_is_refused_and_nothing_is_made_for_a_missing_sourc
     assert!(matches!(change_of("p.out", &found), Change::Refuse(_)));
 
     let nothing = BTreeMap::new();
-    let refused = |step: &Step| matches!(step.change, Change::Refuse(_)) || step.role == "audit";
+    let refused = |step: &Step| matches!(step.change, Change::Refuse(_)) || step.pipeline.is_empty();
     assert!(plan(&nothing).steps.iter().all(refused));
     assert_eq!(plan(&nothing).verdict(), Verdict::Refused);
 }

@@ -70,6 +70,7 @@ fn write_event(f: &mut Formatter<'_>, event: &Event) -> fmt::Result {
         | Event::Present { .. }
         | Event::Verified { .. }
         | Event::Limits(_)
+        | Event::Deleted { .. }
         | Event::Spread(_)
         | Event::Floor(_)
         | Event::Tick

@@ -207,6 +207,7 @@ impl Machine {
             | Event::Present { .. }
             | Event::Verified { .. }
             | Event::Limits(_)
+            | Event::Deleted { .. }
             | Event::Spread(_)
             | Event::Floor(_)
             | Event::Tick

@@ -3,7 +3,10 @@
 use std::collections::BTreeMap;
 
 /// Rising numbers as `task 3`, or `tasks 0-5, 8`.
-pub(super) fn named(tasks: &[i32]) -> String {
+pub(crate) fn named(tasks: &[i32]) -> String {
+    if tasks.is_empty() {
+        return "no task".to_owned();
+    }
     let run = |run: &[i32]| match run {
         [first, .., last] => format!("{first}-{last}"),
         one => one.iter().map(i32::to_string).collect(),
@@ -13,7 +16,7 @@ pub(super) fn named(tasks: &[i32]) -> String {
 }
 
 /// Brings tasks together of which the same is said.
-pub(super) fn grouped<T: Ord>(said: impl IntoIterator<Item = (i32, T)>) -> BTreeMap<T, Vec<i32>> {
+pub(crate) fn grouped<T: Ord>(said: impl IntoIterator<Item = (i32, T)>) -> BTreeMap<T, Vec<i32>> {
     let mut groups: BTreeMap<T, Vec<i32>> = BTreeMap::new();
     said.into_iter().for_each(|(task, what)| groups.entry(what).or_default().push(task));
     groups

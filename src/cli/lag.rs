@@ -1,0 +1,100 @@
+//! `redrive lag`: what is due, waits, is stuck or at risk; and `redrive lag ack`.
+
+use std::io::Write;
+use std::process::ExitCode;
+use std::slice;
+
+use anyhow::{Result, bail};
+use serde_json::json;
+
+use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
+use crate::cli::pause::RequestArgs;
+use crate::cli::pipeline_of;
+use crate::cli::survey::{self, SurveyArgs};
+use crate::core::control::Command;
+use crate::core::position::Partition;
+use crate::core::time::Timestamp;
+use crate::lag::report::Loss;
+use crate::topology::model::Topology;
+
+pub(super) mod table;
+
+use table::Rows;
+
+/// Show what is due, what waits, what is stuck or at risk, with or without workers. Exit code 1 where a person is needed
+#[derive(Debug, clap::Args)]
+pub(crate) struct LagArgs {
+    #[command(subcommand)]
+    command: Option<LagCommand>,
+    #[command(flatten)]
+    survey: SurveyArgs,
+    /// Also a row for every partition that has anything left
+    #[arg(long)]
+    partitions: bool,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum LagCommand {
+    /// Acknowledge lost records, which ends the state LOST. Only says what it would ask until --yes is given
+    Ack(RequestArgs),
+}
+
+pub(crate) fn run(
+    args: &LagArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let rows = if args.partitions { Rows::Partitions } else { Rows::Lanes };
+    match &args.command {
+        None => survey::show(&args.survey, topology, file, out, |lag| table::lines(lag, rows)),
+        Some(LagCommand::Ack(args)) => acknowledge(args, topology, file, out),
+    }
+}
+
+/// Covers the losses that are there now, and none that comes later.
+fn acknowledge(
+    args: &RequestArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
+    let (name, asking) = (&pipeline.name, args.asker.asking()?);
+    let lag = survey::reports(topology, slice::from_ref(pipeline))?
+        .flat_map(|lag| lag.pipelines)
+        .next()
+        .unwrap_or_default();
+    if lag.losses.is_empty() && lag.total.is_none_or(|total| total.lost > 0) {
+        bail!("nothing of `{name}` is acknowledged: {}\nhint: {}{file}", lag.reason, lag.next);
+    }
+    let command =
+        |loss: &Loss| (Partition(loss.partition), Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)));
+    if args.asker.yes() && !lag.losses.is_empty() {
+        return asking.ask((topology, pipeline), file, lag.losses.iter().map(command), args.output, out);
+    }
+    match args.output {
+        Output::Json => {
+            let asked = |loss: &Loss| json!({ "partition": loss.partition, "command": command(loss).1.word(), "records": loss.records });
+            let asked: Vec<_> = lag.losses.iter().map(asked).collect();
+            writeln!(out, "{:#}", json!({ "pipeline": name, "by": asking.by(), "would_ask": asked }))?;
+        }
+        Output::Text if lag.losses.is_empty() => {
+            writeln!(out, "`{name}` has no loss to acknowledge\nnext: redrive lag {name}{file}")?
+        }
+        Output::Text => {
+            for loss in &lag.losses {
+                writeln!(
+                    out,
+                    "task {} has lost {} offsets, and would be asked: {}",
+                    loss.partition,
+                    loss.records,
+                    command(loss).1
+                )?;
+            }
+            writeln!(out, "next: redrive lag ack {name}{}{file} --yes", asking.flags())?;
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}

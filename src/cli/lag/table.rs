@@ -1,0 +1,81 @@
+//! The lanes of a pipeline as a table for people.
+
+use crate::cli::survey::labelled;
+use crate::core::forecast::approximate;
+use crate::lag::report::{Forecast, Numbers, PipelineLag};
+use crate::lag::state::span;
+
+const HEAD: [&str; 9] =
+    ["lane", "due", "due lag", "waiting", "next due", "uncommitted", "lost", "expires in", ""];
+
+/// What gets a row.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(in crate::cli) enum Rows {
+    Lanes,
+    /// Also each partition that has anything left.
+    Partitions,
+}
+
+/// The table, what is held, and the forecast; nothing where the brokers could not be asked.
+pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
+    let mut rows = Vec::from_iter(lag.total.map(|_| HEAD.map(str::to_owned)));
+    for lane in &lag.lanes {
+        let is_new = lane.partitions.iter().all(|it| it.committed.is_none());
+        rows.push(row(lane.lane.clone(), &lane.numbers, is_new.then(|| "no offset committed".to_owned())));
+        for it in lane.partitions.iter().filter(|it| shown == Rows::Partitions && it.numbers.classic > 0) {
+            let place = it.committed.map(|committed| format!("at offset {committed}"));
+            rows.push(row(format!("  {}", it.partition), &it.numbers, place));
+        }
+    }
+    let mut widths = HEAD.map(|_| 0);
+    for row in &rows {
+        widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.len().max(*width));
+    }
+    let [first, widths @ .., _] = widths;
+    let aligned = |[name, cells @ .., note]: [String; HEAD.len()]| {
+        let cells: Vec<_> = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}")).collect();
+        format!("{name:<first$}  {}  {note}", cells.join("  ")).trim_end().to_owned()
+    };
+    let mut lines: Vec<String> = rows.into_iter().map(aligned).collect();
+    if lag.held_records() > 0 {
+        let oldest = lag.held.iter().filter_map(|held| held.oldest_seconds).reduce(f64::max);
+        let oldest = oldest.map(|age| format!(", the oldest is {} old", span(age))).unwrap_or_default();
+        lines.push(labelled("held", &format!("{} behind their keys{oldest}", lag.held_records())));
+    }
+    lines.extend(lag.forecast.map(|forecast| labelled("forecast", &pace(forecast))));
+    lines
+}
+
+fn row(name: String, it: &Numbers, note: Option<String>) -> [String; HEAD.len()] {
+    // What lasts for less is the ordinary course of things.
+    let lasts = |what: &str, seconds: f64| (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)));
+    let notes =
+        [note, lasts("no commit", it.stalled_seconds), lasts("a transaction open", it.pinned_seconds)];
+    [
+        name,
+        it.due.to_string(),
+        it.due_lag_seconds.map_or_else(|| "?".to_owned(), time),
+        it.waiting.to_string(),
+        it.next_due_seconds.map_or_else(|| "-".to_owned(), time),
+        it.uncommitted.to_string(),
+        it.lost.to_string(),
+        it.expires_in_seconds.map_or_else(|| "-".to_owned(), time),
+        notes.into_iter().flatten().collect::<Vec<_>>().join(", "),
+    ]
+}
+
+fn time(seconds: f64) -> String {
+    if seconds > 0.0 && seconds < 10.0 { format!("{seconds:.1}s") } else { span(seconds) }
+}
+
+fn pace(forecast: Forecast) -> String {
+    let outlook = match forecast.drain_seconds {
+        _ if forecast.keeps_up => "it keeps up".to_owned(),
+        Some(seconds) => format!("drained in about {}", span(approximate(seconds))),
+        None => "the slowest partition does not drain at this pace".to_owned(),
+    };
+    format!(
+        "{:.1}/s arrive, {:.1}/s are completed: {outlook}",
+        forecast.arrivals_per_second, forecast.completions_per_second
+    )
+}

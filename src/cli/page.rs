@@ -1,0 +1,34 @@
+//! `redrive page`: the page and the metrics of lag, without workers.
+
+use std::net::SocketAddr;
+use std::process::ExitCode;
+
+use anyhow::{Context, Result};
+use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::iterator::Signals;
+
+use crate::admin::health::Health;
+use crate::runtime::clock::Clock;
+use crate::runtime::front::Front;
+use crate::telemetry::metrics::Metrics;
+use crate::topology::model::Topology;
+
+/// Serve the page, /lag and /metrics without running a worker. Writes nothing to Kafka
+#[derive(Debug, clap::Args)]
+pub(crate) struct PageArgs {
+    /// Where to listen, like 127.0.0.1:9410; else `http.listen` of the topology
+    #[arg(long, value_name = "ADDRESS")]
+    listen: Option<SocketAddr>,
+}
+
+/// Serves until SIGTERM or SIGINT.
+pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
+    let mut signals = Signals::new([SIGTERM, SIGINT]).context("signals cannot be received")?;
+    let (mut topology, clock) = (topology.clone(), Clock::start());
+    topology.http.listen = args.listen.unwrap_or(topology.http.listen);
+    let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::new(&topology.app), None, clock)
+        .context("the page is not served\nhint: beside a worker it needs an address of its own: --listen 127.0.0.1:9410")?;
+    eprintln!("the page of `{}` is at http://{}/", topology.app, front.address());
+    signals.forever().next();
+    Ok(ExitCode::SUCCESS)
+}

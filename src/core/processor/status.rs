@@ -1,0 +1,64 @@
+//! What a worker tells of itself and of its tasks.
+
+use super::Processor;
+use crate::core::custody::Standing;
+use crate::core::lane::LaneState;
+use crate::core::position::{Lane, Partition};
+use crate::core::status::{Head, KeyStatus, TaskStatus, WorkerStatus};
+use crate::core::task::{Phase, Task};
+use crate::core::time::Now;
+
+impl Processor {
+    /// How this worker is.
+    pub fn worker_status(&self, now: Now) -> WorkerStatus {
+        let gate = &self.gate;
+        WorkerStatus {
+            breaker: gate.breaker.state(),
+            since: gate.since,
+            rate: gate.bucket.rate(),
+            tokens: gate.bucket.tokens(now.mono),
+            calls: gate.usage.total,
+            recent: gate.usage.recent(now.mono),
+            paused: self.tasks.values().filter(|task| task.pause.is_some()).count(),
+        }
+    }
+
+    /// How each of its tasks is. Costs nothing per record.
+    pub fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {
+        self.tasks.iter().map(move |(partition, task)| (*partition, self.task_status(task, now)))
+    }
+
+    fn task_status(&self, task: &Task, now: Now) -> TaskStatus {
+        let topics = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
+        TaskStatus {
+            restoring: matches!(task.phase, Phase::Restoring | Phase::Starting),
+            pause: task.pause.clone(),
+            on_trial: task.tenure.standing == Standing::OnTrial,
+            source: task.lanes.get(Lane::Source.index()).map(|source| (source.committed, source.done)),
+            completed: task.completed,
+            dead_letters: task.dead_letters,
+            heads: topics.filter_map(|(lane, state)| Some((lane, self.head(lane, state, now)?))).collect(),
+            keys: task.guarded.as_deref().map(|guarded| KeyStatus {
+                versions: guarded.applied.len(),
+                held: guarded.held.count(),
+                oldest_held: guarded.held.ages.oldest(),
+            }),
+        }
+    }
+
+    fn head(&self, lane: Lane, state: &LaneState, now: Now) -> Option<Head> {
+        let delay = self.policy.lane_delay(lane).unwrap_or_default();
+        let (offset, stamp, at_gate, release) = match state.window.front() {
+            Some(entry) => {
+                (entry.offset, entry.stamp, state.at_gate > 0 && entry.stage.waiting().is_some(), None)
+            }
+            None => {
+                let record = &state.unread.front()?.record;
+                (record.offset, record.timestamp, false, state.held_until(now.mono))
+            }
+        };
+        let due =
+            release.map_or(stamp.plus(delay).min(now.wall), |release| now.wall.plus(release.since(now.mono)));
+        Some(Head { offset, stamp, due, at_gate })
+    }
+}

@@ -1,0 +1,167 @@
+//! The topic by which workers tell whoever looks how they are. No transaction writes it, and no record waits for it.
+
+use std::collections::VecDeque;
+use std::fmt;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use rdkafka::config::RDKafkaLogLevel;
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::producer::{BaseProducer, BaseRecord, DeliveryResult, Producer, ProducerContext};
+use rdkafka::{ClientContext, Message, Offset, TopicPartitionList};
+
+use crate::core::position::TopicName;
+use crate::core::time::Timestamp;
+use crate::kafka::admin::Refusals;
+use crate::kafka::gauge::{WITHIN, polls};
+use crate::kafka::settings::{self, SettingsError};
+use crate::topology::model::Topology;
+
+/// The skew is that of the quickest of so many bulletins: the way to the broker looks like a clock that is behind.
+const SKEWS: usize = 10;
+
+/// The last bulletin of a process is waited for so long. Without it others see its end ten seconds later.
+const FAREWELL: Duration = Duration::from_millis(500);
+
+/// Writes the bulletins of a process.
+pub(crate) struct Publisher {
+    topic: TopicName,
+    producer: BaseProducer<Receipts>,
+}
+
+impl Publisher {
+    pub(crate) fn open(topology: &Topology) -> Result<Self, SettingsError> {
+        let config = settings::bulletin_producer(&topology.kafka, &topology.app);
+        let producer = settings::create(&config, Receipts::default(), &topology.kafka)?;
+        Ok(Self { topic: topology.bulletins.name.clone(), producer })
+    }
+
+    /// Queues one, or the end of a worker, and never waits. Tells what became of the last ones: how many milliseconds our
+    /// clock is ahead of the broker's, or why they were not written.
+    pub(crate) fn publish(
+        &self,
+        key: &str,
+        value: Option<&[u8]>,
+        now: Timestamp,
+    ) -> Result<Option<i64>, String> {
+        polls().for_each(|()| self.producer.poll(Duration::ZERO));
+        let record = BaseRecord::<str, [u8], _>::with_opaque_to(self.topic.as_str(), Box::new(now))
+            .partition(0)
+            .key(key);
+        let refused = self.producer.send(BaseRecord { payload: value, ..record }).err();
+        let told = self.producer.context().told();
+        match refused.as_ref().map(|(error, _)| error).or(told.failure.as_ref()) {
+            Some(error) => Err(format!("topic `{}`: {error}", self.topic)),
+            None => Ok(told.skews.iter().max().copied()),
+        }
+    }
+}
+
+impl fmt::Debug for Publisher {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Publisher").field("topic", &self.topic).finish_non_exhaustive()
+    }
+}
+
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        let _ = self.producer.flush(FAREWELL);
+    }
+}
+
+#[derive(Default)]
+struct Receipts(Mutex<Told>);
+
+#[derive(Default)]
+struct Told {
+    skews: VecDeque<i64>,
+    failure: Option<KafkaError>,
+}
+
+impl Receipts {
+    fn told(&self) -> MutexGuard<'_, Told> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// The workers' own clients tell of the brokers.
+impl ClientContext for Receipts {
+    fn log(&self, _: RDKafkaLogLevel, _: &str, _: &str) {}
+
+    fn error(&self, _: KafkaError, _: &str) {}
+}
+
+impl ProducerContext for Receipts {
+    /// When it was sent.
+    type DeliveryOpaque = Box<Timestamp>;
+
+    fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Timestamp>) {
+        let mut told = self.told();
+        told.failure = result.as_ref().err().map(|(error, _)| error.clone());
+        if let Ok(rdkafka::Timestamp::LogAppendTime(appended)) = result.as_ref().map(Message::timestamp) {
+            told.skews.push_front(sent.as_millis().saturating_sub(appended));
+            told.skews.truncate(SKEWS);
+        }
+    }
+}
+
+/// Reads the bulletins that are written from now on, so that no clock decides which are fresh.
+pub(crate) struct Subscriber {
+    topic: TopicName,
+    consumer: BaseConsumer<Refusals>,
+    begun: bool,
+    trouble: Option<KafkaError>,
+}
+
+impl Subscriber {
+    pub(crate) fn open(topology: &Topology) -> Result<Self, SettingsError> {
+        let group = topology.pipelines.first().map_or(&topology.app, |pipeline| &pipeline.group);
+        let config = settings::bulletin_consumer(&topology.kafka, group);
+        let consumer = settings::create(&config, Refusals::default(), &topology.kafka)?;
+        Ok(Self { topic: topology.bulletins.name.clone(), consumer, begun: false, trouble: None })
+    }
+
+    /// Begins to read, unless it has. Blocks for some seconds where it cannot.
+    pub(crate) fn begin(&mut self) {
+        if !self.begun {
+            self.trouble = self.assign().err();
+            self.begun = self.trouble.is_none();
+        }
+    }
+
+    fn assign(&self) -> KafkaResult<()> {
+        let topic = self.topic.as_str();
+        let (_, end) = self.consumer.fetch_watermarks(topic, 0, WITHIN)?;
+        let mut list = TopicPartitionList::new();
+        list.add_partition_offset(topic, 0, Offset::Offset(end))?;
+        self.consumer.assign(&list)?;
+        // By itself the client may look for the leader only a second later.
+        self.consumer.fetch_metadata(Some(topic), WITHIN).map(drop)
+    }
+
+    /// Hands over key and value of what has come, without waiting.
+    pub(crate) fn read(&mut self, mut each: impl FnMut(&[u8], Option<&[u8]>)) {
+        use RDKafkaErrorCode::{TopicAuthorizationFailed, UnknownPartition, UnknownTopicOrPartition};
+        for polled in polls().flat_map(|()| std::iter::from_fn(|| self.consumer.poll(Duration::ZERO))) {
+            match polled {
+                Ok(record) => {
+                    self.trouble = None;
+                    each(record.key().unwrap_or_default(), record.payload());
+                }
+                Err(
+                    error @ KafkaError::MessageConsumption(
+                        TopicAuthorizationFailed | UnknownPartition | UnknownTopicOrPartition,
+                    ),
+                ) => self.trouble = Some(error),
+                // The client tries again by itself.
+                Err(_) => {}
+            }
+        }
+    }
+
+    /// Why silence says nothing of the workers.
+    pub(crate) fn trouble(&self) -> Option<String> {
+        self.trouble.as_ref().map(|error| format!("topic `{}` cannot be read: {error}", self.topic))
+    }
+}

@@ -1,0 +1,258 @@
+//! What the brokers know of the lanes of a pipeline: offsets, retention, the time of a record.
+//!
+//! Joins no group and writes nothing. What the offsets mean is not decided here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use std::{panic, thread};
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaResult;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::core::position::{CommitMark, Lane, Offset, Partition};
+use crate::core::time::Timestamp;
+use crate::kafka::admin::drained::Drained;
+use crate::kafka::admin::{AdminError, Refusals, unreachable};
+use crate::kafka::onlooker::PAUSE;
+use crate::kafka::raw::{self, Topic};
+use crate::kafka::reader::LaneId;
+use crate::kafka::settings::{self, SettingsError};
+use crate::kafka::stopwatch::Stopwatch;
+use crate::topology::model::{Kafka, Pipeline};
+
+mod peek;
+mod retention;
+
+pub(crate) use peek::{Isolation, Peek, Peeked};
+pub(crate) use retention::Retention;
+
+/// One question to the brokers. The first one also connects.
+pub(super) const WITHIN: Duration = Duration::from_secs(5);
+
+/// A retention that was raised in an incident shows within this.
+const RETENTION_EVERY: Duration = Duration::from_secs(60);
+
+type Client = BaseConsumer<Refusals>;
+
+/// The log of one partition of a lane, and where the group stands in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Offsets {
+    /// S.
+    pub(crate) start: Offset,
+    /// C, read before the others.
+    pub(crate) committed: Option<Offset>,
+    /// D, where a tier has anything that is not due.
+    pub(crate) first_waiting: Option<Offset>,
+    /// L.
+    pub(crate) stable: Offset,
+    /// H.
+    pub(crate) high: Offset,
+}
+
+/// One look at all lanes.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Reading {
+    /// The partitions of each lane whose topic is there.
+    pub(crate) partitions: BTreeMap<Lane, usize>,
+    /// Of those that have a leader.
+    pub(crate) offsets: BTreeMap<LaneId, Offsets>,
+    pub(crate) marks: BTreeMap<Partition, CommitMark>,
+    pub(crate) retention: BTreeMap<Lane, Retention>,
+}
+
+impl Reading {
+    /// One for each partition of the source.
+    pub(crate) fn tasks(&self) -> impl Iterator<Item = Partition> + use<> {
+        (0..).take(self.partitions.get(&Lane::Source).copied().unwrap_or(0)).map(Partition)
+    }
+}
+
+/// The clients that look at one pipeline.
+pub(crate) struct Gauge {
+    kafka: Kafka,
+    pipeline: Pipeline,
+    stable: Client,
+    /// Waits for no open transaction.
+    impatient: Client,
+    retention: BTreeMap<Lane, Retention>,
+    described: Option<Stopwatch>,
+}
+
+impl Gauge {
+    /// Makes the clients; nothing is asked yet.
+    pub(crate) fn open(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, SettingsError> {
+        let client = |isolation| {
+            settings::create(
+                &settings::gauge_consumer(kafka, pipeline, isolation),
+                Refusals::default(),
+                kafka,
+            )
+        };
+        Ok(Self {
+            stable: client("read_committed")?,
+            impatient: client("read_uncommitted")?,
+            kafka: kafka.clone(),
+            pipeline: pipeline.clone(),
+            retention: BTreeMap::new(),
+            described: None,
+        })
+    }
+
+    /// After the first reading it has the tiers that are only drained.
+    pub(crate) const fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    /// The group's offsets, then four `ListOffsets` requests to each leader, together. `now` is asked between the two.
+    pub(crate) fn read(&mut self, mut now: impl FnMut() -> Timestamp) -> Result<Reading, AdminError> {
+        let clock = Stopwatch::start();
+        loop {
+            polls().for_each(|()| {
+                drop([&self.stable, &self.impatient].map(|client| client.poll(Duration::ZERO)))
+            });
+            match self.attempt(&mut now) {
+                Ok(reading) => return Ok(reading),
+                // A leader or the coordinator may just be moving.
+                Err(_) if clock.left_of(WITHIN).is_some() => {
+                    thread::sleep(clock.elapsed().clamp(PAUSE, WITHIN / 5))
+                }
+                Err(error) => return Err(unreachable(&self.impatient, &error)),
+            }
+        }
+    }
+
+    fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<Reading> {
+        if self.described.is_none() {
+            let all = self.impatient.fetch_metadata(None, WITHIN)?;
+            let names: BTreeSet<_> = all.topics().iter().map(|topic| topic.name().to_owned()).collect();
+            self.pipeline = self.pipeline.clone().draining(Drained::tiers_among(&self.pipeline, &names));
+        }
+        let partitions = self.partitions()?;
+        if self.described.is_none_or(|since| since.elapsed() >= RETENTION_EVERY) {
+            self.retention.extend(retention::of(&self.kafka, &self.pipeline));
+            self.described = Some(Stopwatch::start());
+        }
+        let of_lane = |(&lane, &count)| {
+            (0..).take(count).map(move |number| LaneId { partition: Partition(number), lane })
+        };
+        let ids: Vec<LaneId> = partitions.iter().flat_map(of_lane).collect();
+        let mut reading = Reading { partitions, retention: self.retention.clone(), ..Reading::default() };
+        if ids.is_empty() {
+            return Ok(reading);
+        }
+        let committed = self.committed(&ids, &mut reading.marks)?;
+        let (this, now) = (&*self, now());
+        let all = |client, at| this.list_offsets(client, ids.iter().map(|id| (*id, at)));
+        let [start, stable, high, waiting] = thread::scope(|scope| {
+            [
+                scope.spawn(|| all(&this.impatient, ClientOffset::Beginning)),
+                scope.spawn(|| all(&this.stable, ClientOffset::End)),
+                scope.spawn(|| all(&this.impatient, ClientOffset::End)),
+                scope.spawn(|| this.by_due(&ids, now)),
+            ]
+            .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
+        });
+        let (start, stable, high, waiting) = (start?, stable?, high?, waiting?);
+        let offsets = |id| {
+            Some(Offsets {
+                start: *start.get(id)?,
+                committed: committed.get(id).copied(),
+                first_waiting: waiting.get(id).copied(),
+                stable: *stable.get(id)?,
+                high: *high.get(id)?,
+            })
+        };
+        reading.offsets = ids.iter().filter_map(|id| Some((*id, offsets(id)?))).collect();
+        Ok(reading)
+    }
+
+    /// The first offset that is due at a time or later, of those lanes that are tiers and have one.
+    pub(crate) fn first_due_from(&self, ids: &[LaneId], time: Timestamp) -> Option<BTreeMap<LaneId, Offset>> {
+        self.by_due(ids, time).ok()
+    }
+
+    fn by_due(&self, ids: &[LaneId], time: Timestamp) -> KafkaResult<BTreeMap<LaneId, Offset>> {
+        let written =
+            |id: &LaneId| Some(time.minus(self.pipeline.policy.lane_delay(id.lane)?).as_millis().max(0));
+        self.list_offsets(
+            &self.impatient,
+            ids.iter().filter_map(|id| Some((*id, ClientOffset::Offset(written(id)?)))),
+        )
+    }
+
+    /// Both clients ask, and so both learn of new leaders and partitions.
+    fn partitions(&self) -> KafkaResult<BTreeMap<Lane, usize>> {
+        let lanes = || self.pipeline.policy.lanes();
+        let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
+        let found = raw::topics(&self.impatient, &names, WITHIN)?;
+        raw::topics(&self.stable, &names, WITHIN)?;
+        let there = |(lane, topic)| match topic {
+            Topic::There { partitions, .. } => Some((lane, partitions)),
+            Topic::Missing => None,
+        };
+        Ok(lanes().zip(found).filter_map(there).collect())
+    }
+
+    fn committed(
+        &self,
+        ids: &[LaneId],
+        marks: &mut BTreeMap<Partition, CommitMark>,
+    ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
+        let list = self.listed(ids.iter().map(|id| (*id, ClientOffset::Invalid)))?;
+        let list = self.impatient.committed_offsets(list, WITHIN)?;
+        for found in list.elements() {
+            found.error()?;
+            if found.topic() == self.pipeline.source.as_str()
+                && let Ok(mark) = found.metadata().parse()
+            {
+                marks.insert(Partition(found.partition()), mark);
+            }
+        }
+        Ok(self.found(&list))
+    }
+
+    fn list_offsets(
+        &self,
+        client: &Client,
+        at: impl Iterator<Item = (LaneId, ClientOffset)>,
+    ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
+        let list = self.listed(at)?;
+        if list.count() == 0 {
+            return Ok(BTreeMap::new());
+        }
+        Ok(self.found(&client.offsets_for_times(list, WITHIN)?))
+    }
+
+    fn listed(&self, at: impl Iterator<Item = (LaneId, ClientOffset)>) -> KafkaResult<TopicPartitionList> {
+        let mut list = TopicPartitionList::new();
+        for (id, offset) in at {
+            // `add_partition_offset` would search the list each time.
+            list.add_partition(self.pipeline.lane_topic(id.lane).as_str(), id.partition.0)
+                .set_offset(offset)?;
+        }
+        Ok(list)
+    }
+
+    fn found(&self, list: &TopicPartitionList) -> BTreeMap<LaneId, Offset> {
+        let lanes: BTreeMap<&str, Lane> = self
+            .pipeline
+            .policy
+            .lanes()
+            .map(|lane| (self.pipeline.lane_topic(lane).as_str(), lane))
+            .collect();
+        let answered = list.elements().into_iter().filter_map(|found| {
+            let (Ok(()), ClientOffset::Offset(offset)) = (found.error(), found.offset()) else { return None };
+            Some((
+                LaneId { partition: Partition(found.partition()), lane: *lanes.get(found.topic())? },
+                Offset(offset),
+            ))
+        });
+        answered.collect()
+    }
+}
+
+/// A poll that does not wait serves one event, and does not say whether there was one: so many keep up with a client's logs.
+pub(super) fn polls() -> impl Iterator<Item = ()> {
+    std::iter::repeat_n((), 64)
+}

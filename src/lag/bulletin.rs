@@ -1,0 +1,123 @@
+//! What a worker says of itself every second: JSON under the key `<pipeline>/<instance>/<thread>`, and no value when it ends.
+//!
+//! What is left out has its default, and what is not known is passed over: versions read each other. Times are milliseconds
+//! since 1970 by the worker's clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lag::report::Calls;
+
+/// Between two bulletins of a worker.
+pub(crate) const EVERY: Duration = Duration::from_secs(1);
+
+/// One worker at one moment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Bulletin {
+    pub(crate) at: i64,
+    /// Differs after a restart, when its counts begin anew.
+    pub(crate) writer: u64,
+    pub(crate) breaker: String,
+    pub(crate) open: bool,
+    pub(crate) since: Option<i64>,
+    pub(crate) calls: Calls,
+    /// What blocks all of it.
+    pub(crate) blocked: Vec<String>,
+    /// In seconds by lane: the mean since the last bulletin.
+    pub(crate) lateness: BTreeMap<String, f64>,
+    pub(crate) tasks: BTreeMap<i32, TaskNews>,
+}
+
+/// One of its tasks; see [`crate::core::status::TaskStatus`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct TaskNews {
+    pub(crate) progress: Progress,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) restoring: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) on_trial: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) pause: Option<PauseNews>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) blocked: Vec<String>,
+    /// What a person is to do about that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) asks: Option<String>,
+    /// By lane.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) heads: BTreeMap<String, HeadNews>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) keys: Option<KeyNews>,
+}
+
+/// What a task has committed since it was taken over.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Progress {
+    /// Where its source stands.
+    pub(crate) offset: i64,
+    /// Records of the source.
+    pub(crate) taken: u64,
+    pub(crate) completed: u64,
+    pub(crate) dead: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct PauseNews {
+    pub(crate) at: Option<i64>,
+    pub(crate) by: Option<String>,
+    pub(crate) ticket: Option<String>,
+}
+
+/// See [`crate::core::status::Head`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HeadNews {
+    pub(crate) offset: i64,
+    pub(crate) stamp: i64,
+    pub(crate) due: i64,
+    pub(crate) at_gate: bool,
+    /// For how many milliseconds it has been the head while nothing that is known held it up.
+    pub(crate) stood: u64,
+}
+
+/// See [`crate::core::status::KeyStatus`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct KeyNews {
+    pub(crate) versions: usize,
+    pub(crate) held: usize,
+    pub(crate) oldest_held: Option<i64>,
+}
+
+impl Bulletin {
+    /// Whether nothing that is known keeps a task from its records.
+    pub(crate) fn works_on(&self, task: &TaskNews) -> bool {
+        !self.open && self.blocked.is_empty() && task.blocked.is_empty() && task.pause.is_none()
+    }
+
+    /// Fills in for how long heads have stood, from the bulletin of `ago`: whoever looks only once sees a stall, too.
+    pub(crate) fn follow(&mut self, before: &Self, ago: Duration) {
+        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        for (partition, task) in &mut self.tasks {
+            let Some(earlier) = before.tasks.get(partition).filter(|task| before.works_on(task)) else {
+                continue;
+            };
+            for (lane, head) in &mut task.heads {
+                let same = earlier
+                    .heads
+                    .get(lane)
+                    .filter(|was| was.offset == head.offset && was.due <= before.at && !was.at_gate);
+                head.stood = same.map_or(0, |was| was.stood.saturating_add(ago));
+            }
+        }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}

@@ -1,0 +1,23 @@
+//! Lag that tells waiting from late: what is due, what waits, what is stuck, what is at risk, and why.
+//!
+//! The `collector` asks the brokers for offsets, and hears the `bulletin`s of whatever workers live. From both the `tracker`,
+//! which is pure, makes the one `report` that is shown everywhere: `spans` has its counts, `trend` its forecast, `state` its
+//! verdict. A `monitor` keeps it fresh in a [`Feed`]. Nothing here touches the fate of a record.
+
+pub(crate) mod board;
+pub(crate) mod bulletin;
+pub(crate) mod collector;
+mod crew;
+mod exposition;
+pub(crate) mod monitor;
+pub(crate) mod report;
+mod spans;
+pub(crate) mod state;
+pub(crate) mod task_list;
+mod tracker;
+mod trend;
+
+pub use monitor::Feed;
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,235 @@
+//! What is shown of an app: the one form behind command line, page, `/lag` and `/metrics`.
+//!
+//! Counts of lanes are spans of offsets, in which the ends of transactions count. Times are milliseconds since 1970, and
+//! `*_seconds` are as of [`PipelineLag::at`]. `None`, in JSON `null`, says that something is not known or does not apply.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lag::state::State;
+
+/// All pipelines of an app.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Lag {
+    pub(crate) app: String,
+    /// The next one follows about so much later.
+    pub(crate) refresh_seconds: f64,
+    pub(crate) pipelines: Vec<PipelineLag>,
+}
+
+/// One pipeline at one moment.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct PipelineLag {
+    pub(crate) pipeline: String,
+    pub(crate) group: String,
+    pub(crate) at: i64,
+    /// How long it took to ask the brokers.
+    pub(crate) took_seconds: f64,
+    pub(crate) state: State,
+    pub(crate) reason: String,
+    /// 0 unless a person is needed.
+    pub(crate) exit_code: u8,
+    /// The command to type, without its `-f`.
+    pub(crate) next: String,
+    /// Every state that holds, `state` first: a pause does not hide that retention runs out.
+    pub(crate) findings: Vec<Finding>,
+    /// The partitions of its source.
+    pub(crate) tasks: usize,
+    /// Of all lanes; `None` where the brokers could not be asked, and then there are no lanes.
+    pub(crate) total: Option<Numbers>,
+    /// The source, the tiers by their delay, the control lane.
+    pub(crate) lanes: Vec<LaneLag>,
+    pub(crate) held: Vec<Held>,
+    /// Losses that workers have passed, and nobody has acknowledged.
+    pub(crate) losses: Vec<Loss>,
+    /// `None` without workers, and until they were heard twice.
+    pub(crate) forecast: Option<Forecast>,
+    /// When what waits is due. Asked for only while a page is open.
+    pub(crate) timeline: Option<Vec<Upcoming>>,
+    pub(crate) paused: Vec<Paused>,
+    pub(crate) blocked: Vec<Blocked>,
+    pub(crate) restoring: Vec<i32>,
+    /// Tasks whose records are handled one at a time, to find a lethal one.
+    pub(crate) on_trial: Vec<i32>,
+    pub(crate) workers: Vec<Worker>,
+    /// The calls of all workers.
+    pub(crate) together: Option<Calls>,
+}
+
+impl PipelineLag {
+    /// Offsets that were deleted unread and are not acknowledged, whether a worker has passed them or not.
+    pub(crate) fn lost(&self) -> u64 {
+        self.losses
+            .iter()
+            .map(|loss| loss.records)
+            .fold(self.total.unwrap_or_default().lost, u64::saturating_add)
+    }
+
+    pub(crate) fn held_records(&self) -> usize {
+        self.held.iter().map(|held| held.records).fold(0, usize::saturating_add)
+    }
+
+    pub(super) fn paused_tasks(&self) -> usize {
+        self.paused.iter().map(|paused| paused.tasks.len()).sum()
+    }
+}
+
+/// A state that holds, and why.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Finding {
+    pub(crate) state: State,
+    pub(crate) reason: String,
+    pub(crate) needs_person: bool,
+    pub(crate) next: String,
+}
+
+/// Of one partition of a lane; of several, the sum of their counts and the worst of the rest.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub(crate) struct Numbers {
+    pub(crate) due: u64,
+    pub(crate) waiting: u64,
+    /// Behind the first record of an open transaction.
+    pub(crate) uncommitted: u64,
+    /// Deleted unread, and not yet passed by a worker.
+    pub(crate) lost: u64,
+    /// High watermark − committed.
+    pub(crate) classic: u64,
+    /// For how long the first record without a fate has been due; 0 where none is.
+    pub(crate) due_lag_seconds: Option<f64>,
+    /// Until the first one is due, where any waits; 0 where it is.
+    pub(crate) next_due_seconds: Option<f64>,
+    /// Committed − log start.
+    pub(crate) retention_margin: i64,
+    /// Until retention may delete the first one; negative once it may.
+    pub(crate) expires_in_seconds: Option<f64>,
+    /// For how long records have been due without a commit.
+    pub(crate) stalled_seconds: f64,
+    /// For how long one open transaction has held the last stable offset.
+    pub(crate) pinned_seconds: f64,
+}
+
+/// One lane.
+#[derive(Clone, Debug, Default, Serialize)]
+pub(crate) struct LaneLag {
+    /// `source`, `retry.5s`, `control`.
+    pub(crate) lane: String,
+    pub(crate) topic: String,
+    /// Of a tier.
+    pub(crate) delay_seconds: Option<f64>,
+    /// `None`: without a limit of time, or not ours to know.
+    pub(crate) retention_seconds: Option<f64>,
+    /// Handler start − due: the mean of the last second, of the worker where that is worst.
+    pub(crate) lateness_seconds: Option<f64>,
+    #[serde(flatten)]
+    pub(crate) numbers: Numbers,
+    pub(crate) partitions: Vec<PartitionLag>,
+}
+
+/// One partition of a lane.
+#[derive(Clone, Copy, Debug, Default, Serialize)]
+pub(crate) struct PartitionLag {
+    pub(crate) partition: i32,
+    /// S.
+    pub(crate) log_start: i64,
+    /// C; `None` where the group has no offset.
+    pub(crate) committed: Option<i64>,
+    /// L.
+    pub(crate) last_stable: i64,
+    /// H.
+    pub(crate) high_watermark: i64,
+    #[serde(flatten)]
+    pub(crate) numbers: Numbers,
+}
+
+/// What a task keeps of keys.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Held {
+    pub(crate) partition: i32,
+    /// Held behind their keys.
+    pub(crate) records: usize,
+    /// The age of the oldest of them by its timestamp in the source; 0 where there is none. Only a worker knows.
+    pub(crate) oldest_seconds: Option<f64>,
+    /// Keys with a version. Only a worker knows.
+    pub(crate) version_keys: Option<usize>,
+}
+
+/// What a task has lost.
+#[derive(Clone, Copy, Debug, Serialize)]
+pub(crate) struct Loss {
+    pub(crate) partition: i32,
+    /// What a topic held that was made anew is not among them: nobody knows.
+    pub(crate) records: u64,
+    /// When it last did.
+    pub(crate) at: i64,
+}
+
+/// How fast records come and go, over about ten seconds.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
+pub(crate) struct Forecast {
+    /// λ.
+    pub(crate) arrivals_per_second: f64,
+    /// μ: successes.
+    pub(crate) completions_per_second: f64,
+    pub(crate) dead_letters_per_second: f64,
+    /// Whether all that was due one refresh ago is committed: then there is nothing to forecast.
+    pub(crate) keeps_up: bool,
+    /// T of the slowest partition; `None` where one does not drain.
+    pub(crate) drain_seconds: Option<u64>,
+}
+
+/// What is due in a span of the next hour, which begins where the one before ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+pub(crate) struct Upcoming {
+    pub(crate) within_seconds: u64,
+    pub(crate) records: u64,
+}
+
+/// Tasks that one request has paused.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Paused {
+    pub(crate) tasks: Vec<i32>,
+    pub(crate) by: Option<String>,
+    pub(crate) at: Option<i64>,
+    pub(crate) ticket: Option<String>,
+}
+
+/// Tasks with one trouble.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Blocked {
+    pub(crate) tasks: Vec<i32>,
+    /// As in `redrive_blocked_seconds_total`, or `no-worker`.
+    pub(crate) by: String,
+    pub(crate) why: String,
+}
+
+/// A worker that lives.
+#[derive(Clone, Debug, Serialize)]
+pub(crate) struct Worker {
+    /// `<instance>/<thread>`.
+    pub(crate) name: String,
+    pub(crate) tasks: Vec<i32>,
+    /// `closed`, `closing`, or why it is open.
+    pub(crate) breaker: String,
+    pub(crate) open: bool,
+    pub(crate) since: Option<i64>,
+    #[serde(flatten)]
+    pub(crate) calls: Calls,
+}
+
+/// The calls of one worker, or of all.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Calls {
+    /// Per second; `None` where a worker has no limit.
+    pub(crate) rate: Option<f64>,
+    pub(crate) tokens: Option<f64>,
+    /// By `new`, `retry`, `replay`.
+    pub(crate) shares: BTreeMap<String, Used>,
+}
+
+/// The calls of one share.
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+pub(crate) struct Used {
+    pub(crate) calls: u64,
+    pub(crate) per_second: f64,
+}

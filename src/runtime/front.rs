@@ -1,0 +1,50 @@
+//! What a process shows over HTTP: its listener, and the monitor that keeps the lag fresh.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::admin::health::Health;
+use crate::admin::{Listener, Sources, listen};
+use crate::lag::Feed;
+use crate::lag::board::Board;
+use crate::lag::collector::Collector;
+use crate::lag::monitor::Monitor;
+use crate::runtime::RunError;
+use crate::runtime::clock::Clock;
+use crate::runtime::ended::from_system;
+use crate::runtime::panic::AbortOnPanic;
+use crate::telemetry::metrics::Metrics;
+use crate::topology::model::Topology;
+
+/// Serves until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Front {
+    listener: Listener,
+    _monitor: Monitor,
+}
+
+impl Front {
+    /// `own` is where the workers of this process post, if it has any.
+    pub(crate) fn open(
+        topology: &Topology,
+        health: Health,
+        metrics: Metrics,
+        own: Option<Board>,
+        clock: Clock,
+    ) -> Result<Self, RunError> {
+        let feed = Feed::new(&topology.http, own.clone());
+        let sources = Sources { health, metrics, lag: feed.clone(), now: Arc::new(move || clock.mono()) };
+        let listener = listen(topology.http.listen, sources)?;
+        let collector = Collector::open(
+            topology,
+            &topology.pipelines,
+            own.unwrap_or_default(),
+            Arc::new(move || clock.now()),
+        )?;
+        Ok(Self { listener, _monitor: Monitor::start(collector, feed, AbortOnPanic).map_err(from_system)? })
+    }
+
+    pub(crate) const fn address(&self) -> SocketAddr {
+        self.listener.address()
+    }
+}

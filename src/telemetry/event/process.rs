@@ -1,0 +1,55 @@
+//! How the process stands with the world: its readiness, its clock, its bulletins.
+
+use tracing::{info, warn};
+
+use crate::telemetry::Telemetry;
+use crate::telemetry::event::Happening;
+use crate::telemetry::metrics::Metrics;
+
+/// It was asked whether the process is ready.
+#[derive(Clone, Copy, Debug)]
+pub struct Probed {
+    /// The answer.
+    pub ready: bool,
+}
+
+impl Probed {
+    /// Counts it.
+    pub fn tell(self, metrics: &Metrics) {
+        metrics.families().ready.with_label_values::<&str>(&[]).set(i64::from(self.ready));
+    }
+}
+
+/// What became of a worker's bulletins.
+#[derive(Clone, Copy, Debug)]
+pub enum Published<'a> {
+    /// The broker's stamps say that our clock is so many milliseconds ahead.
+    Skew(i64),
+    /// They are not written any more, in the client's words.
+    Failing(&'a str),
+    /// They are again.
+    Again,
+}
+
+impl Happening for Published<'_> {
+    fn tell(self, t: &Telemetry) {
+        match self {
+            Self::Skew(millis) => {
+                let seconds = std::time::Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
+                t.metrics.families().skew.with_label_values::<&str>(&[]).set(if millis < 0 {
+                    -seconds
+                } else {
+                    seconds
+                });
+            }
+            Self::Failing(detail) => warn!(
+                pipeline = t.pipeline,
+                worker = t.worker,
+                detail,
+                hint = "redrive topics plan",
+                "bulletins are not written: no record waits for them, but other processes do not see this worker"
+            ),
+            Self::Again => info!(pipeline = t.pipeline, worker = t.worker, "bulletins are written again"),
+        }
+    }
+}
