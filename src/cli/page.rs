@@ -26,7 +26,7 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     let mut signals = Signals::new([SIGTERM, SIGINT]).context("signals cannot be received")?;
     let (mut topology, clock) = (topology.clone(), Clock::start());
     topology.http.listen = args.listen.unwrap_or(topology.http.listen);
-    let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::new(&topology.app), None, clock)
+    let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
         .context("the page is not served\nhint: beside a worker it needs an address of its own: --listen 127.0.0.1:9410")?;
     eprintln!("the page of `{}` is at http://{}/", topology.app, front.address());
     signals.forever().next();

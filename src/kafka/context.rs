@@ -12,6 +12,8 @@ use rdkafka::{ClientContext, TopicPartitionList};
 
 use crate::core::position::Partition;
 use crate::kafka::raw::{self, Membership};
+use crate::kafka::statistics;
+use crate::telemetry::event::ClientSampled;
 
 /// What the group decided about a member's partitions.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +31,7 @@ pub(crate) enum GroupChange {
 pub(super) struct Context {
     client: &'static str,
     changes: Mutex<VecDeque<GroupChange>>,
+    sample: Mutex<Option<ClientSampled>>,
     served: AtomicU64,
     ending: AtomicBool,
 }
@@ -37,12 +40,23 @@ impl Context {
     /// For the consumer that is called `client` in logs.
     pub(super) fn new(client: &'static str) -> Self {
         let changes = Mutex::new(VecDeque::new());
-        Self { client, changes, served: AtomicU64::new(0), ending: AtomicBool::new(false) }
+        Self {
+            client,
+            changes,
+            sample: Mutex::default(),
+            served: AtomicU64::new(0),
+            ending: AtomicBool::new(false),
+        }
     }
 
     /// The oldest change of the group that was not taken yet.
     pub(super) fn take_change(&self) -> Option<GroupChange> {
         self.changes.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+    }
+
+    /// The newest statistics, once.
+    pub(super) fn take_sample(&self) -> Option<ClientSampled> {
+        self.sample.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// How many callbacks there were. A poll that gives no record and leaves this alone found an empty queue.
@@ -78,6 +92,11 @@ impl ClientContext for Context {
                 tracing::debug!(client = self.client, facility, "{text}");
             }
         }
+    }
+
+    fn stats_raw(&self, json: &[u8]) {
+        self.count();
+        *self.sample.lock().unwrap_or_else(PoisonError::into_inner) = statistics::read(self.client, json);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {

@@ -35,6 +35,7 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
             cleanup: Cleanup::Delete(Duration::from_secs(90 * 24 * 3600)),
         },
         pipelines: vec![pipeline],
+        sha256: String::new(),
         fixed: Default::default(),
     }
 }

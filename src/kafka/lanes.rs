@@ -17,6 +17,7 @@ use crate::kafka::error::ClientError;
 use crate::kafka::reader::{Begin, Fetch, LaneId, Reader, Wake};
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
+use crate::telemetry::event::ClientSampled;
 use crate::topology::model::{Kafka, Pipeline};
 
 mod traffic;
@@ -120,6 +121,11 @@ impl Lanes {
         self.calm.take_outage()
     }
 
+    /// See [`Reader::take_sample`].
+    pub(crate) fn take_samples(&mut self) -> impl Iterator<Item = ClientSampled> {
+        self.readers().filter_map(|reader| reader.take_sample())
+    }
+
     /// See [`Reader::take_refusals`].
     pub(crate) fn take_refusals(&mut self) -> Vec<String> {
         self.readers().flat_map(Reader::take_refusals).collect()
@@ -128,7 +134,7 @@ impl Lanes {
     /// Without it records are only later.
     fn busy_reader(&self) -> Option<Reader> {
         let Self { kafka, pipeline, wake, .. } = self;
-        let (client, config) = ("busy lanes", settings::busy_lane_consumer(kafka, pipeline));
+        let (client, config) = ("busy-lanes", settings::busy_lane_consumer(kafka, pipeline));
         let made = Reader::new(client, &config, kafka, &pipeline.policy, Arc::clone(wake));
         let reader = made.inspect_err(|error| tracing::warn!(client, "{error}")).ok()?;
         pipeline.policy.tiers.iter().for_each(|tier| reader.introduce(tier));

@@ -31,6 +31,7 @@ mod settings;
 pub(crate) mod source;
 pub(crate) mod start;
 pub(crate) mod state_log;
+mod statistics;
 mod stopwatch;
 pub(crate) mod sweep;
 pub(crate) mod transaction;

@@ -1,5 +1,6 @@
 //! One transactional producer: the client's calls, with their errors sorted by what has to follow.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use rdkafka::TopicPartitionList;
@@ -13,6 +14,7 @@ use crate::core::position::{Offset, Partition};
 use crate::kafka::group::GroupMetadata;
 use crate::kafka::raw;
 use crate::kafka::settings::{self, SettingsError};
+use crate::telemetry::Telemetry;
 use crate::topology::model::Kafka;
 
 mod ledger;
@@ -87,6 +89,12 @@ impl Producer {
     /// Makes one. It must be initialised before its first transaction.
     pub(super) fn make(config: &ClientConfig, kafka: &Kafka) -> Result<Self, SettingsError> {
         Ok(Self { client: settings::create(config, Ledger::default(), kafka)? })
+    }
+
+    /// From now on its statistics are told, under the name `client`.
+    pub(super) fn sampled(self, telemetry: &Arc<Telemetry>, client: &'static str) -> Self {
+        self.client.context().sampled.get_or_init(|| (Arc::clone(telemetry), client));
+        self
     }
 
     /// Fences every other producer of this id and ends what it left open. Blocks up to `bound`.

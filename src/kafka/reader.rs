@@ -21,6 +21,7 @@ use crate::kafka::context::Context;
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
 use crate::kafka::{raw, settings};
+use crate::telemetry::event::ClientSampled;
 use crate::topology::model::Kafka;
 
 /// Room is made at once for so many records: what is asked for with the default window.
@@ -114,7 +115,8 @@ impl Reader {
         policy: &Policy,
         wake: Arc<dyn Wake>,
     ) -> Result<Self, ClientError> {
-        let mut consumer: BaseConsumer<Context> = settings::create(config, Context::new(client), kafka)?;
+        let config = settings::with_statistics(config.clone(), kafka);
+        let mut consumer: BaseConsumer<Context> = settings::create(&config, Context::new(client), kafka)?;
         let waker = Arc::clone(&wake);
         consumer.set_nonempty_callback(move || waker.consumer());
         let converter = Converter::of_lanes(policy);
@@ -331,6 +333,11 @@ impl Reader {
             Some((code, detail)) => Err(ClientError::Fatal { client: self.client, code, detail }),
             None => Ok(()),
         }
+    }
+
+    /// The client's statistics, if it has told any since the last call.
+    pub(super) fn take_sample(&self) -> Option<ClientSampled> {
+        self.consumer.context().take_sample()
     }
 
     /// The client's words, if it found all brokers gone since the last call. It does not tell when one is back.

@@ -18,6 +18,9 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(300);
 /// times its size in memory, and the client has no bound for all split queues together.
 const FEW_PARTITIONS: usize = 32;
 
+/// How often a client tells its statistics. They name every partition of its topics, so it does that seldom.
+const STATISTICS: &str = "statistics.interval.ms";
+
 /// A client cannot be made from these settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum SettingsError {
@@ -228,6 +231,12 @@ pub(super) fn admin(kafka: &Kafka, name: &str) -> ClientConfig {
     Layers::of(kafka, name).user(kafka).done(kafka)
 }
 
+/// For a client that is polled all the time, and whose statistics are metrics.
+pub(super) fn with_statistics(mut config: ClientConfig, kafka: &Kafka) -> ClientConfig {
+    config.set(STATISTICS, kafka.properties.get(STATISTICS).map_or("30000", |text| &text.plain));
+    config
+}
+
 /// How long a record may be on its way to the broker.
 pub(super) fn message_timeout(pipeline: &Pipeline) -> Duration {
     pipeline.policy.flow.transaction_timeout * 4 / 5
@@ -323,6 +332,8 @@ impl Layers {
 
     fn done(self, kafka: &Kafka) -> ClientConfig {
         self.ours("bootstrap.servers", &kafka.bootstrap.join(","))
+            // They would pile up in a client that is not polled.
+            .ours(STATISTICS, "0")
             // A misspelled topic is an error, never a new topic.
             .ours("allow.auto.create.topics", "false")
             .0

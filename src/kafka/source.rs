@@ -23,6 +23,7 @@ use crate::kafka::raw::{self, Membership};
 use crate::kafka::reader::{Begin, Fetch, LaneId, Reader, Wake};
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
+use crate::telemetry::event::ClientSampled;
 use crate::topology::model::{Kafka, Pipeline};
 
 const CLIENT: &str = "source";
@@ -229,6 +230,11 @@ impl Source {
     /// See [`Reader::take_refusals`].
     pub(crate) fn take_refusals(&mut self) -> Vec<String> {
         self.reader.take_refusals()
+    }
+
+    /// See [`Reader::take_sample`].
+    pub(crate) fn take_sample(&self) -> Option<ClientSampled> {
+        self.reader.take_sample()
     }
 
     /// Begins to read a partition.

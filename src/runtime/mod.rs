@@ -104,7 +104,7 @@ fn run_within(
     // What the topology says of them is told before anything outside is asked.
     let mut built = build_all(topology, handlers)?.into_iter();
     let clock = Clock::start();
-    let metrics = Metrics::new(&topology.app);
+    let metrics = Metrics::of(topology);
     let export = collector::export(topology, instance, &metrics)?;
     let names = topology.pipelines.iter().flat_map(|pipeline| {
         (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))

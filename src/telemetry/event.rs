@@ -19,6 +19,7 @@ mod task;
 mod transaction;
 mod worker;
 
+pub use super::client::{ClientSampled, RoundTrips};
 pub use delivery::{ExecutionEnded, ExecutionStarted};
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use limits::{Reloaded, WorkerSampled};

@@ -12,6 +12,8 @@ use prometheus::{
 };
 
 use crate::core::class::Reason;
+use crate::telemetry::client::ClientFamilies;
+use crate::topology::model::Topology;
 
 /// Reasons that handlers name are the users' own: at most this many get a series of their own, the rest is `other`.
 /// Otherwise a handler that puts an order number into its reason would bring a monitoring system down.
@@ -65,6 +67,8 @@ pub(super) struct Families {
     pub(super) tasks: IntGaugeVec,
     pub(super) blocked: CounterVec,
     pub(super) lost: IntCounterVec,
+    pub(super) verdicts: IntCounterVec,
+    pub(super) client: ClientFamilies,
     pub(super) forgotten: IntCounterVec,
     pub(super) restore: HistogramVec,
     pub(super) breaches: IntCounterVec,
@@ -77,6 +81,15 @@ pub(super) struct Families {
 }
 
 impl Metrics {
+    /// The metrics of a process that was started with this topology.
+    pub fn of(topology: &Topology) -> Self {
+        let metrics = Self::new(&topology.app);
+        let options = Opts::new("topology_info", "Always 1; the SHA-256 of the topology file at the start.");
+        let info = register(&metrics.0.registry, IntGaugeVec::new(options, &["sha256"]));
+        info.with_label_values(&[&topology.sha256]).set(1);
+        metrics
+    }
+
     /// Metrics of their own, labelled with the app.
     pub fn new(app: &str) -> Self {
         let registry = registry(app);
@@ -121,7 +134,10 @@ fn registry(app: &str) -> Registry {
 }
 
 #[expect(clippy::expect_used, reason = "names and labels are written below, and a test makes them all")]
-fn register<C: Collector + Clone + 'static>(registry: &Registry, family: prometheus::Result<C>) -> C {
+pub(super) fn register<C: Collector + Clone + 'static>(
+    registry: &Registry,
+    family: prometheus::Result<C>,
+) -> C {
     let family = family.expect("legal names");
     registry.register(Box::new(family.clone())).expect("different names");
     family
@@ -177,6 +193,12 @@ impl Families {
                 "Dead letters by class and reason, counted when their transaction is committed.",
                 &["pipeline", "class", "reason"],
             ),
+            verdicts: count(
+                "guard_verdicts_total",
+                "Verdicts of the guard, counted when their transaction is committed.",
+                &["pipeline", "verdict"],
+            ),
+            client: ClientFamilies::new(registry),
             forgotten: count(
                 "keys_forgotten_total",
                 "Keys forgotten by `forget-after`, counted when their transaction is committed.",

@@ -9,12 +9,15 @@ use std::sync::{Mutex, MutexGuard, PoisonError};
 use crate::core::position::{Lane, OffsetRange, Partition};
 use crate::core::time::Monotonic;
 use crate::telemetry::blocked::BlockedClock;
+use crate::telemetry::guard::GuardSeries;
 use crate::telemetry::metrics::Metrics;
 use crate::telemetry::series::{LaneSeries, WorkerSeries};
 use crate::topology::model::Pipeline;
 
 pub mod blocked;
+mod client;
 pub mod event;
+mod guard;
 pub mod metrics;
 mod series;
 pub(crate) mod span;
@@ -28,6 +31,7 @@ pub struct Telemetry {
     worker: usize,
     lanes: Vec<LaneSeries>,
     series: WorkerSeries,
+    guard: Option<GuardSeries>,
     blocked: Mutex<BlockedClock>,
     /// The lanes and partitions that have a series of their own.
     lost: Mutex<BTreeSet<(Partition, Lane)>>,
@@ -43,6 +47,7 @@ impl Telemetry {
             worker,
             lanes: lanes.map(|label| LaneSeries::new(metrics, &pipeline.name, label)).collect(),
             series: WorkerSeries::new(metrics, &pipeline.name),
+            guard: GuardSeries::new(metrics, pipeline),
             blocked: Mutex::new(BlockedClock::default()),
             lost: Mutex::new(BTreeSet::new()),
         }

@@ -9,7 +9,7 @@ use crate::core::event::Dropped;
 use crate::core::invariant::InvariantId;
 use crate::core::outcome::{Cause, Outcome};
 use crate::telemetry::blocked::BlockedBy;
-use crate::telemetry::event::TaskState;
+use crate::telemetry::event::{Rebalance, RemakeCause, TaskState};
 use crate::telemetry::metrics::Metrics;
 
 /// The series of one lane.
@@ -90,7 +90,13 @@ pub(super) struct WorkerSeries {
 impl WorkerSeries {
     pub(super) fn new(metrics: &Metrics, pipeline: &str) -> Self {
         let families = metrics.families();
-        // There from the start with 0, so that the first breach is a rise that an alert sees.
+        // There from the start with 0, so that the first of each is a rise that an alert sees.
+        for cause in RemakeCause::ALL {
+            families.producer_reinits.with_label_values(&[pipeline, cause.as_str()]);
+        }
+        for kind in Rebalance::ALL {
+            families.rebalances.with_label_values(&[pipeline, kind.as_str()]);
+        }
         for id in [
             InvariantId::R1,
             InvariantId::R2,

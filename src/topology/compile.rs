@@ -3,6 +3,7 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
+use sha2::{Digest, Sha256};
 use toml::de::DeTable;
 
 use crate::topology::address;
@@ -83,6 +84,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
         pipelines,
         log_level,
         tracing: tracing?,
+        sha256: format!("{:x}", Sha256::digest(text)),
         fixed,
     })
 }

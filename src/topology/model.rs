@@ -39,6 +39,8 @@ pub struct Topology {
     pub log_level: Option<LogLevel>,
     /// Where spans go; `None`: none are made.
     pub tracing: Option<Tracing>,
+    /// The SHA-256 of its text, in hexadecimal; what the text refers to is no part of it.
+    pub sha256: String,
     /// What of its file takes a restart to change.
     pub(crate) fixed: Fixed,
 }

@@ -1,6 +1,6 @@
 //! What became of records, told by the client's delivery reports.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use rdkafka::ClientContext;
 use rdkafka::config::RDKafkaLogLevel;
@@ -11,6 +11,8 @@ use rdkafka::producer::{DeliveryResult, ProducerContext};
 use crate::core::event::Flaw;
 use crate::core::position::Offset;
 use crate::core::state::is_held_key;
+use crate::kafka::statistics;
+use crate::telemetry::Telemetry;
 
 /// A record that was not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -25,6 +27,8 @@ pub(in crate::kafka) struct DeliveryFailure {
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
     told: Mutex<Told>,
+    /// Where the client's statistics go, and under which name.
+    pub(super) sampled: OnceLock<(Arc<Telemetry>, &'static str)>,
 }
 
 #[derive(Debug, Default)]
@@ -137,6 +141,14 @@ impl ClientContext for Ledger {
             RDKafkaLogLevel::Info | RDKafkaLogLevel::Debug => {
                 tracing::debug!(client = "producer", facility, "{text}");
             }
+        }
+    }
+
+    fn stats_raw(&self, json: &[u8]) {
+        if let Some((telemetry, client)) = self.sampled.get()
+            && let Some(sample) = statistics::read(client, json)
+        {
+            telemetry.emit(sample);
         }
     }
 

@@ -63,9 +63,9 @@ impl Slots {
         telemetry: Arc<Telemetry>,
         waits: &mut dyn FnMut(&str) -> Patience,
     ) -> Result<Self, TransactorError> {
-        let first = Place::Living(make(&settings, Slot::First, waits)?);
+        let first = Place::Living(make(&settings, &telemetry, Slot::First, waits)?);
         fail_point!(BetweenSlots);
-        let second = Place::Living(make(&settings, Slot::Second, waits)?);
+        let second = Place::Living(make(&settings, &telemetry, Slot::Second, waits)?);
         Ok(Self { settings, telemetry, first, second, turn: Slot::First })
     }
 
@@ -108,14 +108,15 @@ impl Slots {
                 Some(_) if !ending.load(Ordering::Relaxed) => Patience::TryAgain,
                 Some(_) | None => Patience::GiveUp,
             };
-            let made = make(&self.settings, slot, &mut waits).map_err(|error| match error {
-                TransactorError::Unreachable { .. } | TransactorError::Thread { .. } => {
-                    HealError::Again(error.to_string())
-                }
-                TransactorError::Settings(_)
-                | TransactorError::Authentication { .. }
-                | TransactorError::Refused { .. } => HealError::Never(error.to_string()),
-            })?;
+            let made =
+                make(&self.settings, &self.telemetry, slot, &mut waits).map_err(|error| match error {
+                    TransactorError::Unreachable { .. } | TransactorError::Thread { .. } => {
+                        HealError::Again(error.to_string())
+                    }
+                    TransactorError::Settings(_)
+                    | TransactorError::Authentication { .. }
+                    | TransactorError::Refused { .. } => HealError::Never(error.to_string()),
+                })?;
             fail_point!(AfterRemake);
             match std::mem::replace(self.place(slot), Place::Living(made)) {
                 Place::Empty { cause, detail } => {
@@ -138,21 +139,23 @@ impl Slots {
 /// Makes the producer of a slot and fences its past; `waits` is asked every [`TRY`] whether it is still wanted.
 fn make(
     settings: &TransactorSettings,
+    telemetry: &Arc<Telemetry>,
     slot: Slot,
     waits: &mut dyn FnMut(&str) -> Patience,
 ) -> Result<Producer, TransactorError> {
     let TransactorSettings { kafka, pipeline, transactional_id, batch_bytes, .. } = settings;
-    let number = match slot {
-        Slot::First => 0,
-        Slot::Second => 1,
+    let (number, client) = match slot {
+        Slot::First => (0, "producer-0"),
+        Slot::Second => (1, "producer-1"),
     };
     let id = format!("{transactional_id}.{number}");
     let config = client_settings::transactional_producer(kafka, pipeline, &id, *batch_bytes);
+    let config = client_settings::with_statistics(config, kafka);
     let clock = Stopwatch::start();
     let mut producer = Producer::make(&config, kafka)?;
     loop {
         let detail = match producer.initialise(TRY) {
-            Ok(()) => return Ok(producer),
+            Ok(()) => return Ok(producer.sampled(telemetry, client)),
             Err(InitError::Authentication(detail)) => {
                 return Err(TransactorError::Authentication { detail });
             }

@@ -26,6 +26,9 @@ impl Worker {
         for change in self.reading.source.serve()? {
             self.changed(change)?;
         }
+        for sample in self.reading.tiers.take_samples().chain(self.reading.source.take_sample()) {
+            self.account.telemetry().emit(sample);
+        }
         if let Some(taken) = self.reading.source.take_name_taken() {
             self.account.name_taken(&taken);
         }

@@ -227,6 +227,9 @@ fn settled(t: &Telemetry, fate: &Fate, now: Monotonic) {
     let Some(lane) = t.lane(fate.lane) else {
         return;
     };
+    if let Some(guard) = &t.guard {
+        guard.count(fate);
+    }
     match &fate.kind {
         FateKind::Emit => {
             lane.emitted.inc_by(fate.count);

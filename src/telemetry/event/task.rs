@@ -20,6 +20,9 @@ pub enum Rebalance {
 }
 
 impl Rebalance {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Assigned, Self::Revoked, Self::Lost];
+
     /// The word in metrics.
     pub const fn as_str(self) -> &'static str {
         match self {

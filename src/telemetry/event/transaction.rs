@@ -91,6 +91,9 @@ pub enum RemakeCause {
 }
 
 impl RemakeCause {
+    /// All of them.
+    pub const ALL: [Self; 3] = [Self::Fenced, Self::Unknown, Self::Error];
+
     /// The word in metrics.
     pub const fn as_str(self) -> &'static str {
         match self {

@@ -18,7 +18,9 @@ fn a_zombie_is_fenced_by_the_next_transactor_of_its_ids_and_comes_back_by_fencin
     assert!(matches!(result, TransactionResult::Fenced { .. }), "{result:?}");
     assert_eq!(rig.values(TIER), ["first", "again"]);
     let told = rig.metrics.text();
-    let remade = told.lines().filter(|line| line.starts_with("redrive_producer_reinits_total"));
+    let remade = told
+        .lines()
+        .filter(|line| line.starts_with("redrive_producer_reinits_total") && !line.ends_with(" 0"));
     let pipeline = &rig.pipeline.name;
     let expected =
         format!("redrive_producer_reinits_total{{cause=\"fenced\",pipeline=\"{pipeline}\",app=\"t\"}} 2");

@@ -7,7 +7,10 @@ fn passed(result: &TransactionResult, word: &str) -> bool {
 }
 
 fn reinits(rig: &Rig) -> bool {
-    rig.metrics.text().lines().any(|line| line.starts_with("redrive_producer_reinits_total"))
+    rig.metrics
+        .text()
+        .lines()
+        .any(|line| line.starts_with("redrive_producer_reinits_total") && !line.ends_with(" 0"))
 }
 
 #[test]
