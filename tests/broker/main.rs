@@ -83,6 +83,7 @@ mod lethal;
 mod local_cluster;
 mod local_kafka;
 mod lost_verdict;
+mod monitoring;
 mod operating;
 mod outages;
 mod panics;

@@ -1,0 +1,145 @@
+//! Unit tests of the alerts, by `promtool`.
+//!
+//! Every case is the scrape of a real worker whose records only wait, held still, with some series changed. So no alert
+//! passes by a series or a label that no process has. All other alerts must be silent at every minute of a case.
+
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use super::prometheus::{promtool, samples};
+use super::run::Run;
+use super::{RULES, alerts_of, between, path, read};
+
+/// `SELECTOR VALUES`, with a value a minute as `promtool` writes them: `1x3` is four times 1, `0+60x20` rises by 60.
+type Changes = &'static [&'static str];
+
+/// The length of a case.
+const MINUTES: u32 = 20;
+
+/// The alert, the minute at which it begins to fire, and why.
+#[rustfmt::skip]
+const FIRING: &[(&str, u32, Changes)] = &[
+    ("RecordsLost", 3, &["pipeline_condition{state=LOST} 0x2 1x20"]),
+    ("RetentionRisk", 2, &["pipeline_condition{state=RETENTION_RISK|PAUSED} 1x20"]),
+    ("Stopped", 2, &["pipeline_condition{state=STOPPED|STALLED} 1x20"]),
+    ("MetricsGone", 8, &["build_info 1x2 stale"]),
+    ("Blocked", 5, &["pipeline_condition{state=BLOCKED|STALLED} 1x20"]),
+    ("Stalled", 2, &["pipeline_condition{state=STALLED} 1x20"]),
+    ("LsoStuck", 2, &["pipeline_condition{state=LSO_STUCK} 1x20"]),
+    ("BreakerOpen", 3, &["breaker_state{state=failing} 1x20", "pipeline_condition{state=PAUSED} 1x20"]),
+    ("BreakerOpen", 3, &["breaker_state{state=dead-letter-flood} 1x20", "pipeline_condition{state=PAUSED} 1x20"]),
+    ("InvariantBroken", 0, &["invariant_violations_total{id=R1} 1 stale"]),
+    ("DueLagHigh", 5, &["due_lag_seconds{lane=source} 121x20"]),
+    ("LatenessHigh", 11, &[
+        "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+98x20",
+        "delivery_lateness_seconds_bucket{lane=retry.30m,le=300|3600|36000|+Inf} 0+100x20",
+    ]),
+    ("DeadLetterRate", 6, &["records_total{fate=emit} 0+98x20", "records_total{fate=dead-letter} 0+2x20"]),
+    ("DeadLetterRate", 8, &["records_total{lane=source,fate=dead-letter} 0x2 1x20"]),
+    ("WorkerNotReady", 5, &["ready 0x20"]),
+    ("ProducerReinits", 8, &["producer_reinits_total{cause=fenced} 0x2 6x20"]),
+    ("RestoreSlow", 5, &["tasks{state=restoring} 1x20"]),
+    ("LagNotMeasured", 5, &["pipeline_condition{state=UNKNOWN} 1x20"]),
+    ("LagNotMeasured", 8, &["lag_refreshed_timestamp_seconds 0x20"]),
+    ("LagNotMeasured", 5, &["unacknowledged_lost_records stale"]),
+];
+
+/// What comes near an alert and fires none.
+#[rustfmt::skip]
+const SILENT: &[(&str, Changes)] = &[
+    ("a restart", &[
+        "pipeline_condition{state=STOPPED|STALLED|LSO_STUCK} 0 1 1 0x20", "build_info 1 stale _ _ 1x20",
+        "ready 0x3 1x20", "tasks{state=restoring} 1x3 0x20",
+    ]),
+    ("a short outage of the brokers", &[
+        "pipeline_condition{state=BLOCKED|UNKNOWN} 1x3 0x20", "producer_reinits_total{cause=unknown} 0x2 4x20",
+    ]),
+    ("a pause", &["pipeline_condition{state=PAUSED|STALLED} 1x20"]),
+    ("a burst", &["due_lag_seconds 600x3 119x20", "pipeline_condition{state=RETENTION_RISK|STALLED} 1 1 0x20"]),
+    ("the breaker of a worker without tasks", &["breaker_state{state=failing} 1x20"]),
+    ("a breaker that closes", &[
+        "breaker_state{state=failing} 1 1 0x20", "breaker_state{state=closing} 0 0 1x20",
+        "pipeline_condition{state=PAUSED} 1x20",
+    ]),
+    ("few dead letters", &["records_total{fate=emit} 0+995x20", "records_total{fate=dead-letter} 0+5x20"]),
+    ("few late retries", &[
+        "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+995x20",
+        "delivery_lateness_seconds_bucket{lane=retry.30m,le=300|3600|36000|+Inf} 0+1000x20",
+    ]),
+];
+
+const A_DAY_OF_WAITING: Changes = &[
+    "waiting_records{lane=retry.30m} 1000+1000x1440",
+    "classic_lag_records{lane=retry.30m} 1000+1000x1440",
+    "records_total{lane=source,fate=retry} 0+1000x1440",
+    "next_due_seconds 90000-60x1440",
+    "expires_in_seconds 90000-60x1440",
+];
+
+#[test]
+fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
+    let (scrape, rules) = (only_waiting(), read(RULES));
+    let mut cases = vec![case(&scrape, "a day of waiting", 24 * 60, A_DAY_OF_WAITING)];
+    cases.extend(SILENT.iter().map(|(name, changes)| case(&scrape, name, MINUTES, changes)));
+    for (name, rule) in alerts_of(&rules) {
+        let before = cases.len();
+        // It must have the labels that its texts name.
+        let labels: String = between(rule, "$labels.", " ").flat_map(|label| [",", label, "!=''"]).collect();
+        let fires = format!("count(ALERTS{{alertstate='firing',alertname='{name}'{labels}}})");
+        for (_, from, changes) in FIRING.iter().filter(|(of, ..)| name.strip_prefix("Redrive") == Some(of)) {
+            let mut case = case(&scrape, name, MINUTES, changes);
+            let checks = case["promql_expr_test"].as_array_mut().unwrap();
+            checks.push(check(&fires, *from, &[json!({ "labels": "{}", "value": 1 })]));
+            checks.extend(from.checked_sub(1).map(|minute| check(&fires, minute, &[])));
+            cases.push(case);
+        }
+        assert!(cases.len() > before, "{name} has no case in which it fires");
+    }
+    assert_eq!(cases.len(), 1 + SILENT.len() + FIRING.len(), "a case names no alert");
+
+    let file = NamedTempFile::new().unwrap();
+    std::fs::write(&file, json!({ "rule_files": [path(RULES)], "tests": cases }).to_string()).unwrap();
+    promtool(&["check", "rules", "--lint-fatal", path(RULES).to_str().unwrap()], "");
+    promtool(&["test", "rules", file.path().to_str().unwrap()], "");
+}
+
+fn only_waiting() -> String {
+    let run = Run::new();
+    run.send([("down", "1", "waits")]);
+    let _worker = run.work();
+    run.scrape_with(&[
+        "pipeline_state{state=WAITING}",
+        "next_due_seconds{lane=retry.30m}",
+        "expires_in_seconds{lane=retry.30m}",
+        "tasks{state=running}",
+        "breaker_state",
+        "ready",
+    ])
+}
+
+/// A test in which nothing ever fires but an alert of its name.
+fn case(scrape: &str, name: &str, minutes: u32, changes: Changes) -> Value {
+    let clock = format!("0+60x{minutes}");
+    let mut changes: Vec<_> = changes.iter().map(|change| change.split_once(' ').unwrap()).collect();
+    changes.push(("lag_refreshed_timestamp_seconds", &clock));
+    for (selector, _) in &changes {
+        assert!(samples(scrape).any(|(series, _)| series.is(selector)), "{name}: a worker has no {selector}");
+    }
+    let rules = read(RULES);
+    let input = samples(scrape).filter(|(series, _)| rules.contains(series.name)).map(|(series, value)| {
+        let changed = changes.iter().find(|(selector, _)| series.is(selector));
+        let values = changed.map_or_else(|| format!("{value}x{minutes}"), |(_, values)| (*values).to_owned());
+        let labels: String =
+            series.labels.iter().flat_map(|(name, value)| [",", name, "='", value, "'"]).collect();
+        json!({ "series": format!("{}{{instance='worker-0'{labels}}}", series.name), "values": values })
+    });
+    let others = format!("count_over_time(ALERTS{{alertstate='firing',alertname!='{name}'}}[2d])");
+    json!({
+        "name": name, "interval": "1m", "input_series": input.collect::<Vec<_>>(),
+        "promql_expr_test": [check(&others, minutes, &[])],
+    })
+}
+
+fn check(expr: &str, minute: u32, samples: &[Value]) -> Value {
+    json!({ "expr": expr, "eval_time": format!("{minute}m"), "exp_samples": samples })
+}

@@ -1,0 +1,96 @@
+//! A real Prometheus, its `promtool`, and the text that they read.
+
+use std::collections::BTreeMap;
+use std::io::{Seek, Write};
+use std::process::Command;
+
+use serde_json::{Value, json};
+use tempfile::TempDir;
+use tokio::runtime::Runtime;
+
+use crate::binary::Binary;
+use crate::probe::Probes;
+use crate::process::eventually;
+
+/// Runs `promtool` on this input; it must have no finding.
+pub(super) fn promtool(arguments: &[&str], input: &str) {
+    let mut file = tempfile::tempfile().unwrap();
+    file.write_all(input.as_bytes()).and_then(|()| file.rewind()).unwrap();
+    let told = Command::new("promtool").args(arguments).stdin(file).output();
+    let told = told.expect("run promtool; `make test` installs it");
+    let words = [told.stdout, told.stderr].concat();
+    assert!(told.status.success(), "promtool {arguments:?}: {}", String::from_utf8_lossy(&words));
+}
+
+/// A name with labels: `name{label="value"}`.
+pub(super) struct Series<'a> {
+    pub(super) name: &'a str,
+    pub(super) labels: BTreeMap<&'a str, &'a str>,
+}
+
+impl<'a> Series<'a> {
+    /// The quotes may be left out.
+    pub(super) fn parse(text: &'a str) -> Self {
+        let (name, labels) = text.trim_end_matches('}').split_once('{').unwrap_or((text, ""));
+        let labels = labels.split(',').filter_map(|label| label.split_once('='));
+        Self { name, labels: labels.map(|(name, value)| (name, value.trim_matches('"'))).collect() }
+    }
+
+    /// Whether it has the name of a selector, behind `redrive_`, and its labels; `a|b` is either value.
+    pub(super) fn is(&self, selector: &str) -> bool {
+        let Series { name, labels } = Series::parse(selector);
+        let has = |label, values: &str| values.split('|').any(|value| self.labels.get(label) == Some(&value));
+        self.name.strip_prefix("redrive_") == Some(name)
+            && labels.into_iter().all(|(label, values)| has(label, values))
+    }
+}
+
+/// The samples of a scrape.
+pub(super) fn samples(scrape: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
+    let lines = scrape.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    lines.map(|(series, value)| (Series::parse(series), value.parse().unwrap()))
+}
+
+/// All samples of a selector together.
+pub(super) fn sum(scrape: &str, selector: &str) -> f64 {
+    samples(scrape).filter(|(series, _)| series.is(selector)).map(|(_, value)| value).sum()
+}
+
+/// A server. Dropped, it is killed.
+pub(super) struct Prometheus {
+    at: Probes,
+    client: reqwest::Client,
+    runtime: Runtime,
+    _process: Binary,
+    _folder: TempDir,
+}
+
+impl Prometheus {
+    /// Scrapes these as the job `redrive`.
+    pub(super) fn start(targets: &[&str]) -> Self {
+        let (folder, at) = (TempDir::new().unwrap(), Probes::somewhere());
+        let job = json!({ "job_name": "redrive", "scrape_interval": "1s", "static_configs": [{ "targets": targets }] });
+        let config = folder.path().join("prometheus.yml");
+        std::fs::write(&config, json!({ "scrape_configs": [job] }).to_string()).unwrap();
+        promtool(&["check", "config", config.to_str().unwrap()], "");
+        let mut command = Command::new("prometheus");
+        command.current_dir(&folder).args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
+        let process =
+            Binary::spawn(command.args(["--log.level=error", "--web.listen-address", at.address()]), None);
+        eventually("Prometheus is ready", || at.says("/-/ready", 200, ""));
+        let client = reqwest::Client::builder().no_proxy().build().unwrap();
+        Self { at, client, runtime: Runtime::new().unwrap(), _process: process, _folder: folder }
+    }
+
+    /// Labels and value of each series that an expression gives now, where that is a number.
+    pub(super) fn query(&self, expr: &str) -> Vec<(Value, f64)> {
+        let url = format!("http://{}/api/v1/query", self.at.address());
+        let url = reqwest::Url::parse_with_params(&url, [("query", expr)]).unwrap();
+        let body = self.runtime.block_on(async { self.client.get(url).send().await?.bytes().await });
+        let answer: Value = serde_json::from_slice(&body.unwrap()).unwrap();
+        let found = answer["data"]["result"].as_array().unwrap_or_else(|| panic!("{expr}: {answer}"));
+        let number = |series: &Value| series["value"][1].as_str().unwrap().parse::<f64>().unwrap();
+        let found = found.iter().map(|series| (series["metric"].clone(), number(series)));
+        found.filter(|(_, value)| value.is_finite()).collect()
+    }
+}

@@ -1,0 +1,146 @@
+//! What real processes export: its values, its documentation, and what dashboards make of it.
+
+use std::collections::BTreeSet;
+use std::process::Command;
+
+use super::grafana::{DASHBOARDS, VARIABLES, dashboard, panels};
+use super::prometheus::{Prometheus, promtool, samples, sum};
+use super::run::Run;
+use super::{between, read};
+use crate::positions::delete_before;
+use crate::probe::Probes;
+use crate::process::eventually;
+use crate::support::Kafka;
+
+#[test]
+fn verdicts_clients_and_the_topology_are_told() {
+    let run = Run::new();
+    let versions = ["1", "2", "3", "4", "5", "1", "2", "3", "0", "0", "7", "8", "9", "10"];
+    run.send(versions.map(|version| ("key", version, "a")));
+    run.send([("bad", "1", "a"), ("key", "7", "another")]);
+    let _worker = run.work();
+
+    let scrape = run.scrape_with(&[
+        "dead_letters_total{reason=version-conflict}",
+        "client_rtt_seconds_total{client=source,broker=coordinator}",
+        "client_rtt_seconds_total{client=producer-0}",
+        "client_responses_total{client=producer-1}",
+        "client_queued_requests{client=lanes}",
+    ]);
+    let hash =
+        String::from_utf8(Command::new("sha256sum").arg(run.file.path()).output().unwrap().stdout).unwrap();
+    assert_eq!(sum(&scrape, &format!("topology_info{{sha256={}}}", &hash[..64])), 1.0);
+    eventually("each verdict is counted exactly", || {
+        let scrape = run.scrape();
+        let count = |verdict| sum(&scrape, &format!("guard_verdicts_total{{verdict={verdict}}}"));
+        ["applied", "deferred", "duplicate", "stale", "quarantined"].map(count) == [5.0, 4.0, 3.0, 2.0, 1.0]
+    });
+}
+
+#[test]
+fn every_query_has_data_and_every_family_is_documented() {
+    let (run, page) = (Run::new(), Probes::somewhere());
+    let _page = run.start(&["page", "--listen", page.address()]);
+    let prometheus = Prometheus::start(&[run.probes.address(), page.address()]);
+    lose_a_record(&run);
+    run.send([("down", "1", "waits"), ("gap", "3", "is held"), ("bad", "1", "is a dead letter")]);
+    // For minutes at its rate: a backlog that drains, however slow the machine is.
+    let keys: Vec<_> =
+        (0..20_000).map(|n| format!("{}-{n}", if n % 10 == 0 { "once" } else { "fine" })).collect();
+    run.send(keys.iter().map(|key| (key.as_str(), "1", "a")));
+    let _worker = run.work();
+
+    let mut open = queries();
+    until_none("queries without data, or without the labels of their legend", || {
+        open.retain(|(expr, legend)| {
+            let mut found = prometheus.query(expr).into_iter();
+            !found.any(|(labels, _)| between(legend, "{{", "}}").all(|label| labels[label].is_string()))
+        });
+        open.iter().map(|(expr, _)| expr.clone()).collect()
+    });
+    let (held, _) = queries().into_iter().find(|(_, legend)| legend == "held").unwrap();
+    eventually("what both processes tell is counted once", || {
+        let is = |expr, count| prometheus.query(expr).first().is_some_and(|(_, value)| *value == count);
+        is("sum(redrive_held_records)", 2.0) && is(&held, 1.0)
+    });
+
+    let mut scrape = String::new();
+    until_none("families that only one of /metrics and docs/metrics.md has", || {
+        scrape = run.scrape();
+        exported(&scrape).symmetric_difference(&documented()).cloned().collect()
+    });
+    promtool(&["check", "metrics"], &scrape);
+    let of_page = page.ask("/metrics").unwrap().text;
+    assert!(exported(&of_page).is_subset(&documented()), "{of_page}");
+    promtool(&["check", "metrics"], &of_page);
+}
+
+fn lose_a_record(run: &Run) {
+    run.send([("first", "1", "is handled")]);
+    let worker = run.work();
+    run.scrape_with(&["records_total{fate=emit}"]);
+    worker.end();
+    run.send([("second", "1", "is lost")]);
+    delete_before(Kafka::shared(), &run.source, 0, 2);
+}
+
+/// Waits until nothing is left, and prints what is whenever that changes.
+fn until_none(what: &str, mut left: impl FnMut() -> Vec<String>) {
+    let mut before = Vec::new();
+    eventually(&format!("no {what}"), || {
+        let now = left();
+        if now != before {
+            println!("{} {what}: {:#?}", now.len(), &now[..now.len().min(5)]);
+            before = now;
+        }
+        before.is_empty()
+    });
+}
+
+/// Expression and legend of all panels and variables, as Grafana would ask.
+fn queries() -> Vec<(String, String)> {
+    let filled = |expr: &str| {
+        let chosen = VARIABLES.into_iter().zip(["redrive", ".*", "test", ".+"]);
+        let expr = expr.replace("$__rate_interval", "1m");
+        chosen.fold(expr, |expr, (name, value)| expr.replace(&format!("${name}"), value))
+    };
+    let mut queries = Vec::new();
+    for dashboard in DASHBOARDS.map(dashboard) {
+        for target in panels(&dashboard).flat_map(|panel| panel["targets"].as_array().unwrap()) {
+            let text = |key: &str| target[key].as_str().unwrap();
+            queries.push((filled(text("expr")), text("legendFormat").to_owned()));
+        }
+        for variable in dashboard["templating"]["list"].as_array().unwrap() {
+            let asked = between(variable["query"].as_str().unwrap(), "label_values(", ")");
+            // A plain Prometheus, as this one, has no namespaces.
+            let asked =
+                asked.filter_map(|asked| asked.rsplit_once(", ")).filter(|(_, label)| *label != "namespace");
+            queries.extend(asked.map(|(series, label)| (filled(series), ["{{", label, "}}"].concat())));
+        }
+    }
+    queries
+}
+
+fn family<'a>(name: &str, kind: &str, labels: impl Iterator<Item = &'a str>) -> String {
+    let labels: BTreeSet<_> = labels.filter(|label| !matches!(*label, "" | "app")).collect();
+    format!("{name} {kind} {labels:?}")
+}
+
+fn exported(scrape: &str) -> BTreeSet<String> {
+    let families = scrape.split("# TYPE ").skip(1).map(|text| {
+        let (head, lines) = text.split_once('\n').unwrap();
+        let (name, kind) = head.split_once(' ').unwrap();
+        let labels = samples(lines).flat_map(|(series, _)| series.labels.into_keys());
+        family(name, kind, labels.filter(|label| *label != "le"))
+    });
+    families.collect()
+}
+
+fn documented() -> BTreeSet<String> {
+    let text = read("docs/metrics.md");
+    let rows = text.lines().filter(|line| line.starts_with("| `")).map(|row| {
+        let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
+        family(cells[1], cells[2], cells[3].split(", "))
+    });
+    rows.collect()
+}
