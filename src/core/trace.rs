@@ -18,6 +18,9 @@ pub const TRACESTATE: &str = "tracestate";
 /// What everybody should pass on (section 3.3.1.5). A longer one might make a server refuse the call.
 const LONGEST_STATE: usize = 512;
 
+/// `sampled` and `random`; any other must be sent on as 0 (section 3.2.2.5).
+const KNOWN_FLAGS: u128 = 0b11;
+
 /// A place in a trace. Shown, it is the value of `traceparent`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext {
@@ -49,7 +52,12 @@ impl TraceContext {
             (1..=LONGEST_STATE).contains(&state.len())
                 && state.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'))
         });
-        Some(Self { trace_id, span_id: span_id.try_into().ok()?, flags: flags.try_into().ok()?, state })
+        Some(Self {
+            trace_id,
+            span_id: span_id.try_into().ok()?,
+            flags: (flags & KNOWN_FLAGS).try_into().ok()?,
+            state,
+        })
     }
 
     /// Makes this the only context in these headers.
@@ -114,7 +122,12 @@ mod tests {
 
     #[test]
     fn a_context_of_any_version_is_written_in_version_0() {
-        for text in [GOOD.to_owned(), format!(" {GOOD}\t"), format!("cc{}-more", &GOOD[2..])] {
+        for text in [
+            GOOD.to_owned(),
+            GOOD.replace("-01", "-fd"),
+            format!(" {GOOD}\t"),
+            format!("cc{}-more", &GOOD[2..]),
+        ] {
             assert_eq!(read(&[(TRACEPARENT, &text)]).unwrap().traceparent(), GOOD, "{text}");
         }
     }

@@ -23,13 +23,13 @@ use crate::topology::model::{Pipeline, Topology};
 mod account;
 mod allotment;
 pub(crate) mod clock;
-mod collector;
 mod deliveries;
 mod demands;
 mod ended;
 pub(crate) mod front;
 mod herald;
 mod inbox;
+mod otlp;
 mod panic;
 mod patience;
 mod reading;
@@ -105,7 +105,7 @@ fn run_within(
     let mut built = build_all(topology, handlers)?.into_iter();
     let clock = Clock::start();
     let metrics = Metrics::of(topology);
-    let export = collector::export(topology, instance, &metrics)?;
+    let export = otlp::export(topology, instance, &metrics)?;
     let names = topology.pipelines.iter().flat_map(|pipeline| {
         (0..pipeline.workers.threads).map(move |thread| format!("{}/{thread}", pipeline.name))
     });

@@ -127,7 +127,16 @@ fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
 }
 
 /// `0.5` or `"50%"`; also `"0.5"`, as the environment gives it.
-pub(super) fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
+fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
+    part(reading, field, Fraction::new)
+}
+
+/// The same, as whatever `checked` makes of its number.
+pub(super) fn part<T>(
+    reading: &Reading<'_>,
+    field: &Field<'_>,
+    checked: impl FnOnce(f64) -> Option<T>,
+) -> Read<T> {
     let (text, shown) = match field.value {
         DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
         DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),
@@ -141,7 +150,7 @@ pub(super) fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fractio
     // By its exponent, so that `33.3%` is the very number that `0.333` is.
     let number =
         text.strip_suffix('%').map_or_else(|| text.parse(), |percent| format!("{percent}e-2").parse());
-    number.ok().and_then(Fraction::new).ok_or_else(|| {
+    number.ok().and_then(checked).ok_or_else(|| {
         let message = format!("`{}`: {shown} is not a part above 0 and up to 1", field.path);
         reading.report_with_hint(Code::OutOfRange, &field.at, message, "like `0.5` or `\"50%\"`")
     })

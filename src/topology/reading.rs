@@ -75,7 +75,7 @@ impl<'a> Reading<'a> {
         let line_start = self.text.get(..at.start).and_then(|head| head.rfind('\n')).map_or(0, |at| at + 1);
         let line = self.text.get(line_start..).and_then(|rest| rest.split('\n').next()).unwrap_or_default();
         if let Some((name, rest)) = line.split_once('=')
-            && holds_secret(name.trim().trim_matches(['"', '\'']))
+            && (holds_secret(name.trim().trim_matches(['"', '\''])) || name.contains("headers"))
         {
             let end = line_start.saturating_add(line.len());
             self.hide(&(end.saturating_sub(rest.trim_start().len())..end));

@@ -2,7 +2,7 @@
 
 use crate::core::limits::Fraction;
 use crate::topology::handler::http::{ca_file, header};
-use crate::topology::limits::fraction;
+use crate::topology::limits::part;
 use crate::topology::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
 use crate::topology::reading::{Read, Reading};
 use crate::topology::section::Section;
@@ -31,12 +31,18 @@ pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<T
         return Ok(None);
     }
     let named = section.open_section(reading, "headers").fields();
+    named.iter().filter(|field| !field.is_reference()).for_each(|field| reading.hide(&field.at));
     let headers = named.iter().filter_map(|field| header(reading, field, HttpProtocol::Http1).ok());
     // Vendors keep keys under names that do not say so.
     let headers = headers.map(|(name, text)| (name, Text { shown: Shown::Masked, ..text })).collect();
     let ca_file = or(section.field("ca-file"), None, |field| ca_file(reading, &field).map(Some));
     let sample = or(section.field("sample"), Some(Fraction::default()), |field| {
-        (!field.is_off()).then(|| fraction(reading, &field)).transpose()
+        if field.is_off() {
+            return Ok(None);
+        }
+        // As `OTEL_TRACES_SAMPLER_ARG` says it.
+        let none = |number| (number == 0.0).then_some(None);
+        part(reading, &field, |number| Fraction::new(number).map(Some).or(none(number)))
     });
     let parent_based = or(section.field("parent-based"), true, |field| field.switch(reading, false, true));
     let endpoint =
@@ -48,4 +54,28 @@ pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<T
     let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
     let url = format!("{}{TRACES}{query}", base.trim_end_matches('/').trim_end_matches(TRACES));
     Ok(Some(Tracing { url, headers, ca_file, sample, parent_based }))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::topology::diagnostic::Diagnostics;
+    use crate::topology::environment::Process;
+    use crate::topology::model::Topology;
+
+    fn with(line: &str) -> Result<Topology, Diagnostics> {
+        let rest = include_str!("../../topology/minimal.toml");
+        Topology::compile(&format!("{rest}\n[tracing]\nendpoint = 'http://localhost'\n{line}"), "f", &Process)
+    }
+
+    #[test]
+    fn a_sample_of_zero_is_none() {
+        assert!(with("sample = '0.0'").unwrap().tracing.unwrap().sample.is_none());
+    }
+
+    #[test]
+    fn no_diagnostic_shows_a_header_whatever_its_name() {
+        for line in ["headers = { x-team = 'sesame', 'a b' = 'x' }", "headers.x-team = 'sesame"] {
+            assert!(!with(line).unwrap_err().to_string().contains("sesame"), "{line}");
+        }
+    }
 }

@@ -40,6 +40,11 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
 
     let first = run("first");
     eventually("both fail once", || kafka.read(tier).len() == 2 && spans(&collector).len() >= 2);
+    let first_attempts =
+        || handler.seen().iter().filter(|call| call.header("redrive-attempt") == Some("1")).count();
+    eventually("those of an aborted transaction are not taken for them", || {
+        spans(&collector).len() >= first_attempts()
+    });
     first.kill();
     let second = run("second");
     let output = draft.output_topic();

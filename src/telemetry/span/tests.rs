@@ -99,7 +99,7 @@ fn a_call_that_is_given_up_has_its_span_and_the_end_of_the_export_sends_it() {
     let rig = rig("", unbounded());
     drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
     drop(rig.export);
-    assert!(rig.spans.try_recv().unwrap().attributes.contains(&KeyValue::new("redrive.result", "abandoned")));
+    assert!(rig.spans.recv().unwrap().attributes.contains(&KeyValue::new("redrive.result", "abandoned")));
 }
 
 #[test]
