@@ -63,14 +63,16 @@ pub enum Event {
         /// The offset that the lane will read next.
         next: Offset,
     },
-    /// Records of a task were deleted unread. Comes before the [`Event::Passed`] that jumps over them.
+    /// Records of a task were deleted unread. Its lane has [passed](Event::Passed) them.
     Deleted {
         /// The task.
         partition: Partition,
         /// Its epoch.
         epoch: Epoch,
-        /// How many offsets.
-        records: u64,
+        /// The lane.
+        lane: Lane,
+        /// Where they stood.
+        offsets: std::ops::Range<Offset>,
     },
     /// The topic of a lane is gone: no offset of it can be committed.
     Absent {

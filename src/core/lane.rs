@@ -11,6 +11,7 @@ use crate::core::control::Reply;
 use crate::core::envelope::{DeliveryId, Envelope, Life};
 use crate::core::event::{Dropped, FateKind};
 use crate::core::guard::{Entry as Newest, KeyHash};
+use crate::core::loss::Lost;
 use crate::core::outcome::{Output, Verdict};
 use crate::core::policy::Policy;
 use crate::core::position::{Offset, TierIndex};
@@ -309,6 +310,8 @@ pub(crate) struct LaneState {
     pub(crate) inherited_to: Offset,
     /// How many of its records this owner has committed.
     pub(crate) done: usize,
+    /// What was deleted unread and no commit has passed, each with the offset behind it.
+    pub(crate) deleted: Vec<(Offset, Lost)>,
 }
 
 impl LaneState {
@@ -329,6 +332,7 @@ impl LaneState {
             at_gate: 0,
             inherited_to: committed,
             done: 0,
+            deleted: Vec::new(),
         }
     }
 
@@ -455,6 +459,7 @@ impl LaneState {
         self.done = self.done.saturating_add(count);
         self.in_transaction = 0;
         self.committed = offset;
+        self.deleted.retain(|(end, _)| *end > offset);
         self.committed_at = Some(now);
         self.window.drain(..count)
     }

@@ -206,7 +206,9 @@ impl Processor {
                 self.fetched((partition, epoch, lane), records, now);
             }
             Event::Passed { partition, epoch, lane, next } => self.passed((partition, epoch, lane), next),
-            Event::Deleted { partition, epoch, records } => self.deleted(partition, epoch, records, now),
+            Event::Deleted { partition, epoch, lane, offsets } => {
+                self.deleted((partition, epoch, lane), offsets, now)
+            }
             Event::Absent { lane } => self.is_now(lane, Presence::Absent),
             Event::Present { lane } => self.is_now(lane, Presence::There),
             Event::End { partition, epoch, lane, end } => self.found_end((partition, epoch, lane), end),

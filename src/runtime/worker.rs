@@ -341,9 +341,9 @@ impl Worker {
                     self.due.push_back(Event::Deleted {
                         partition,
                         epoch,
-                        records: loss.to.since(loss.from),
+                        lane,
+                        offsets: loss.from..loss.to,
                     });
-                    self.due.push_back(Event::Passed { partition, epoch, lane, next: loss.to });
                 }
             }
             Found::End { id: LaneId { partition, lane }, epoch, end } => {

@@ -7,7 +7,6 @@ use super::blocks::{Carries, Purpose};
 use super::check::{self, Ended};
 use super::effects::{NewestEffects, apply, commit_keys, effect_write, notes_clock, release_write};
 use super::forget::forgets;
-use super::loss::acknowledges;
 use super::pace::{Budget, MOST_BYTES, MOST_RECORDS};
 use super::positions::{Note, noted, notes_of};
 use super::roll_call::corrections;
@@ -395,7 +394,7 @@ impl Processor {
                 continue;
             }
             written = true;
-            (task.tenure.committed, task.pause_is_noted) = (mark.custody, mark.paused);
+            (task.tenure.committed, task.pause_is_noted, task.lost) = (mark.custody, mark.paused, mark.lost);
             task.tenure.confirmed = open.formed;
             if claims {
                 task.tenure.claim = Claim::Made;
@@ -413,7 +412,6 @@ impl Processor {
                         effects
                             .extend(settled.effect.map(|done| (settled.order, (lane, entry.offset), done)));
                         if let Disposition::Obeyed(reply) = &settled.fate {
-                            task.lost.take_if(|lost| acknowledges(&settled, *lost));
                             let reply = reply.clone();
                             self.actions.push_back(Action::Report(Report::Answered { partition, reply }));
                         }

@@ -1,18 +1,29 @@
 //! Losses of a task, and their acknowledgement, which holds from the commit that audits it.
 
+use std::ops::Range;
+
 use super::Processor;
 use crate::core::control::Trace;
-use crate::core::lane::{Disposition, Settled};
+use crate::core::lane::{Disposition, Presence, Settled};
 use crate::core::loss::Lost;
-use crate::core::position::{Epoch, Lane, Partition};
+use crate::core::position::{Epoch, Lane, Offset, Partition};
 use crate::core::task::Task;
 use crate::core::time::{Now, Timestamp};
 
 impl Processor {
-    pub(super) fn deleted(&mut self, partition: Partition, epoch: Epoch, records: u64, now: Now) {
-        if let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch && records > 0) {
-            task.lost = Some(Lost::after(task.lost, records, now.wall));
+    pub(super) fn deleted(
+        &mut self,
+        (partition, epoch, lane): (Partition, Epoch, Lane),
+        offsets: Range<Offset>,
+        now: Now,
+    ) {
+        let task = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch && !offsets.is_empty());
+        if let Some(state) = task.and_then(|task| task.lane(lane)) {
+            state
+                .deleted
+                .push((offsets.end, Lost { records: offsets.end.since(offsets.start), at: now.wall }));
         }
+        self.passed((partition, epoch, lane), offsets.end);
     }
 
     /// Whether what a task has lost may be acknowledged by somebody who has `seen` it as it was then, in words.
@@ -33,9 +44,14 @@ impl Processor {
 pub(super) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
     let control = task.lanes.iter().zip(counts).nth(Lane::Control.index());
     let mut requests = control.into_iter().flat_map(|(lane, count)| lane.ready_records().take(*count));
-    task.lost.filter(|lost| !requests.any(|request| acknowledges(request, *lost)))
+    let left = task.lost.filter(|lost| !requests.any(|request| acknowledges(request, *lost)));
+    // What this commit does not pass, the next owner would find and count again.
+    let lanes = task.lanes.iter().zip(counts).filter(|(lane, _)| lane.presence == Presence::There);
+    let passed = lanes
+        .flat_map(|(lane, count)| lane.deleted.iter().filter(|(end, _)| *end <= lane.offset_after(*count)));
+    passed.fold(left, |before, (_, lost)| Some(Lost::after(before, lost.records, lost.at)))
 }
 
-pub(super) fn acknowledges(request: &Settled, lost: Lost) -> bool {
+fn acknowledges(request: &Settled, lost: Lost) -> bool {
     matches!(&request.fate, Disposition::Obeyed(reply) if matches!(reply.trace, Trace::Acknowledged(seen) if lost.at <= seen))
 }

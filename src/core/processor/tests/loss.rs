@@ -4,9 +4,14 @@ use super::deployment::Deployment;
 use super::*;
 use crate::core::control::{Command, Request};
 
-fn loses(worker: &mut Worker, records: u64) -> Timestamp {
-    worker.tell(Event::Deleted { partition: P, epoch: worker.epoch(), records });
-    worker.core.tasks[&P].lost.unwrap().at
+fn loses(worker: &mut Worker, from: i64, to: i64) -> Timestamp {
+    worker.tell(Event::Deleted {
+        partition: P,
+        epoch: worker.epoch(),
+        lane: Lane::Source,
+        offsets: Offset(from)..Offset(to),
+    });
+    worker.now().wall
 }
 
 fn acknowledges(worker: &mut Worker, seen: Timestamp) {
@@ -23,14 +28,8 @@ fn acknowledges(worker: &mut Worker, seen: Timestamp) {
     );
 }
 
-/// What the commit says is lost that passes the source up to an offset.
-fn lost_at(worker: &mut Worker, next: i64) -> Option<u64> {
-    worker.tell(Event::Passed {
-        partition: P,
-        epoch: worker.epoch(),
-        lane: Lane::Source,
-        next: Offset(next),
-    });
+/// What the next commit says is lost.
+fn commits(worker: &mut Worker) -> Option<u64> {
     worker.wait(200);
     worker.end(TransactionResult::Committed).tasks[0].mark.lost.map(|lost| lost.records)
 }
@@ -38,8 +37,7 @@ fn lost_at(worker: &mut Worker, next: i64) -> Option<u64> {
 #[test]
 fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
     let mut deployment = Deployment::new(policy(&[5]), 1);
-    let seen = loses(&mut deployment.worker, 7);
-    deployment.send(1);
+    let seen = loses(&mut deployment.worker, 0, 7);
     for lost in [Some(7), None] {
         deployment.run(200);
         deployment.restart();
@@ -50,25 +48,36 @@ fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
 }
 
 #[test]
-fn an_acknowledgement_covers_only_what_was_seen() {
-    for (more, lost) in [(0, None), (2, Some(9))] {
-        let mut worker = Worker::running(policy(&[5]));
-        let seen = loses(&mut worker, 7);
-        acknowledges(&mut worker, seen);
-        loses(&mut worker, more);
-        assert_eq!(worker.end(TransactionResult::Committed).tasks[0].mark.lost, None);
-        assert_eq!(lost_at(&mut worker, 9), lost);
+fn a_loss_is_marked_once_by_the_commit_that_passes_it() {
+    let mut worker = Worker::running(policy(&[5]));
+    worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "a")]);
+    loses(&mut worker, 2, 9);
+    worker.fetch(Lane::Source, vec![record(9, "a")]);
+    for lost in [None, Some(7), Some(7)] {
+        worker.answer(done());
+        assert_eq!(commits(&mut worker), lost);
     }
+}
+
+#[test]
+fn an_acknowledgement_covers_only_what_was_seen() {
+    let mut worker = Worker::running(policy(&[5]));
+    let seen = loses(&mut worker, 0, 7);
+    loses(&mut worker, 7, 9);
+    acknowledges(&mut worker, seen);
+    assert_eq!([commits(&mut worker), commits(&mut worker)], [Some(7), Some(2)]);
 }
 
 #[test]
 fn an_acknowledgement_that_cannot_be_audited_changes_nothing() {
     let mut worker = Worker::running(policy(&[5]));
-    let seen = loses(&mut worker, 7);
+    let seen = loses(&mut worker, 0, 7);
+    commits(&mut worker);
     acknowledges(&mut worker, seen);
     worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
         target: Target::Audit,
         detail: String::new(),
     }));
-    assert_eq!(lost_at(&mut worker, 7), Some(7));
+    loses(&mut worker, 7, 9);
+    assert_eq!(commits(&mut worker), Some(9));
 }

@@ -1,6 +1,8 @@
 //! What a task tells of its lanes.
 
+use super::park::{parked, whence};
 use super::*;
+use crate::core::policy::OnExhausted;
 
 /// Lane, offset, and due time from the start of the test.
 fn heads(worker: &Worker) -> Vec<(Lane, i64, i64)> {
@@ -27,4 +29,23 @@ fn the_head_of_a_tier_has_one_due_time_while_it_waits_and_while_it_is_handled() 
         worker.wait(3_000);
         assert_eq!(heads(&worker), [(tier, 0, 5_000)]);
     }
+}
+
+#[test]
+fn the_oldest_held_record_is_known_across_a_take_over_and_until_it_is_released() {
+    let mut guarding = parked(OnExhausted::Continue);
+    let held = |worker: &Worker| {
+        worker
+            .core
+            .task_statuses(worker.now())
+            .find_map(|(_, task)| task.keys)
+            .map(|keys| (keys.held, keys.oldest_held))
+    };
+    for _ in 0..2 {
+        assert_eq!(held(&guarding.worker), Some((3, Some(record(0, "k").timestamp))));
+        guarding.take_over();
+    }
+    guarding.comes_back(0);
+    guarding.run(whence);
+    assert_eq!(held(&guarding.worker), Some((0, None)));
 }
