@@ -8,6 +8,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::admin::health::Health;
+use crate::cli::log::LogArgs;
 use crate::runtime::clock::Clock;
 use crate::runtime::front::Front;
 use crate::telemetry::metrics::Metrics;
@@ -19,11 +20,14 @@ pub(crate) struct PageArgs {
     /// Where to listen, like 127.0.0.1:9410; else `http.listen` of the topology
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
+    #[command(flatten)]
+    log: LogArgs,
 }
 
 /// Serves until SIGTERM or SIGINT.
 pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     let mut signals = Signals::new([SIGTERM, SIGINT]).context("signals cannot be received")?;
+    drop(args.log.start(topology)?);
     let (mut topology, clock) = (topology.clone(), Clock::start());
     topology.http.listen = args.listen.unwrap_or(topology.http.listen);
     let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)

@@ -111,6 +111,10 @@ pub(crate) struct Subscriber {
     topic: TopicName,
     consumer: BaseConsumer<Refusals>,
     begun: bool,
+    /// Whether nothing has come since the last [`Self::begin`].
+    is_silent: bool,
+    /// Why the partition did not answer then.
+    unanswered: Option<KafkaError>,
     trouble: Option<KafkaError>,
 }
 
@@ -119,15 +123,25 @@ impl Subscriber {
         let group = topology.pipelines.first().map_or(&topology.app, |pipeline| &pipeline.group);
         let config = settings::bulletin_consumer(&topology.kafka, group);
         let consumer = settings::create(&config, Refusals::default(), &topology.kafka)?;
-        Ok(Self { topic: topology.bulletins.name.clone(), consumer, begun: false, trouble: None })
+        Ok(Self {
+            topic: topology.bulletins.name.clone(),
+            consumer,
+            begun: false,
+            is_silent: false,
+            unanswered: None,
+            trouble: None,
+        })
     }
 
-    /// Begins to read, unless it has. Blocks for some seconds where it cannot.
+    /// Begins to read, or makes sure that a silence is that of the workers. Blocks for some seconds where it cannot.
     pub(crate) fn begin(&mut self) {
         if !self.begun {
             self.trouble = self.assign().err();
             self.begun = self.trouble.is_none();
+        } else if self.is_silent {
+            self.unanswered = self.consumer.fetch_watermarks(self.topic.as_str(), 0, WITHIN).err();
         }
+        self.is_silent = true;
     }
 
     fn assign(&self) -> KafkaResult<()> {
@@ -146,7 +160,7 @@ impl Subscriber {
         for polled in polls().flat_map(|()| std::iter::from_fn(|| self.consumer.poll(Duration::ZERO))) {
             match polled {
                 Ok(record) => {
-                    self.trouble = None;
+                    (self.trouble, self.unanswered, self.is_silent) = (None, None, false);
                     each(record.key().unwrap_or_default(), record.payload());
                 }
                 Err(
@@ -162,6 +176,9 @@ impl Subscriber {
 
     /// Why silence says nothing of the workers.
     pub(crate) fn trouble(&self) -> Option<String> {
-        self.trouble.as_ref().map(|error| format!("topic `{}` cannot be read: {error}", self.topic))
+        self.trouble
+            .as_ref()
+            .or(self.unanswered.as_ref())
+            .map(|error| format!("topic `{}` cannot be read: {error}", self.topic))
     }
 }

@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{panic, thread};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::KafkaResult;
+use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::position::{CommitMark, Lane, Offset, Partition};
@@ -77,6 +77,7 @@ pub(crate) struct Gauge {
     impatient: Client,
     retention: BTreeMap<Lane, Retention>,
     described: Option<Stopwatch>,
+    looks_for_tiers: bool,
 }
 
 impl Gauge {
@@ -90,18 +91,24 @@ impl Gauge {
             )
         };
         Ok(Self {
-            stable: client("read_committed")?,
-            impatient: client("read_uncommitted")?,
+            stable: client(Isolation::Committed)?,
+            impatient: client(Isolation::Uncommitted)?,
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
             retention: BTreeMap::new(),
             described: None,
+            looks_for_tiers: true,
         })
     }
 
     /// After the first reading it has the tiers that are only drained.
     pub(crate) const fn pipeline(&self) -> &Pipeline {
         &self.pipeline
+    }
+
+    /// Has them looked for again within a minute. That asks for all topics of the cluster.
+    pub(crate) const fn look_for_tiers(&mut self) {
+        self.looks_for_tiers = true;
     }
 
     /// The group's offsets, then four `ListOffsets` requests to each leader, together. `now` is asked between the two.
@@ -123,13 +130,15 @@ impl Gauge {
     }
 
     fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<Reading> {
-        if self.described.is_none() {
+        let describes = self.described.is_none_or(|since| since.elapsed() >= RETENTION_EVERY);
+        if describes && self.looks_for_tiers {
             let all = self.impatient.fetch_metadata(None, WITHIN)?;
             let names: BTreeSet<_> = all.topics().iter().map(|topic| topic.name().to_owned()).collect();
             self.pipeline = self.pipeline.clone().draining(Drained::tiers_among(&self.pipeline, &names));
+            self.looks_for_tiers = false;
         }
         let partitions = self.partitions()?;
-        if self.described.is_none_or(|since| since.elapsed() >= RETENTION_EVERY) {
+        if describes {
             self.retention.extend(retention::of(&self.kafka, &self.pipeline));
             self.described = Some(Stopwatch::start());
         }
@@ -221,7 +230,13 @@ impl Gauge {
         if list.count() == 0 {
             return Ok(BTreeMap::new());
         }
-        Ok(self.found(&client.offsets_for_times(list, WITHIN)?))
+        let list = client.offsets_for_times(list, WITHIN)?;
+        // Where the client has tried again by itself, it succeeds with the errors of its first try.
+        let mut errors = list.elements().into_iter().filter_map(|found| found.error().err());
+        match errors.find(|error| error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable)) {
+            Some(error) => Err(error),
+            None => Ok(self.found(&list)),
+        }
     }
 
     fn listed(&self, at: impl Iterator<Item = (LaneId, ClientOffset)>) -> KafkaResult<TopicPartitionList> {

@@ -8,6 +8,7 @@ use rdkafka::config::FromClientConfigAndContext;
 use rdkafka::error::KafkaError;
 
 use crate::kafka::desk::WRITTEN_WITHIN;
+use crate::kafka::gauge::Isolation;
 use crate::topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 
 /// The client's own bound for the time between two polls. A worker polls every 100 ms; the client refuses a bound that is
@@ -142,12 +143,12 @@ pub(super) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientCo
 }
 
 /// For what measures lag, at an `isolation` level: it reads single records, and asks on the same connection.
-pub(super) fn gauge_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: &str) -> ClientConfig {
-    let mut config = lane_consumer(kafka, pipeline);
-    config
-        .set("isolation.level", isolation)
-        .set("enable.partition.eof", "true")
-        .set("fetch.wait.max.ms", "10");
+pub(super) fn gauge_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> ClientConfig {
+    let mut config = match isolation {
+        Isolation::Committed => lane_consumer(kafka, pipeline),
+        Isolation::Uncommitted => impatient_consumer(kafka, pipeline),
+    };
+    config.set("enable.partition.eof", "true").set("fetch.wait.max.ms", "10");
     config.remove("fetch.message.max.bytes").set("max.partition.fetch.bytes", "4096");
     config.set("queued.min.messages", "1");
     config

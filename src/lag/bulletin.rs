@@ -36,6 +36,8 @@ pub(crate) struct Bulletin {
 #[serde(default)]
 pub(crate) struct TaskNews {
     pub(crate) progress: Progress,
+    /// For how many milliseconds that has been the same while nothing that is known held it up.
+    pub(crate) stood: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) restoring: bool,
     #[serde(skip_serializing_if = "is_default")]
@@ -55,7 +57,7 @@ pub(crate) struct TaskNews {
 }
 
 /// What a task has committed since it was taken over.
-#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub(crate) struct Progress {
     /// Where its source stands.
@@ -100,13 +102,15 @@ impl Bulletin {
         !self.open && self.blocked.is_empty() && task.blocked.is_empty() && task.pause.is_none()
     }
 
-    /// Fills in for how long heads have stood, from the bulletin of `ago`: whoever looks only once sees a stall, too.
+    /// Fills in for how long tasks and heads have stood, from the bulletin of `ago`: whoever looks only once sees a stall, too.
     pub(crate) fn follow(&mut self, before: &Self, ago: Duration) {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         for (partition, task) in &mut self.tasks {
             let Some(earlier) = before.tasks.get(partition).filter(|task| before.works_on(task)) else {
                 continue;
             };
+            task.stood =
+                if task.progress == earlier.progress { earlier.stood.saturating_add(ago) } else { 0 };
             for (lane, head) in &mut task.heads {
                 let same = earlier
                     .heads

@@ -162,6 +162,9 @@ impl Look<'_> {
             trouble,
         };
         let mut lag = tracker.assess(&sample, |wanted| gauge.peek(wanted));
+        if sample.crew.reads_beyond(gauge.pipeline()) {
+            gauge.look_for_tiers();
+        }
         if is_refused {
             lag.exit_code = 2;
         }

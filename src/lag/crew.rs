@@ -41,6 +41,13 @@ impl<'a> Crew<'a> {
         self.owner(task).is_some_and(|(worker, task)| worker.works_on(task))
     }
 
+    /// Whether a worker reads a lane that this topology does not know of.
+    pub(super) fn reads_beyond(&self, pipeline: &Pipeline) -> bool {
+        let mut read =
+            self.workers.values().flat_map(|worker| worker.tasks.values()).flat_map(|task| task.heads.keys());
+        read.any(|word| pipeline.policy.lanes().all(|lane| pipeline.lane_label(lane) != word))
+    }
+
     pub(super) fn lateness(&self, lane: &str) -> Option<f64> {
         self.workers.values().filter_map(|worker| worker.lateness.get(lane).copied()).reduce(f64::max)
     }
@@ -100,7 +107,7 @@ impl<'a> Crew<'a> {
             let (by, why) = pipeline
                 .policy
                 .lanes()
-                .find_map(|lane| self.obstacle(pipeline, reading, LaneId { partition: task, lane }))?;
+                .find_map(|lane| Self::obstacle(pipeline, reading, LaneId { partition: task, lane }))?;
             Some((by.as_str(), why))
         };
         let said = |task| {
@@ -139,7 +146,7 @@ impl<'a> Crew<'a> {
     }
 
     /// What the brokers show to be in the way of a lane.
-    fn obstacle(&self, pipeline: &Pipeline, reading: &Reading, id: LaneId) -> Option<(BlockedBy, String)> {
+    fn obstacle(pipeline: &Pipeline, reading: &Reading, id: LaneId) -> Option<(BlockedBy, String)> {
         let (topic, tasks) = (pipeline.lane_topic(id.lane), reading.partitions.get(&Lane::Source)?);
         let by = unread(&pipeline.policy, id.lane);
         match (reading.partitions.get(&id.lane), reading.offsets.get(&id)) {
@@ -150,10 +157,10 @@ impl<'a> Crew<'a> {
             (Some(_), None) => {
                 Some((BlockedBy::Broker, format!("their partitions of `{topic}` have no leader")))
             }
-            (Some(_), Some(log)) => {
-                let waits = log.committed > Some(log.high) && self.owner(id.partition)?.1.restoring;
-                Some((by.filter(|_| waits)?, format!("the group stands behind the end of `{topic}`")))
-            }
+            (Some(_), Some(log)) => Some((
+                by.filter(|_| log.committed > Some(log.high))?,
+                format!("the group stands behind the end of `{topic}`"),
+            )),
         }
     }
 }

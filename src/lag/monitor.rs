@@ -1,5 +1,6 @@
 //! Keeps the report fresh on a thread of its own: whoever asks for it over HTTP waits for no broker, and costs none a request.
 
+use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
 use std::{io, thread};
@@ -55,19 +56,19 @@ pub(crate) struct Monitor {
 }
 
 impl Monitor {
-    /// `guard` is dropped on that thread when it ends, for whatever reason.
-    pub(crate) fn start(
-        mut collector: Collector,
-        feed: Feed,
-        guard: impl Send + 'static,
-    ) -> io::Result<Self> {
+    pub(crate) fn start(mut collector: Collector, feed: Feed) -> io::Result<Self> {
         let ((stop, stopped), (ends, ended)) = (crossbeam_channel::bounded(0), crossbeam_channel::bounded(0));
         thread::Builder::new().name("lag".to_owned()).spawn(move || {
             let detail = || if feed.latest.is_closed() { Detail::Numbers } else { Detail::Timeline };
-            while let Some(lag) = collector.next(&stopped, detail) {
-                feed.latest.send_replace(Some(Arc::new(lag)));
+            loop {
+                match panic::catch_unwind(AssertUnwindSafe(|| collector.next(&stopped, detail))) {
+                    Ok(Some(lag)) => drop(feed.latest.send_replace(Some(Arc::new(lag)))),
+                    Ok(None) => break,
+                    // Such as for a thread that the system refuses: no reason to end workers. It is logged, and the report grows old.
+                    Err(_) => {}
+                }
             }
-            drop((collector, guard, ends));
+            drop((collector, ends));
         })?;
         Ok(Self { stop: Some(stop), ended })
     }

@@ -94,12 +94,15 @@ pub(super) struct Circumstances {
     pub(super) is_halted: bool,
     /// Whether retention may ever delete any of it.
     pub(super) perishes: bool,
+    /// Whether the brokers do not say when.
+    pub(super) lacks_retention: bool,
 }
 
 /// Fills in the findings of a report, and what follows from the first.
 pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
     let look = format!("lag {} --partitions", lag.pipeline);
     let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
+    let caveat = if circumstances.lacks_retention { "; the brokers do not tell its retention" } else { "" };
     let findings = [
         lost(lag),
         unattended(lag, circumstances),
@@ -108,15 +111,19 @@ pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
         breaker(lag).or_else(|| paused(lag)),
         found(State::Stalled, stalled(lag)),
         found(State::RetentionRisk, behind(lag).and_then(|_| at_risk(lag, circumstances))),
-        found(State::Behind, behind(lag)),
+        found(State::Behind, behind(lag).map(|reason| reason + caveat)),
     ];
     lag.findings = findings.into_iter().flatten().collect();
     let first = lag.findings.first().cloned().unwrap_or_else(|| well(lag));
     if lag.findings.is_empty() {
         lag.findings.push(first.clone());
     }
-    (lag.state, lag.reason, lag.next, lag.exit_code) =
-        (first.state, first.reason, first.next, u8::from(first.needs_person));
+    (lag.state, lag.reason, lag.next, lag.exit_code) = (
+        first.state,
+        first.reason,
+        first.next,
+        u8::from(lag.findings.iter().any(|finding| finding.needs_person)),
+    );
 }
 
 fn lost(lag: &PipelineLag) -> Option<Finding> {
@@ -133,7 +140,7 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
     }
     let (_, place) = worst(lag, |it| (it.lost > 0).then(|| approximate(it.lost)))?;
     let reason = format!(
-        "{} offsets were deleted before they were read, in {place}; that can be acknowledged once a worker has passed them",
+        "{} offsets were deleted before their fate was committed, in {place}; what was not fetched by then is lost, which can be acknowledged once a worker has passed them",
         lag.lost()
     );
     let next = if lag.workers.is_empty() { "run".to_owned() } else { format!("status {}", lag.pipeline) };
@@ -157,7 +164,13 @@ fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> 
     let mut certain =
         lag.blocked.iter().filter(|blocked| blocked.by != NO_WORKER || circumstances.unknown.is_none());
     let (first, name) = (certain.next()?, &lag.pipeline);
-    let next = match first.why.split_once(": redrive ") {
+    // It is pasted into a shell, and comes from whoever may write bulletins.
+    let is_plain = |text: &str| text.chars().all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it));
+    let next = match first
+        .why
+        .split_once(": redrive ")
+        .filter(|(_, asked)| is_plain(asked) && !asked.contains("--yes"))
+    {
         Some((_, asked)) => asked.to_owned(),
         None if first.by == BlockedBy::Held.as_str() => format!("versions ls --held --pipeline {name}"),
         None if first.by == NO_WORKER => format!("status {name}"),
@@ -242,8 +255,7 @@ fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
         let when = if overdue < 0.0 { format!("in {}", span(-overdue)) } else { "at any moment".to_owned() };
         return Some(format!("retention may delete unread records of {place} {when}{}", outlook(lag)));
     }
-    let grows =
-        drain.is_none() && circumstances.has_grown && circumstances.perishes && !circumstances.is_halted;
+    let grows = drain.is_none() && circumstances.has_grown && circumstances.perishes;
     grows.then(|| format!("the backlog has been growing for 5m or more{}", outlook(lag)))
 }
 

@@ -21,6 +21,9 @@ use crate::topology::model::{Pipeline, Start};
 /// So many records are fetched in one refresh, those before the largest backlogs first. Each is fetched once.
 const MOST_PEEKS: usize = 512;
 
+/// A commit shows for so long that a worker lives which is not heard.
+const UNHEARD_FOR: Duration = Duration::from_secs(60);
+
 /// All that is known of a pipeline at one moment.
 #[derive(Debug)]
 pub(super) struct Sample<'a> {
@@ -39,6 +42,10 @@ pub(super) struct Tracker {
     lanes: BTreeMap<LaneId, Followed>,
     /// How far tasks had committed of which no owner was heard.
     unowned: BTreeMap<Partition, Sequence>,
+    /// When one of those last committed.
+    unheard: Option<Monotonic>,
+    /// They are still shown while the brokers are away.
+    losses: Vec<Loss>,
     trend: Trend,
 }
 
@@ -95,6 +102,8 @@ impl Tracker {
                 let found = self.lane(sample, lane, &mut backlogs);
                 circumstances.perishes |=
                     found.numbers.due > 0 && reading.retention.get(&lane) != Some(&Retention::Never);
+                circumstances.lacks_retention |=
+                    found.numbers.due > 0 && !reading.retention.contains_key(&lane);
                 lag.lanes.push(found);
             }
             lag.total = lag.lanes.iter().map(|lane| lane.numbers).reduce(Numbers::and);
@@ -102,18 +111,23 @@ impl Tracker {
                 .marks
                 .iter()
                 .filter_map(|(task, mark)| Some((task.0, mark.lost.filter(|lost| lost.is_shown(now.wall))?)));
-            lag.losses = lost
+            self.losses = lost
                 .map(|(partition, lost)| Loss { partition, records: lost.records, at: lost.at.as_millis() })
                 .collect();
             lag.forecast =
                 self.trend.forecast(now.mono, backlogs, crew, lag.together.as_ref().and_then(|all| all.rate));
-            circumstances.has_grown =
-                self.trend.has_grown(now.mono, lag.total.unwrap_or_default(), lag.forecast);
             circumstances.is_halted = !reading.tasks().all(|task| crew.works_on(task));
+            circumstances.has_grown = self.trend.has_grown(
+                now.mono,
+                lag.total.unwrap_or_default(),
+                lag.forecast.filter(|_| !circumstances.is_halted),
+            );
+
             circumstances.unknown = circumstances.unknown.or(self.unheard(sample));
         } else if circumstances.unknown.is_none() {
             circumstances.unknown = Some(format!("there is no topic `{}`", pipeline.source));
         }
+        lag.losses.clone_from(&self.losses);
         state::judge(&mut lag, &circumstances);
         lag
     }
@@ -201,7 +215,7 @@ impl Tracker {
         for (id, followed) in self.lanes.iter_mut().filter(|(id, _)| id.lane == lane) {
             let (numbers, spans) = (followed.numbers(sample, *id), followed.spans);
             let backlog = backlogs.entry(id.partition).or_default();
-            backlog.is_behind |= followed.is_behind && numbers.due > 0;
+            backlog.is_behind |= followed.is_behind && numbers.due > 0 && lane != Lane::Control;
             match lane {
                 Lane::Source => (backlog.source_end, backlog.source_due) = (Some(spans.stable), numbers.due),
                 Lane::Tier(_) => backlog.tiers_due = backlog.tiers_due.saturating_add(numbers.due),
@@ -239,7 +253,9 @@ impl Tracker {
             unowned.map(|(task, mark)| (*task, mark.sequence)).collect(),
         );
         let commits = self.unowned.iter().any(|(task, now)| before.get(task).is_some_and(|then| then < now));
-        commits.then(|| "workers commit whose bulletins do not come; their logs say why".to_owned())
+        let is_recent = |at: &Monotonic| sample.now.mono.since(*at) < UNHEARD_FOR && !self.unowned.is_empty();
+        self.unheard = commits.then_some(sample.now.mono).or(self.unheard).filter(is_recent);
+        self.unheard.map(|_| "workers commit whose bulletins do not come; their logs say why".to_owned())
     }
 }
 
@@ -256,9 +272,17 @@ impl Followed {
         let stands = has_due && works && head.is_none_or(|(_, head)| !head.at_gate);
         self.stands = stands.then(|| self.stands.unwrap_or(now.mono));
         if let Some(since) = self.stands {
-            let told =
-                head.filter(|(_, head)| head.offset >= self.spans.next.0).map_or(0, |(_, head)| head.stood);
-            numbers.stalled_seconds = now.mono.since(since).max(Duration::from_millis(told)).as_secs_f64();
+            let told = match (head, &first, sample.crew.owner(id.partition)) {
+                (Some((_, head)), ..) if head.offset >= self.spans.next.0 => {
+                    Duration::from_millis(head.stood)
+                }
+                // Its owner has not even read it.
+                (None, Some(first), Some((_, task))) => {
+                    Duration::from_millis(task.stood).min(now.wall.since(first.due))
+                }
+                _ => Duration::ZERO,
+            };
+            numbers.stalled_seconds = now.mono.since(since).max(told).as_secs_f64();
         }
         let pinned = self.pin.map(|pin| now.mono.since(pin.seen).saturating_add(pin.age.unwrap_or_default()));
         numbers.pinned_seconds = pinned.unwrap_or_default().as_secs_f64();

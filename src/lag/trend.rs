@@ -16,6 +16,12 @@ const RATES_OVER: Duration = Duration::from_secs(10);
 /// A backlog grows where it is larger than so long ago.
 const GROWTH_OVER: Duration = Duration::from_secs(300);
 
+/// A backlog that stays as it is still differs by what arrives in so many seconds, between commits and bursts.
+const NOISE_SECONDS: f64 = 3.0;
+
+/// Rates over two seconds that differ by less may be the same.
+const CLEARLY: f64 = 1.25;
+
 /// What is due of one task, in offsets.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TaskBacklog {
@@ -32,7 +38,7 @@ pub(super) struct Trend {
     tasks: BTreeMap<Partition, Past<Point>>,
     /// Since it last kept up.
     due: Past<u64>,
-    has_kept_up: bool,
+    saw_it_begin: bool,
 }
 
 /// Oldest first.
@@ -89,13 +95,14 @@ impl Trend {
                 && was.progress.completed <= progress.completed
         });
         let (then, was) = remember(past, (now, point), RATES_OVER);
-        // Where transactions write the source, or it is compacted, it has fewer records than offsets.
+        // Where transactions write the source, it has fewer records than offsets.
         let (records, offsets) = match (
             progress.taken - was.progress.taken,
             Offset(progress.offset).since(Offset(was.progress.offset)),
         ) {
             (0, _) | (_, 0) => (1, 1),
-            taken => taken,
+            // Each has one end at most: more is a jump, which says nothing of what follows.
+            (records, offsets) => (records, offsets.min(records.saturating_mul(2))),
         };
         let arrivals = per_second(point.source_end.since(was.source_end), now.since(then))?;
         let backlog = Backlog {
@@ -106,15 +113,23 @@ impl Trend {
         Some((backlog, per_second(progress.dead.saturating_sub(was.progress.dead), told.since(was.told))?))
     }
 
-    /// Whether a backlog has stood for five minutes, and is larger than it was then. Whoever has not looked for so long goes by
-    /// the first look, and by the age of its oldest record.
-    pub(super) fn has_grown(&mut self, now: Monotonic, total: Numbers, forecast: Option<Forecast>) -> bool {
-        if total.due == 0 || forecast.is_some_and(|forecast| forecast.keeps_up) {
-            (self.due, self.has_kept_up) = (Past::new(), true);
-        }
+    /// Whether a backlog has been worked on at some `pace` for five minutes, and is larger than it was then. Whoever has not
+    /// looked for so long goes by the age of its oldest record, and by a pace that is clearly too slow.
+    pub(super) fn has_grown(&mut self, now: Monotonic, total: Numbers, pace: Option<Forecast>) -> bool {
+        let Some(pace) = pace.filter(|pace| !pace.keeps_up) else {
+            // The first look has no pace.
+            self.saw_it_begin = !self.due.is_empty();
+            self.due = [(now, total.due)].into();
+            return false;
+        };
         let (then, was) = remember(&mut self.due, (now, total.due), GROWTH_OVER);
-        let is_old = !self.has_kept_up && total.due_lag_seconds >= Some(GROWTH_OVER.as_secs_f64());
-        total.due > was && (is_old || now.since(then) >= GROWTH_OVER)
+        if now.since(then) >= GROWTH_OVER {
+            return approximate(total.due.saturating_sub(was)) > pace.arrivals_per_second * NOISE_SECONDS;
+        }
+        let is_old = !self.saw_it_begin && total.due_lag_seconds >= Some(GROWTH_OVER.as_secs_f64());
+        let is_slow = pace.completions_per_second > 0.0
+            && pace.arrivals_per_second > pace.completions_per_second * CLEARLY;
+        is_old && is_slow && total.due > was
     }
 }
 

@@ -12,7 +12,6 @@ use crate::lag::monitor::Monitor;
 use crate::runtime::RunError;
 use crate::runtime::clock::Clock;
 use crate::runtime::ended::from_system;
-use crate::runtime::panic::AbortOnPanic;
 use crate::telemetry::metrics::Metrics;
 use crate::topology::model::Topology;
 
@@ -41,7 +40,7 @@ impl Front {
             own.unwrap_or_default(),
             Arc::new(move || clock.now()),
         )?;
-        Ok(Self { listener, _monitor: Monitor::start(collector, feed, AbortOnPanic).map_err(from_system)? })
+        Ok(Self { listener, _monitor: Monitor::start(collector, feed).map_err(from_system)? })
     }
 
     pub(crate) const fn address(&self) -> SocketAddr {

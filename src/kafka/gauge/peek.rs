@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
-use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message, Offset as ClientOffset};
 
 use super::{Client, Gauge};
@@ -13,8 +13,9 @@ use crate::core::time::Timestamp;
 use crate::kafka::reader::LaneId;
 use crate::kafka::stopwatch::Stopwatch;
 
-/// What has not come by then is asked for at the next refresh.
-const WITHIN: Duration = Duration::from_secs(3);
+/// What has not come by then is asked for at the next refresh. Each lane gets half of what is left, so that one
+/// partition that does not answer hides no other lane.
+const WITHIN: Duration = Duration::from_secs(6);
 
 /// Which records are seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -48,7 +49,8 @@ impl Gauge {
                 Isolation::Uncommitted => &self.impatient,
             };
             let topic = self.pipeline.lane_topic(first.id.lane).as_str();
-            if let Err(error) = self.fetch(client, topic, alike, left, &mut found).and(client.unassign()) {
+            if let Err(error) = self.fetch(client, topic, alike, left / 2, &mut found).and(client.unassign())
+            {
                 tracing::debug!(topic, %error, "the time of a record is not known yet");
             }
         }
@@ -78,8 +80,12 @@ impl Gauge {
                     (record.partition(), Some((Offset(record.offset()), stamp)))
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => (partition, None),
-                Some(Err(error)) => return Err(error),
-                Some(Ok(_)) | None => continue,
+                Some(Err(
+                    error @ KafkaError::MessageConsumption(
+                        RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::TopicAuthorizationFailed,
+                    ),
+                )) => return Err(error),
+                Some(_) | None => continue,
             };
             if let Some(peek) = open.remove(&partition) {
                 found.insert(peek, peeked);
