@@ -43,7 +43,7 @@ function calls(rate, used) {
 const finding = (state, reason, next = 'redrive lag payments --partitions') =>
   ({ state, reason, needs_person: !['OK', 'WAITING', 'BEHIND'].includes(state), next });
 
-export function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [0, 0], drain = null, breaker = 'closed', ...rest } = {}) {
+function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [0, 0], drain = null, breaker = 'closed', ...rest } = {}) {
   const tasks = [...Array(size).keys()];
   const lanes = Object.keys(DELAYS).map(of => lane(name, of, tasks, load[of]));
   const [{ state, reason, next }] = findings;
@@ -73,10 +73,11 @@ const RETRIES = {
   'retry.5s': { waiting: 90, next_due_seconds: 2 }, 'retry.1m': { waiting: 410, next_due_seconds: 11 }, 'retry.1h': { waiting: 1900, next_due_seconds: 70 },
 };
 const backlog = (due, due_lag_seconds, more) => ({ ...RETRIES, source: { due, due_lag_seconds, ...more } });
-const behind = time => finding('BEHIND', `the oldest record of \`source\` has been due for ${time}`);
+const behind = time => finding('BEHIND', `the oldest has been due for ${time} in source partition 7`);
 const NOBODY = { workers: [], together: null, forecast: null, held: [] };
 
-export const busy = more => pipeline([behind('42s')], { load: backlog(6200, 42), rates: [1240, 2150], drain: 82, ...more });
+export const busy = more => pipeline([finding('BEHIND', '51026 due, the oldest for 42s in source partition 7 (and 11 more); drained in about 1m 22s')],
+  { load: backlog(6200, 42), rates: [1240, 2150], drain: 82, ...more });
 export const waitingOnly = more => pipeline([finding('WAITING', 'nothing is due; records wait for their time')], { load: RETRIES, ...more });
 export const empty = more => pipeline([finding('OK', 'nothing is due, nothing waits', 'redrive lag --watch')], more);
 export const stalled = more => pipeline([finding('STALLED', 'records of `source` are due, and nothing was committed for 4m'), behind('4m')],
@@ -93,7 +94,7 @@ export const STATES = {
   'retention-risk': lag(pipeline([finding('RETENTION_RISK', 'the backlog needs 2h to drain, and retention may delete its oldest record in 25m'), behind('5h 35m')],
     { load: backlog(1_080_000, 20_100, { retention: 21_600 }), rates: [900, 2700], drain: 7200 })),
   'empty': lag(empty()),
-  'lost': lag(pipeline([finding('LOST', '1204 records were deleted before they were read', 'redrive lag ack payments --yes')],
+  'lost': lag(pipeline([finding('LOST', '1204 records were deleted before they were read', 'redrive lag ack payments')],
     { losses: [{ partition: 3, records: 1204, at: NOW - 600_000 }], rates: [310, 310] })),
   'stopped': lag(pipeline([finding('STOPPED', 'no worker is alive', 'redrive run')], { load: backlog(800, 25), timeline: null, ...NOBODY })),
   'unknown': lag(pipeline([finding('UNKNOWN', 'the brokers at `localhost:9092` did not answer within 10s', 'redrive status payments')],

@@ -11,18 +11,18 @@ const RENDER_GOAL_MS = 200;
 
 /** What a person must be able to read in each state, with nothing unfolded. */
 const TOLD = {
-  'busy': [/No pipeline needs a person/, /Due 51,026 the oldest for 42 s/, /Drained in 1 min 22 s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
+  'busy': [/No pipeline needs a person/, /Due 51,026 the oldest for 42s/, /Drained in 1m 22s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
     /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has 6,200 due/],
-  'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2 s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
-  'stalled': [/STALLED needs a person/, /Stuck for 4 min/, /also ▲ BEHIND/, /Does not drain/, /At risk Not yet/],
-  'breaker-open': [/Stuck 12 partitions paused by the breaker/, /Breaker open on 3 of 3 workers: failing/, /Next redrive status payments/],
-  'retention-risk': [/At risk in 25 min/, /source ▲ 25 min left of 6 h/, /Drained in 2 h/],
+  'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
+  'stalled': [/STALLED needs a person/, /Stuck for 4m/, /also ▲ BEHIND/, /Does not drain/, /At risk Not yet/],
+  'breaker-open': [/Stuck 12 tasks paused by the breaker/, /Breaker open on 3 of 3 workers: failing/, /Next redrive status payments/],
+  'retention-risk': [/At risk in 25m/, /source ▲ 25m left of 6h/, /Drained in 2h/],
   'empty': [/✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
-  'lost': [/At risk 1,204 lost/, /Lost · partition 3/, /Next redrive lag ack payments --yes/],
+  'lost': [/At risk 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
   'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None without a worker/],
   'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
-  'several': [/2 pipelines need a person/, /Stuck 1 partition blocked: dlq/, /Stuck for 3 min [\d,]+ behind an open transaction/,
-    /Paused · partitions 1, 2 · by on-call .* ticket OPS-1/, /Restoring · partition 5 On trial · partition 6/,
+  'several': [/2 pipelines need a person/, /Stuck 1 task blocked: dlq/, /Stuck for 3m [\d,]+ behind an open transaction/,
+    /Paused · tasks 1, 2 · by on-call .* ticket OPS-1/, /Restoring · task 5 On trial · task 6/,
     /Dead letters · blocked/, /source \/ 7 has 500 uncommitted/],
 };
 
@@ -135,6 +135,21 @@ describe('the page', () => {
     await show(STATES['breaker-open']);
     await unfold(page);
     await inEveryLook('unfolded');
+  });
+
+  test('gives no all-clear that the numbers do not bear out', async () => {
+    const [risk, unknown, blocked] = ['retention-risk', 'unknown', 'several'].map(name => STATES[name].pipelines.at(-1));
+    const paused = pausedByOperator();
+    const cases = [
+      [{ ...paused, total: risk.total, findings: [...paused.findings, ...risk.findings] }, /1 pipeline needs a person.* At risk in 25m/],
+      [{ ...risk, total: { ...risk.total, expires_in_seconds: null } }, /At risk The backlog/],
+      [{ ...unknown, total: risk.total, lanes: risk.lanes }, /Stuck Not known .* No worker is heard/],
+      [{ ...blocked, total: null, lanes: [], blocked: [{ tasks: [], by: 'broker', why: '' }] }, /Due Not known .* Stuck A worker blocked: broker/],
+    ];
+    for (const [pipeline, told] of cases) {
+      await show(lag(pipeline));
+      assert.match(await words(page), told);
+    }
   });
 
   test('draws bars to scale', async () => {
