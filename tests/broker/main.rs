@@ -86,6 +86,7 @@ mod lost_verdict;
 mod monitoring;
 mod operating;
 mod outages;
+mod page;
 mod panics;
 mod parked;
 mod positions;

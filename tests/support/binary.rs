@@ -77,13 +77,20 @@ impl Binary {
     }
 
     fn run_at(level: &str, topology: &str, instance: u32, variables: &[(&str, &str)], stderr: Stdio) -> Self {
+        let arguments = ["run", "--log-level", level, "--instance", &instance.to_string()];
+        Self::start(&arguments, topology, variables, stderr)
+    }
+
+    /// Starts `redrive page` on the text of a topology.
+    pub(crate) fn page(topology: &str, listen: &str) -> Self {
+        Self::start(&["page", "--listen", listen], topology, &[], Stdio::inherit())
+    }
+
+    fn start(arguments: &[&str], topology: &str, variables: &[(&str, &str)], stderr: Stdio) -> Self {
         let mut file = NamedTempFile::new().expect("a file");
         file.write_all(topology.as_bytes()).expect("write the topology");
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        command
-            .args(["run", "--log-level", level, "--instance", &instance.to_string(), "-f"])
-            .arg(file.path())
-            .envs(variables.iter().copied());
+        command.args(arguments).arg("-f").arg(file.path()).envs(variables.iter().copied());
         Self::spawn(command.stdin(Stdio::null()).stderr(stderr), Some(file))
     }
 

@@ -1,0 +1,87 @@
+//! The page of real processes in a real browser. How it looks in each state is for `tests/page`, whose fixtures are checked here.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, Command, Stdio};
+
+use crate::binary::{Binary, ended};
+use crate::control::redrive;
+use crate::positions::delete_before;
+use crate::probe::Probes;
+use crate::process::eventually;
+use crate::source_grows::grow;
+use crate::support::Kafka;
+use crate::topology::Draft;
+
+/// Chromium, driven by `tests/page/live.js`, which bounds every wait and ends with its input.
+struct Browser(Child);
+
+impl Browser {
+    fn start() -> Self {
+        let mut node = Command::new("node");
+        node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/live.js"));
+        Self(
+            node.stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .expect("node; run `scripts/setup test`"),
+        )
+    }
+
+    fn opens(&mut self, probes: &Probes) {
+        eventually("the page is served", || probes.says("/", 200, ""));
+        self.order("open", &format!("http://{}/", probes.address()));
+    }
+
+    /// Waits until the text of the page matches, without reloading it.
+    fn sees(&mut self, pattern: &str) {
+        self.order("see", pattern);
+    }
+
+    fn finish(mut self) {
+        self.order("compare", "");
+        drop(self.0.stdin.take());
+        assert!(ended(&mut self.0).success());
+    }
+
+    fn order(&mut self, verb: &str, what: &str) {
+        let mut answer = String::new();
+        let heard = writeln!(self.0.stdin.as_mut().unwrap(), "{}", serde_json::json!([verb, what]))
+            .and_then(|()| BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut answer));
+        assert!(heard.is_ok_and(|bytes| bytes > 0), "the browser has ended; was `scripts/setup test` run?");
+        assert_eq!(answer.trim(), "done", "{verb} {what}");
+    }
+}
+
+#[test]
+fn the_page_follows_a_real_pipeline_whose_reports_have_the_shape_of_the_fixtures() {
+    let (kafka, mut browser) = (Kafka::shared(), Browser::start());
+    let draft = Draft::new(kafka, 1).tiers(&["20m"]).fail("fails", Some(1), "transient");
+    let draft = draft.order("while-retrying = 'park'").key("limits", "{ rate = '50/s' }");
+    draft.made(kafka);
+    let (text, source) = (draft.text(kafka), draft.source_topic());
+    let send = |key: &[u8], count| kafka.produce(&source, Some(0), &vec![(Some(key), Some(key)); count]);
+
+    let probes = Probes::somewhere();
+    let worker = Binary::run(&draft.listen(probes.address()).text(kafka), 0);
+    browser.opens(&probes);
+    browser.sees("● Live .* OK .* Due 0 .* Waiting 0 .* breaker closed .* limit 50/s");
+    send(b"fails", 3);
+    browser.sees("WAITING .* Due 0 .* 2 behind their keys .* [1-9] until 20m .* λ arrivals");
+    assert_eq!(worker.end().code(), Some(0), "an open page does not hold it up");
+    browser.sees("Connection lost");
+
+    send(b"unread", 7);
+    let probes = Probes::somewhere();
+    let _page = Binary::page(&text, probes.address());
+    browser.opens(&probes);
+    browser.sees("STOPPED .* Due 7 .* Stuck Everything");
+
+    // All troubles at once, so that each kind of entry is in a report.
+    delete_before(kafka, &source, 0, 8);
+    let _worker = Binary::run(&text, 0);
+    browser.sees("At risk 5 lost .* Lost · task 0");
+    eventually("it is paused", || redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0));
+    grow(kafka, &source, 2);
+    browser.sees("LOST .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
+    browser.finish();
+}

@@ -1,0 +1,51 @@
+// The browser of tests/broker/page.rs. Each line of stdin is an order, `[verb, argument]`; the answer is a line, `done` or why not.
+
+import assert from 'node:assert/strict';
+import { createInterface } from 'node:readline';
+import { assertWhole, launch, says, tab } from './browser.js';
+import { STATES } from './fixtures.js';
+
+/** The path and type of each value in it. */
+function shape(value, path = '') {
+  if (Array.isArray(value)) return [path, `${path}: list`, ...value.flatMap(item => shape(item, `${path}[]`))];
+  if (value === null) return [path];
+  if (typeof value === 'object') return [path, ...Object.entries(value).flatMap(([field, inner]) => shape(inner, `${path}.${field}`))];
+  return [path, `${path}: ${typeof value}`];
+}
+
+const browser = await launch();
+try {
+  const { page, faults } = await tab(browser);
+  const real = new Set();
+  const network = await page.context().newCDPSession(page);
+  network.on('Network.eventSourceMessageReceived', ({ data }) => shape(JSON.parse(data)).forEach(entry => real.add(entry)));
+  await network.send('Network.enable');
+
+  const verbs = {
+    open: url => page.goto(url),
+    async see(pattern) {
+      await says(page, new RegExp(pattern));
+      await assertWhole(page);
+      assert.deepEqual(faults, []);
+    },
+    /** Every field of the fixtures was sent, and all that was sent is in them with its type. */
+    compare() {
+      const fixed = new Set(Object.values(STATES).flatMap(lag => shape(lag)));
+      // A field that was `null` or an empty list throughout has shown its name only.
+      const invented = [...fixed].filter(entry => !real.has(entry) && !/:|\[\]$/.test(entry));
+      const lacking = [...real].filter(entry => !fixed.has(entry));
+      assert(!invented.length && !lacking.length, `tests/page/fixtures.js lacks [${lacking}] and invents [${invented}]; mend it, and the page`);
+    },
+  };
+  for await (const line of createInterface({ input: process.stdin })) {
+    const [verb, argument] = JSON.parse(line);
+    try {
+      await verbs[verb](argument);
+      console.log('done');
+    } catch (error) {
+      console.log(error.message.replace(/\s+/g, ' '));
+    }
+  }
+} finally {
+  await browser.close();
+}
