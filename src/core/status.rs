@@ -36,8 +36,8 @@ pub struct Head {
     pub stamp: Timestamp,
     /// When its lane hands it on, or did.
     pub due: Timestamp,
-    /// Whether it waits for limits to let it through.
-    pub at_gate: bool,
+    /// Whether it waits for the turn of its key, or for limits to let it through.
+    pub queued: bool,
 }
 
 /// What a task keeps of keys.

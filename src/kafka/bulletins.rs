@@ -110,7 +110,10 @@ impl ProducerContext for Receipts {
 pub(crate) struct Subscriber {
     topic: TopicName,
     consumer: BaseConsumer<Refusals>,
-    begun: bool,
+    /// Behind what was read; `None` until it has begun.
+    next: Option<i64>,
+    /// Whether the topic ended elsewhere at the last [`Self::begin`], and nothing has come since.
+    is_behind: bool,
     /// Whether nothing has come since the last [`Self::begin`].
     is_silent: bool,
     /// Why the partition did not answer then.
@@ -126,7 +129,8 @@ impl Subscriber {
         Ok(Self {
             topic: topology.bulletins.name.clone(),
             consumer,
-            begun: false,
+            next: None,
+            is_behind: false,
             is_silent: false,
             unanswered: None,
             trouble: None,
@@ -135,21 +139,24 @@ impl Subscriber {
 
     /// Begins to read, or makes sure that a silence is that of the workers. Blocks for some seconds where it cannot.
     pub(crate) fn begin(&mut self) {
-        if !self.begun {
-            self.trouble = self.assign().err();
-            self.begun = self.trouble.is_none();
-        } else if self.is_silent {
-            self.unanswered = self.consumer.fetch_watermarks(self.topic.as_str(), 0, WITHIN).err();
+        if self.next.is_none() || self.is_silent {
+            self.unanswered = self.catch_up().err();
         }
         self.is_silent = true;
     }
 
-    fn assign(&self) -> KafkaResult<()> {
+    /// The client may stop fetching without a word, as was seen behind a broker that had been frozen: then it begins anew.
+    fn catch_up(&mut self) -> KafkaResult<()> {
         let topic = self.topic.as_str();
         let (_, end) = self.consumer.fetch_watermarks(topic, 0, WITHIN)?;
+        let was_behind = std::mem::replace(&mut self.is_behind, self.next.is_some_and(|next| next != end));
+        if self.next.is_some() && !was_behind {
+            return Ok(());
+        }
         let mut list = TopicPartitionList::new();
         list.add_partition_offset(topic, 0, Offset::Offset(end))?;
         self.consumer.assign(&list)?;
+        (self.next, self.is_behind) = (Some(end), false);
         // By itself the client may look for the leader only a second later.
         self.consumer.fetch_metadata(Some(topic), WITHIN).map(drop)
     }
@@ -161,6 +168,7 @@ impl Subscriber {
             match polled {
                 Ok(record) => {
                     (self.trouble, self.unanswered, self.is_silent) = (None, None, false);
+                    (self.next, self.is_behind) = (Some(record.offset().saturating_add(1)), false);
                     each(record.key().unwrap_or_default(), record.payload());
                 }
                 Err(

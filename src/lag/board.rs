@@ -9,11 +9,15 @@ use crate::core::time::Monotonic;
 use crate::lag::bulletin::Bulletin;
 
 /// A worker that is silent for so long counts as gone: by then its `/live` fails, too.
-const SILENCE: Duration = Duration::from_secs(10);
+pub(super) const SILENCE: Duration = Duration::from_secs(10);
 
 /// By the key of the bulletins; clones share it.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Board(Arc<Mutex<BTreeMap<String, Posted>>>);
+pub(crate) struct Board {
+    posted: Arc<Mutex<BTreeMap<String, Posted>>>,
+    /// By pipeline: what the workers of this process say as [`Bulletin::saw_growth`].
+    growth: Arc<Mutex<BTreeMap<String, bool>>>,
+}
 
 #[derive(Clone, Debug)]
 struct Posted {
@@ -26,6 +30,16 @@ impl Board {
     /// Of a worker of this process.
     pub(crate) fn post(&self, key: &str, bulletin: Arc<Bulletin>, now: Monotonic) {
         self.lock().insert(key.to_owned(), Posted { bulletin, heard: now, is_own: true });
+    }
+
+    pub(super) fn note_growth(&self, pipeline: &str, seen: bool) {
+        self.growth.lock().unwrap_or_else(PoisonError::into_inner).insert(pipeline.to_owned(), seen);
+    }
+
+    /// Of the pipeline of such a worker.
+    pub(crate) fn saw_growth(&self, key: &str) -> bool {
+        let growth = self.growth.lock().unwrap_or_else(PoisonError::into_inner);
+        key.split_once('/').is_some_and(|(pipeline, _)| growth.get(pipeline) == Some(&true))
     }
 
     /// A task has left that worker.
@@ -71,7 +85,7 @@ impl Board {
     }
 
     fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Posted>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        self.posted.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -24,6 +24,8 @@ pub(crate) struct Bulletin {
     pub(crate) open: bool,
     pub(crate) since: Option<i64>,
     pub(crate) calls: Calls,
+    /// Whether its process has seen the backlog grow for five minutes: whoever looks only once cannot.
+    pub(crate) saw_growth: bool,
     /// What blocks all of it.
     pub(crate) blocked: Vec<String>,
     /// In seconds by lane: the mean since the last bulletin.
@@ -82,7 +84,7 @@ pub(crate) struct HeadNews {
     pub(crate) offset: i64,
     pub(crate) stamp: i64,
     pub(crate) due: i64,
-    pub(crate) at_gate: bool,
+    pub(crate) queued: bool,
     /// For how many milliseconds it has been the head while nothing that is known held it up.
     pub(crate) stood: u64,
 }
@@ -115,7 +117,7 @@ impl Bulletin {
                 let same = earlier
                     .heads
                     .get(lane)
-                    .filter(|was| was.offset == head.offset && was.due <= before.at && !was.at_gate);
+                    .filter(|was| was.offset == head.offset && was.due <= before.at && !was.queued);
                 head.stood = same.map_or(0, |was| was.stood.saturating_add(ago));
             }
         }

@@ -91,7 +91,11 @@ impl Collector {
         let until = (self.clocks)().mono.plus(time);
         while stop.recv_timeout(HEAR_EVERY) == Err(RecvTimeoutError::Timeout) {
             let now = (self.clocks)().mono;
-            self.subscriber.read(|key, value| self.board.hear(key, value, now));
+            self.subscriber.read(|key, value| {
+                if self.pipelines.iter().any(|(gauge, _)| key.starts_with(gauge.pipeline().name.as_bytes())) {
+                    self.board.hear(key, value, now);
+                }
+            });
             if now >= until {
                 return Some(());
             }
@@ -165,6 +169,7 @@ impl Look<'_> {
         if sample.crew.reads_beyond(gauge.pipeline()) {
             gauge.look_for_tiers();
         }
+        self.board.note_growth(&lag.pipeline, tracker.saw_growth);
         if is_refused {
             lag.exit_code = 2;
         }

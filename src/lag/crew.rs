@@ -48,6 +48,10 @@ impl<'a> Crew<'a> {
         read.any(|word| pipeline.policy.lanes().all(|lane| pipeline.lane_label(lane) != word))
     }
 
+    pub(super) fn saw_growth(&self) -> bool {
+        self.workers.values().any(|worker| worker.saw_growth)
+    }
+
     pub(super) fn lateness(&self, lane: &str) -> Option<f64> {
         self.workers.values().filter_map(|worker| worker.lateness.get(lane).copied()).reduce(f64::max)
     }

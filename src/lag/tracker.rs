@@ -10,6 +10,7 @@ use crate::core::position::{Lane, Offset, Partition, Sequence};
 use crate::core::time::{Monotonic, Now, Timestamp};
 use crate::kafka::gauge::{Isolation, Offsets, Peek, Peeked, Reading, Retention};
 use crate::kafka::reader::LaneId;
+use crate::lag::board::SILENCE;
 use crate::lag::bulletin::HeadNews;
 use crate::lag::crew::Crew;
 use crate::lag::report::{LaneLag, Loss, Numbers, PartitionLag, PipelineLag};
@@ -47,6 +48,10 @@ pub(super) struct Tracker {
     /// They are still shown while the brokers are away.
     losses: Vec<Loss>,
     trend: Trend,
+    /// Whether the backlog has grown for five minutes before its own eyes.
+    pub(super) saw_growth: bool,
+    /// When offsets or bulletins could last not be read.
+    troubled: Option<Monotonic>,
 }
 
 /// One partition of a lane.
@@ -61,6 +66,8 @@ struct Followed {
     first: Option<Peeked>,
     /// Since when that has been due with a worker at it.
     stands: Option<Monotonic>,
+    /// The end of what was seen to be due, and when, until the lane has come so far.
+    owed: Option<(Offset, Monotonic)>,
     pin: Option<Pin>,
 }
 
@@ -91,7 +98,7 @@ impl Tracker {
         let mut lag = crew.report(pipeline, reading, now.wall);
         (lag.pipeline, lag.group) = (pipeline.name.clone(), pipeline.group.clone());
         (lag.at, lag.tasks) = (now.wall.as_millis(), reading.tasks().count());
-        let mut circumstances = Circumstances { unknown: sample.trouble.clone(), ..Circumstances::default() };
+        let mut circumstances = Circumstances { unknown: self.trouble(sample), ..Circumstances::default() };
         if lag.tasks > 0 {
             self.follow(sample);
             self.learn(peek(self.wanted(sample)), *now);
@@ -117,11 +124,9 @@ impl Tracker {
             lag.forecast =
                 self.trend.forecast(now.mono, backlogs, crew, lag.together.as_ref().and_then(|all| all.rate));
             circumstances.is_halted = !reading.tasks().all(|task| crew.works_on(task));
-            circumstances.has_grown = self.trend.has_grown(
-                now.mono,
-                lag.total.unwrap_or_default(),
-                lag.forecast.filter(|_| !circumstances.is_halted),
-            );
+            let pace = lag.forecast.filter(|pace| !pace.keeps_up && !circumstances.is_halted);
+            self.saw_growth = self.trend.has_grown(now.mono, lag.total.unwrap_or_default().due, pace);
+            circumstances.has_grown = self.saw_growth || pace.is_some() && crew.saw_growth();
 
             circumstances.unknown = circumstances.unknown.or(self.unheard(sample));
         } else if circumstances.unknown.is_none() {
@@ -159,6 +164,7 @@ impl Tracker {
                 first: stayed
                     .and_then(|before| before.first)
                     .filter(|first| first.is_some() || same_end.is_some()),
+                owed: before.and_then(|before| before.owed).filter(|(end, _)| spans.next < *end),
                 stands: stayed.and_then(|before| before.stands),
                 pin: (spans.stable < spans.high)
                     .then(|| same_end.and_then(|before| before.pin).unwrap_or(new_pin)),
@@ -245,6 +251,15 @@ impl Tracker {
         }
     }
 
+    /// Workers take their time to find the brokers again, too.
+    fn trouble(&mut self, sample: &Sample<'_>) -> Option<String> {
+        self.troubled = sample.trouble.as_ref().map(|_| sample.now.mono).or(self.troubled);
+        let is_recent = self.troubled.is_some_and(|at| sample.now.mono.since(at) <= SILENCE);
+        sample.trouble.clone().or_else(|| {
+            is_recent.then(|| "the brokers are only just back, and not all workers were heard".to_owned())
+        })
+    }
+
     /// Tasks that commit have a worker, heard or not.
     fn unheard(&mut self, sample: &Sample<'_>) -> Option<String> {
         let unowned = sample.reading.marks.iter().filter(|(task, _)| sample.crew.owner(**task).is_none());
@@ -269,7 +284,7 @@ impl Followed {
         let mut numbers = self.spans.numbers();
         let has_due = numbers.due > 0 && self.first != Some(None);
         let works = sample.crew.works_on(id.partition);
-        let stands = has_due && works && head.is_none_or(|(_, head)| !head.at_gate);
+        let stands = has_due && works && head.is_none_or(|(_, head)| !head.queued);
         self.stands = stands.then(|| self.stands.unwrap_or(now.mono));
         if let Some(since) = self.stands {
             let told = match (head, &first, sample.crew.owner(id.partition)) {
@@ -292,6 +307,13 @@ impl Followed {
             numbers.next_due_seconds = (numbers.waiting > 0).then(|| due.since(now.wall).as_secs_f64());
             numbers.expires_in_seconds =
                 sample.retention_seconds(id.lane).map(|kept| kept - as_of.since(stamp).as_secs_f64());
+        }
+        // Whatever their timestamps say, which may lie ahead or be missing, records have been due since they were seen.
+        self.owed = (has_due && (head.is_some() || self.first.is_some()))
+            .then(|| self.owed.unwrap_or((self.spans.due_end, now.mono)));
+        if let Some((_, seen)) = self.owed {
+            numbers.due_lag_seconds =
+                Some(now.mono.since(seen).as_secs_f64().max(numbers.due_lag_seconds.unwrap_or_default()));
         }
         numbers
     }

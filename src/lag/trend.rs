@@ -8,7 +8,7 @@ use crate::core::position::{Offset, Partition};
 use crate::core::time::{Monotonic, Timestamp};
 use crate::lag::bulletin::Progress;
 use crate::lag::crew::Crew;
-use crate::lag::report::{Forecast, Numbers};
+use crate::lag::report::Forecast;
 
 /// Rates are taken over so long: many commits, and a changed limit shows while the person who changed it looks.
 const RATES_OVER: Duration = Duration::from_secs(10);
@@ -18,9 +18,6 @@ const GROWTH_OVER: Duration = Duration::from_secs(300);
 
 /// A backlog that stays as it is still differs by what arrives in so many seconds, between commits and bursts.
 const NOISE_SECONDS: f64 = 3.0;
-
-/// Rates over two seconds that differ by less may be the same.
-const CLEARLY: f64 = 1.25;
 
 /// What is due of one task, in offsets.
 #[derive(Clone, Copy, Debug, Default)]
@@ -38,7 +35,6 @@ pub(super) struct Trend {
     tasks: BTreeMap<Partition, Past<Point>>,
     /// Since it last kept up.
     due: Past<u64>,
-    saw_it_begin: bool,
 }
 
 /// Oldest first.
@@ -113,23 +109,14 @@ impl Trend {
         Some((backlog, per_second(progress.dead.saturating_sub(was.progress.dead), told.since(was.told))?))
     }
 
-    /// Whether a backlog has been worked on at some `pace` for five minutes, and is larger than it was then. Whoever has not
-    /// looked for so long goes by the age of its oldest record, and by a pace that is clearly too slow.
-    pub(super) fn has_grown(&mut self, now: Monotonic, total: Numbers, pace: Option<Forecast>) -> bool {
-        let Some(pace) = pace.filter(|pace| !pace.keeps_up) else {
-            // The first look has no pace.
-            self.saw_it_begin = !self.due.is_empty();
-            self.due = [(now, total.due)].into();
-            return false;
-        };
-        let (then, was) = remember(&mut self.due, (now, total.due), GROWTH_OVER);
-        if now.since(then) >= GROWTH_OVER {
-            return approximate(total.due.saturating_sub(was)) > pace.arrivals_per_second * NOISE_SECONDS;
+    /// Whether a backlog has been worked on at some `pace` for five minutes, and is larger than it was then.
+    pub(super) fn has_grown(&mut self, now: Monotonic, due: u64, pace: Option<Forecast>) -> bool {
+        if pace.is_none() {
+            self.due.clear();
         }
-        let is_old = !self.saw_it_begin && total.due_lag_seconds >= Some(GROWTH_OVER.as_secs_f64());
-        let is_slow = pace.completions_per_second > 0.0
-            && pace.arrivals_per_second > pace.completions_per_second * CLEARLY;
-        is_old && is_slow && total.due > was
+        let (then, was) = remember(&mut self.due, (now, due), GROWTH_OVER);
+        let noise = pace.unwrap_or_default().arrivals_per_second * NOISE_SECONDS;
+        now.since(then) >= GROWTH_OVER && approximate(due.saturating_sub(was)) > noise
     }
 }
 

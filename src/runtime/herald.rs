@@ -56,6 +56,7 @@ impl Herald {
                 tokens: status.rate.and(Some(status.tokens)),
                 shares: Share::ALL.map(used).into(),
             },
+            saw_growth: self.board.saw_growth(&self.key),
             blocked: Vec::new(),
             lateness: self.mean_lateness(&telemetry),
             tasks: processor
@@ -105,9 +106,9 @@ impl Drop for Herald {
 fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
     let (offset, taken) =
         status.source.map_or((0, 0), |(offset, taken)| (offset.0, u64::try_from(taken).unwrap_or(u64::MAX)));
-    let head = |(lane, Head { offset, stamp, due, at_gate })| {
+    let head = |(lane, Head { offset, stamp, due, queued })| {
         let news =
-            HeadNews { offset: offset.0, stamp: stamp.as_millis(), due: due.as_millis(), at_gate, stood: 0 };
+            HeadNews { offset: offset.0, stamp: stamp.as_millis(), due: due.as_millis(), queued, stood: 0 };
         (telemetry.lane_label(lane).to_owned(), news)
     };
     TaskNews {

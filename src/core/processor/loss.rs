@@ -30,6 +30,9 @@ impl Processor {
     pub(super) fn acknowledge(&self, partition: Partition, seen: Timestamp) -> Result<String, String> {
         match self.tasks.get(&partition).and_then(|task| task.lost) {
             None => Ok("no loss is left to acknowledge".to_owned()),
+            Some(Lost { records: 0, at }) if at <= seen => {
+                Ok("a loss of unknown size is acknowledged".to_owned())
+            }
             Some(Lost { records, at }) if at <= seen => {
                 Ok(format!("the loss of `{records}` offsets is acknowledged"))
             }

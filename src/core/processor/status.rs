@@ -2,7 +2,7 @@
 
 use super::Processor;
 use crate::core::custody::Standing;
-use crate::core::lane::LaneState;
+use crate::core::lane::{LaneState, Stage};
 use crate::core::position::{Lane, Partition};
 use crate::core::status::{Head, KeyStatus, TaskStatus, WorkerStatus};
 use crate::core::task::{Phase, Task};
@@ -48,10 +48,13 @@ impl Processor {
 
     fn head(&self, lane: Lane, state: &LaneState, now: Now) -> Option<Head> {
         let delay = self.policy.lane_delay(lane).unwrap_or_default();
-        let (offset, stamp, at_gate, release) = match state.window.front() {
-            Some(entry) => {
-                (entry.offset, entry.stamp, state.at_gate > 0 && entry.stage.waiting().is_some(), None)
-            }
+        let (offset, stamp, queued, release) = match state.window.front() {
+            Some(entry) => (
+                entry.offset,
+                entry.stamp,
+                matches!((&entry.stage, state.at_gate), (Stage::Queued(_), _) | (Stage::Pausing(_), 1..)),
+                None,
+            ),
             None => {
                 let record = &state.unread.front()?.record;
                 (record.offset, record.timestamp, false, state.held_until(now.mono))
@@ -59,6 +62,6 @@ impl Processor {
         };
         let due =
             release.map_or(stamp.plus(delay).min(now.wall), |release| now.wall.plus(release.since(now.mono)));
-        Some(Head { offset, stamp, due, at_gate })
+        Some(Head { offset, stamp, due, queued })
     }
 }

@@ -151,7 +151,7 @@ impl World {
                     self.board.hear(b"pay/0/0", None, now.mono);
                     self.play("killed");
                 }
-                ["look-anew"] => self.tracker = Tracker::default(),
+                ["look-anew"] => self.board.note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
                 [
                     switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited" | "unfetched"
                     | "transactional" | "grown" | "leaderless"),
@@ -180,9 +180,9 @@ impl World {
     }
 
     fn work(&mut self, now: Timestamp) {
-        self.worker.at = now.as_millis();
+        (self.worker.at, self.worker.saw_growth) = (now.as_millis(), self.board.saw_growth("pay/0/0"));
         let works = self.worker.works_on(&self.worker.tasks[&0]) && !self.worker.tasks[&0].restoring;
-        let (succeeds, at_gate, fetches) =
+        let (succeeds, queued, fetches) =
             (!self.is("failing"), self.is("limited"), works && !self.is("unfetched"));
         let task = self.worker.tasks.get_mut(&0).unwrap();
         task.heads.clear();
@@ -205,7 +205,7 @@ impl World {
                         offset: at.0,
                         stamp: stamp.as_millis(),
                         due: due.as_millis(),
-                        at_gate,
+                        queued,
                         stood: 0,
                     };
                     task.heads.insert(self.pipeline.lane_label(*lane).to_owned(), head);

@@ -49,3 +49,13 @@ fn the_oldest_held_record_is_known_across_a_take_over_and_until_it_is_released()
     guarding.run(whence);
     assert_eq!(held(&guarding.worker), Some((0, None)));
 }
+
+#[test]
+fn a_retry_behind_its_busy_key_is_queued_and_the_call_that_holds_it_up_is_not() {
+    let (mut worker, retry) = (Worker::running(policy(&[5])), waiting(0, 5_000));
+    worker.fetch(Lane::Source, vec![Record { key: retry.key.clone(), ..record(1, "") }]);
+    worker.fetch(Lane::Tier(TierIndex(0)), vec![retry]);
+    worker.wait(6_000);
+    let (_, status) = worker.core.task_statuses(worker.now()).next().unwrap();
+    assert_eq!(status.heads.iter().map(|(_, head)| head.queued).collect::<Vec<_>>(), [false, true]);
+}
