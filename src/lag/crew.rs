@@ -155,9 +155,10 @@ impl<'a> Crew<'a> {
         let by = unread(&pipeline.policy, id.lane);
         match (reading.partitions.get(&id.lane), reading.offsets.get(&id)) {
             (None, _) => Some((by?, format!("there is no topic `{topic}`"))),
-            (Some(count), None) if count < tasks => {
-                Some((BlockedBy::Partitions, format!("`{topic}` has {count} partitions, the source {tasks}")))
-            }
+            (Some(count), None) if count < tasks => Some((
+                BlockedBy::Partitions,
+                format!("`{topic}` has {count} of the source's {tasks} partitions"),
+            )),
             (Some(_), None) => {
                 Some((BlockedBy::Broker, format!("their partitions of `{topic}` have no leader")))
             }
