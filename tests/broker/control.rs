@@ -50,7 +50,7 @@ fn answers(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(RequestId, Answer)> {
 }
 
 /// The lines of the audit about a pipeline.
-fn audits(kafka: &Kafka, topology: &Topology, pipeline: &Pipeline) -> Vec<Value> {
+pub(crate) fn audits(kafka: &Kafka, topology: &Topology, pipeline: &Pipeline) -> Vec<Value> {
     let found = kafka.read(topology.audit.name.as_str());
     let lines = found.into_iter().map(|found| serde_json::from_slice(&found.value.unwrap()).expect("JSON"));
     lines.filter(|line: &Value| line["pipeline"] == pipeline.name.as_str()).collect()

@@ -78,6 +78,7 @@ mod inbox;
 mod json;
 mod kill_points;
 mod killed;
+mod lag;
 mod lateness;
 mod lethal;
 mod local_cluster;

@@ -11,7 +11,7 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 /// A broker that asks for rights.
-fn strict() -> &'static Kafka {
+pub(crate) fn strict() -> &'static Kafka {
     static STRICT: OnceLock<&Kafka> = OnceLock::new();
     STRICT.get_or_init(|| Kafka::leaked(&RULES))
 }

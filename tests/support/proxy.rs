@@ -43,6 +43,8 @@ struct Rules {
 struct State {
     last: u64,
     open: BTreeMap<u64, Rule>,
+    /// By client id: the api keys of its requests, in order.
+    asked: BTreeMap<String, Vec<i16>>,
 }
 
 #[derive(Debug)]
@@ -93,6 +95,11 @@ impl Proxy {
         let number = state.last;
         state.open.insert(number, Rule { client: client.to_owned(), fault, met: 0 });
         Faulted { rules: Arc::clone(&self.rules), number }
+    }
+
+    /// The api keys of all that clients with this id have asked so far, in order.
+    pub(crate) fn asked(&self, client: &str) -> Vec<i16> {
+        self.rules.lock().asked.get(client).cloned().unwrap_or_default()
     }
 }
 
@@ -167,6 +174,7 @@ fn requests(
 ) -> io::Result<()> {
     loop {
         let frame = frame(&mut client)?;
+        rules.lock().asked.entry(client_id(&frame)).or_default().extend(i16_at(&frame, 0));
         let fault = match (i16_at(&frame, 0), i32_at(&frame, 4)) {
             (Some(END_TXN), Some(correlation)) => {
                 rules.of(&client_id(&frame)).map(|(number, fault)| (correlation, number, fault))

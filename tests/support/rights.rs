@@ -57,6 +57,12 @@ pub(crate) fn take(kafka: &Kafka, right: Right, name: &str) {
     rule(kafka, resource, name, operation, Permission::RD_KAFKA_ACL_PERMISSION_TYPE_DENY);
 }
 
+/// From now on nobody has any right on what is named but this one, and Describe, which it includes.
+pub(crate) fn leave_only(kafka: &Kafka, right: Right, name: &str) {
+    let (resource, operation) = right.parts();
+    rule(kafka, resource, name, operation, Permission::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW);
+}
+
 fn rule(kafka: &Kafka, resource: Resource, name: &str, operation: Operation, permission: Permission) {
     let client: BaseConsumer = kafka.config().create().expect("a client");
     let name = CString::new(name).expect("a name");

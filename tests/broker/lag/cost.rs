@@ -1,0 +1,102 @@
+//! What it costs to know the lag: requests, time and memory.
+
+use rdkafka::mocking::MockCluster;
+use rdkafka::producer::{BaseRecord, Producer};
+use redrive::topology::environment::Process;
+use redrive::topology::model::Topology;
+
+use super::book::{Book, Writer};
+use super::observed::{Observed, commit};
+use super::served::Served;
+use crate::found::client;
+use crate::process::eventually;
+use crate::proxy::Proxy;
+use crate::size;
+use crate::support::{Kafka, PATIENCE};
+use crate::topology::Draft;
+
+/// Api keys.
+const LIST_OFFSETS: i16 = 2;
+const OFFSET_FETCH: i16 = 9;
+
+const PARTITIONS: i32 = 2_000;
+/// Every tenth partition of the source and of the tiers has so many records, of which one is committed.
+const RECORDS: i64 = 20;
+
+#[test]
+fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are() {
+    let proxy = Proxy::shared();
+    let mut it = Observed::on(&proxy.kafka, Draft::new(&proxy.kafka, 5).tiers(&["10m", "30m"]));
+    let id = proxy.kafka.name("counted");
+    it.draft = it.draft.property("client.id", &format!("\"{id}\""));
+    let mut book = Book::of(&it);
+    for topic in [it.source(), it.tier(0), it.tier(1)] {
+        book.write((topic, 1), "key", 0..3);
+    }
+    let page = it.page();
+    assert_eq!(page.latest().total("waiting"), 6);
+    let (before, mut counts) = (proxy.asked(&id).len(), Vec::new());
+    eventually("a whole refresh", || {
+        // Each begins with the group's offsets.
+        let asked = proxy.asked(&id);
+        let refreshes = asked[before..].split(|api| *api == OFFSET_FETCH);
+        counts = refreshes.map(|apis| apis.iter().filter(|api| **api == LIST_OFFSETS).count()).collect();
+        counts.len() > 2
+    });
+    assert_eq!(counts[1], 4, "{counts:?}");
+}
+
+/// The broker is the client library's stub, and at full size a real one.
+#[test]
+fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
+    let stub = MockCluster::new(1).unwrap();
+    let real = size::is_full().then(|| {
+        let heap = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g"].map(str::to_owned);
+        Kafka::start_within(
+            heap.to_vec(),
+            &["log.index.size.max.bytes=4096", "log.retention.check.interval.ms=300000"],
+        )
+    });
+    let bootstrap =
+        real.as_ref().map_or_else(|| stub.bootstrap_servers(), |kafka| kafka.bootstrap().to_owned());
+    let text = Draft::new(Kafka::shared(), PARTITIONS).tiers(&["10m", "30m"]).text_for(&bootstrap);
+    let topology =
+        Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|problems| panic!("{problems}"));
+    let pipeline = &topology.pipelines[0];
+    let create = |topic: &str, partitions| match &real {
+        Some(kafka) => kafka.create(topic, partitions, &[]),
+        None => stub.create_topic(topic, partitions, 1).unwrap(),
+    };
+    create(topology.bulletins.name.as_str(), 1);
+    let writer: Writer = client(&bootstrap).set("enable.idempotence", "true").create().unwrap();
+    for topic in pipeline.policy.lanes().map(|lane| pipeline.lane_topic(lane).as_str()) {
+        create(topic, PARTITIONS);
+        let is_behind = |partition: &i32| partition % 10 == 0 && topic != pipeline.control.name.as_str();
+        for partition in (0..PARTITIONS).filter(is_behind) {
+            for _ in 0..RECORDS {
+                writer
+                    .send(BaseRecord::to(topic).partition(partition).key("key").payload(&[0; 1_000]))
+                    .expect("send");
+            }
+        }
+        writer.flush(PATIENCE).expect("flush");
+        commit(&bootstrap, &pipeline.group, (0..PARTITIONS).map(|at| (topic, at, is_behind(&at).into())));
+    }
+    drop(writer);
+
+    let page = Served::page(&text);
+    page.latest();
+    let (mut took, mut memory) = (Vec::new(), page.process.memory());
+    for sample in page.events().take(size::either(1, 6)) {
+        assert_eq!(
+            sample.total("due") + sample.total("waiting"),
+            3 * i64::from(PARTITIONS / 10) * (RECORDS - 1)
+        );
+        assert_eq!(page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(), 8_000);
+        took.push(sample.took());
+        memory = memory.max(page.process.memory());
+    }
+    println!("refreshes took {took:?} s; {} MB resident at most", memory >> 20);
+    assert!(took.iter().all(|took| *took <= size::either(10.0, 2.0)));
+    assert!(memory <= 60 << 20);
+}

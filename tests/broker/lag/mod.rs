@@ -1,0 +1,12 @@
+//! What the binary tells of lag, against what the tests know to be so.
+#![allow(clippy::as_conversions, reason = "counts and milliseconds are far below where a float loses digits")]
+
+mod book;
+mod observed;
+mod served;
+
+mod at_rest;
+mod backlog;
+mod cost;
+mod under_load;
+mod with_workers;
