@@ -33,6 +33,9 @@ pub(super) const WITHIN: Duration = Duration::from_secs(5);
 /// A retention that was raised in an incident shows within this.
 const RETENTION_EVERY: Duration = Duration::from_secs(60);
 
+/// The client searches its whole question for each partition of an answer: the cost grows with the square of this.
+const COMMITTED_AT_ONCE: usize = 1_000;
+
 type Client = BaseConsumer<Refusals>;
 
 /// The log of one partition of a lane, and where the group stands in it.
@@ -150,7 +153,10 @@ impl Gauge {
         if ids.is_empty() {
             return Ok(reading);
         }
-        let committed = self.committed(&ids, &mut reading.marks)?;
+        let mut committed = BTreeMap::new();
+        for ids in ids.chunks(COMMITTED_AT_ONCE) {
+            committed.extend(self.committed(ids, &mut reading.marks)?);
+        }
         let (this, now) = (&*self, now());
         let all = |client, at| this.list_offsets(client, ids.iter().map(|id| (*id, at)));
         let [start, stable, high, waiting] = thread::scope(|scope| {
