@@ -101,9 +101,18 @@ impl Binary {
 
     /// The memory it holds, in bytes, as Linux counts it; 0 before it is known.
     pub(crate) fn memory(&self) -> u64 {
+        self.bytes("VmRSS:")
+    }
+
+    /// The same without its code, whose size depends on the build.
+    pub(crate) fn allocated(&self) -> u64 {
+        self.bytes("RssAnon:")
+    }
+
+    fn bytes(&self, field: &str) -> u64 {
         let path = format!("/proc/{}/status", self.child.id());
         let status = std::fs::read_to_string(path).expect("read what Linux tells of the process");
-        let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+        let line = status.lines().find_map(|line| line.strip_prefix(field));
         let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
         kib.unwrap_or(0) << 10
     }

@@ -122,7 +122,7 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
         let calls = handler.calls() as i64;
         seen.0.insert(now(), (sent, calls));
         for (samples, served) in samples.iter_mut().zip(asked) {
-            samples.extend(served.shown().map(|sample| (sample.at(), sample)));
+            samples.extend(served.shown().filter(Sample::is_known).map(|sample| (sample.at(), sample)));
         }
         sent - calls
     };

@@ -116,7 +116,11 @@ impl<'a> Book<'a> {
             assert_seconds(told, "due_lag_seconds", Some(age.map_or(0.0, |age| (age - delay).max(0.0))));
             let next = age.filter(|_| counts["waiting"] != 0).map(|age| (delay - age).max(0.0));
             assert_seconds(told, "next_due_seconds", next);
-            assert_seconds(told, "expires_in_seconds", retention.zip(age).map(|(kept, age)| kept - age.max(0.0)));
+            assert_seconds(
+                told,
+                "expires_in_seconds",
+                retention.zip(age).map(|(kept, age)| kept - age.max(0.0)),
+            );
         }
     }
 }

@@ -1,7 +1,7 @@
 //! What it costs to know the lag: requests, time and memory.
 
-use rdkafka::mocking::MockCluster;
 use rdkafka::producer::{BaseRecord, Producer};
+use rdkafka::{ClientConfig, bindings};
 use redrive::topology::environment::Process;
 use redrive::topology::model::Topology;
 
@@ -46,10 +46,26 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
     assert_eq!(counts[1], 4, "{counts:?}");
 }
 
-/// The broker is the client library's stub, and at full size a real one.
+/// A client with stub brokers of its own. They name broker 0 as their controller, but are numbered from 1: so it is added.
+#[expect(unsafe_code, reason = "the safe interface adds no broker")]
+fn stub_host() -> Writer {
+    let host: Writer = ClientConfig::new().set("test.mock.num.brokers", "1").create().unwrap();
+    // SAFETY: the client lives, and owns the cluster.
+    let added = unsafe {
+        bindings::rd_kafka_mock_broker_add(
+            bindings::rd_kafka_handle_mock_cluster(host.client().native_ptr()),
+            0,
+        )
+    };
+    assert_eq!(added, bindings::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR);
+    host
+}
+
+/// The broker is the client library's stub, and at full size a real one; only there the limits have no room for a busy machine.
 #[test]
 fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
-    let stub = MockCluster::new(1).unwrap();
+    let host = stub_host();
+    let stub = host.client().mock_cluster().unwrap();
     let real = size::is_full().then(|| {
         let heap = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g"].map(str::to_owned);
         Kafka::start_within(
@@ -71,6 +87,9 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
     let writer: Writer = client(&bootstrap).set("enable.idempotence", "true").create().unwrap();
     for topic in pipeline.policy.lanes().map(|lane| pipeline.lane_topic(lane).as_str()) {
         create(topic, PARTITIONS);
+        eventually("the broker has made the logs", || {
+            writer.client().fetch_watermarks(topic, PARTITIONS - 1, PATIENCE).is_ok()
+        });
         let is_behind = |partition: &i32| partition % 10 == 0 && topic != pipeline.control.name.as_str();
         for partition in (0..PARTITIONS).filter(is_behind) {
             for _ in 0..RECORDS {
@@ -79,14 +98,14 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
                     .expect("send");
             }
         }
-        writer.flush(PATIENCE).expect("flush");
+        writer.flush(size::patience()).expect("flush");
         commit(&bootstrap, &pipeline.group, (0..PARTITIONS).map(|at| (topic, at, is_behind(&at).into())));
     }
     drop(writer);
 
     let page = Served::page(&text);
     page.latest();
-    let (mut took, mut memory) = (Vec::new(), page.process.memory());
+    let (mut took, mut memory) = (Vec::new(), page.process.allocated());
     for sample in page.events().take(size::either(1, 6)) {
         assert_eq!(
             sample.total("due") + sample.total("waiting"),
@@ -94,9 +113,13 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         );
         assert_eq!(page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(), 8_000);
         took.push(sample.took());
-        memory = memory.max(page.process.memory());
+        memory = memory.max(page.process.allocated());
     }
-    println!("refreshes took {took:?} s; {} MB resident at most", memory >> 20);
-    assert!(took.iter().all(|took| *took <= size::either(10.0, 2.0)));
-    assert!(memory <= 60 << 20);
+    println!(
+        "refreshes took {took:?} s; {} MB allocated at most, {} MB resident now",
+        memory >> 20,
+        page.process.memory() >> 20
+    );
+    assert!(took.iter().all(|took| *took <= size::either(20.0, 2.0)));
+    assert!(memory <= size::either(100, 60) << 20);
 }

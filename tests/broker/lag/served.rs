@@ -56,10 +56,10 @@ impl Served {
         Sample::first(what, is, || self.shown())
     }
 
-    /// What it shows at this moment, if it has any numbers.
+    /// What it shows at this moment.
     pub(super) fn shown(&self) -> Option<Sample> {
         let said = self.probes.ask("/lag").filter(|said| said.status == 200)?;
-        Some(Sample::of(&said.text)).filter(Sample::is_known)
+        Some(Sample::of(&said.text))
     }
 
     /// Opens `/events`, as a browser does.

@@ -80,7 +80,7 @@ fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybo
                 .expect("end");
         }
         sent += BATCH;
-        samples.extend(worker.shown().map(|sample| (sample.at(), sample)));
+        samples.extend(worker.shown().filter(Sample::is_known).map(|sample| (sample.at(), sample)));
         samples.values().filter(|sample| is_judged(sample, &looks)).count() >= size::either(3, 20)
     });
 
