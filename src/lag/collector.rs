@@ -184,10 +184,16 @@ impl Look<'_> {
 fn timeline(gauge: &Gauge, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upcoming>> {
     let mut waiting: Vec<_> = tracker.waiting().collect();
     let upcoming = |within_seconds| {
-        let ids: Vec<_> = waiting.iter().map(|(id, _)| *id).collect();
-        let later = gauge.first_due_from(&ids, now.plus(Duration::from_secs(within_seconds)))?;
+        let until = now.plus(Duration::from_secs(within_seconds));
+        let ids: Vec<_> =
+            waiting.iter().filter(|(.., first_due)| *first_due < Some(until)).map(|(id, ..)| *id).collect();
+        let later = gauge.first_due_from(&ids, until)?;
         let mut records = 0_u64;
-        waiting.retain_mut(|(id, spans)| {
+        waiting.retain_mut(|(id, spans, first_due)| {
+            // Ends of transactions before the first record wait with it, whatever their own time.
+            if *first_due >= Some(until) {
+                return true;
+            }
             let end = later.get(id).map_or(spans.stable, |first| (*first).clamp(spans.due_end, spans.stable));
             records = records.saturating_add(end.since(std::mem::replace(&mut spans.due_end, end)));
             end < spans.stable

@@ -69,6 +69,8 @@ struct Followed {
     /// The end of what was seen to be due, and when, until the lane has come so far.
     owed: Option<(Offset, Monotonic)>,
     pin: Option<Pin>,
+    /// When its first record is due.
+    first_due: Option<Timestamp>,
 }
 
 /// An open transaction at the last stable offset.
@@ -137,12 +139,12 @@ impl Tracker {
         lag
     }
 
-    /// What waits, as of the last report.
-    pub(super) fn waiting(&self) -> impl Iterator<Item = (LaneId, Spans)> {
+    /// What waits, as of the last report, and when the first record is due.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (LaneId, Spans, Option<Timestamp>)> {
         self.lanes
             .iter()
-            .map(|(id, lane)| (*id, lane.spans))
-            .filter(|(_, spans)| spans.due_end < spans.stable)
+            .map(|(id, lane)| (*id, lane.spans, lane.first_due))
+            .filter(|(_, spans, _)| spans.due_end < spans.stable)
     }
 
     fn follow(&mut self, sample: &Sample<'_>) {
@@ -166,6 +168,7 @@ impl Tracker {
                     .filter(|first| first.is_some() || same_end.is_some()),
                 owed: before.and_then(|before| before.owed).filter(|(end, _)| spans.next < *end),
                 stands: stayed.and_then(|before| before.stands),
+                first_due: None,
                 pin: (spans.stable < spans.high)
                     .then(|| same_end.and_then(|before| before.pin).unwrap_or(new_pin)),
             };
@@ -277,8 +280,9 @@ impl Tracker {
 impl Followed {
     fn numbers(&mut self, sample: &Sample<'_>, id: LaneId) -> Numbers {
         let (now, head, first) = (sample.now, sample.head(id), self.first(sample, id));
+        self.first_due = first.as_ref().map(|first| first.due);
         // Before a record that waits, only ends of transactions and aborted records can be older: they wait with it.
-        if id.lane != Lane::Source && first.as_ref().is_some_and(|first| first.due > now.wall) {
+        if id.lane != Lane::Source && self.first_due > Some(now.wall) {
             self.spans.due_end = self.spans.next;
         }
         let mut numbers = self.spans.numbers();
