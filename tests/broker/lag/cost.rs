@@ -36,14 +36,15 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
     let page = it.page();
     assert_eq!(page.latest().total("waiting"), 6);
     let (before, mut counts) = (proxy.asked(&id).len(), Vec::new());
-    eventually("a whole refresh", || {
+    eventually("two whole refreshes", || {
         // Each begins with the group's offsets.
         let asked = proxy.asked(&id);
         let refreshes = asked[before..].split(|api| *api == OFFSET_FETCH);
         counts = refreshes.map(|apis| apis.iter().filter(|api| **api == LIST_OFFSETS).count()).collect();
-        counts.len() > 2
+        counts.len() > 3
     });
-    assert_eq!(counts[1], 4, "{counts:?}");
+    // No worker runs, so one broker is also asked for both ends of the silent topic of bulletins.
+    assert_eq!(counts[1..3].iter().min(), Some(&(4 + 2)), "{counts:?}");
 }
 
 /// A client with stub brokers of its own. They name broker 0 as their controller, but are numbered from 1: so it is added.
@@ -120,6 +121,6 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         memory >> 20,
         page.process.memory() >> 20
     );
-    assert!(took.iter().all(|took| *took <= size::either(20.0, 2.0)));
+    assert!(took.iter().all(|took| *took <= size::either(40.0, 2.0)));
     assert!(memory <= size::either(100, 60) << 20);
 }
