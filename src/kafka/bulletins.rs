@@ -15,6 +15,7 @@ use crate::core::position::TopicName;
 use crate::core::time::Timestamp;
 use crate::kafka::admin::Refusals;
 use crate::kafka::gauge::{WITHIN, polls};
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings::{self, SettingsError};
 use crate::topology::model::Topology;
 
@@ -27,7 +28,7 @@ const FAREWELL: Duration = Duration::from_millis(500);
 /// Writes the bulletins of a process.
 pub(crate) struct Publisher {
     topic: TopicName,
-    producer: BaseProducer<Receipts>,
+    producer: Moored<BaseProducer<Receipts>>,
 }
 
 impl Publisher {
@@ -109,7 +110,7 @@ impl ProducerContext for Receipts {
 /// Reads the bulletins that are written from now on, so that no clock decides which are fresh.
 pub(crate) struct Subscriber {
     topic: TopicName,
-    consumer: BaseConsumer<Refusals>,
+    consumer: Moored<BaseConsumer<Refusals>>,
     /// Behind what was read; `None` until it has begun.
     next: Option<i64>,
     /// Whether the topic ended elsewhere at the last [`Self::begin`], and nothing has come since.
@@ -145,7 +146,7 @@ impl Subscriber {
         self.is_silent = true;
     }
 
-    /// The client may stop fetching without a word, as was seen behind a broker that had been frozen: then it begins anew.
+    /// Begins at the end; anew where the topic has gone on and nothing has come.
     fn catch_up(&mut self) -> KafkaResult<()> {
         let topic = self.topic.as_str();
         let (_, end) = self.consumer.fetch_watermarks(topic, 0, WITHIN)?;

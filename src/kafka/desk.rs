@@ -19,6 +19,7 @@ use crate::core::position::{Offset, Partition, TopicName};
 use crate::core::time::Timestamp;
 use crate::kafka::admin::AdminError;
 use crate::kafka::context::Context;
+use crate::kafka::mooring::Moored;
 use crate::kafka::producer::{Producer, SendError, TopicState};
 use crate::kafka::settings;
 use crate::kafka::start;
@@ -98,7 +99,7 @@ impl Tasks {
 pub(crate) struct Desk<'a> {
     pipeline: &'a Pipeline,
     producer: Producer,
-    reader: BaseConsumer<Context>,
+    reader: Moored<BaseConsumer<Context>>,
 }
 
 impl fmt::Debug for Desk<'_> {

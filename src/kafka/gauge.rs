@@ -14,6 +14,7 @@ use crate::core::position::{CommitMark, Lane, Offset, Partition};
 use crate::core::time::Timestamp;
 use crate::kafka::admin::drained::Drained;
 use crate::kafka::admin::{AdminError, Refusals, unreachable};
+use crate::kafka::mooring::Moored;
 use crate::kafka::onlooker::PAUSE;
 use crate::kafka::raw::{self, Topic};
 use crate::kafka::reader::LaneId;
@@ -36,7 +37,7 @@ const RETENTION_EVERY: Duration = Duration::from_secs(60);
 /// The client searches its whole question for each partition of an answer: the cost grows with the square of this.
 const COMMITTED_AT_ONCE: usize = 1_000;
 
-type Client = BaseConsumer<Refusals>;
+type Client = Moored<BaseConsumer<Refusals>>;
 
 /// The log of one partition of a lane, and where the group stands in it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

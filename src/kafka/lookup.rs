@@ -19,6 +19,7 @@ use crate::core::guard::KeyHasher;
 use crate::core::position::{Epoch, Founding, Offset, Partition, TopicName};
 use crate::kafka::context::Context;
 use crate::kafka::error::ClientError;
+use crate::kafka::mooring::Moored;
 use crate::kafka::reader::LaneId;
 use crate::kafka::settings;
 use crate::kafka::start::{self, LogRange, Resolver};
@@ -165,7 +166,7 @@ impl Drop for Lookup {
 }
 
 struct Asker {
-    consumer: BaseConsumer<Context>,
+    consumer: Moored<BaseConsumer<Context>>,
     kafka: Kafka,
     pipeline: Pipeline,
     /// Of the keys whose versions are read.

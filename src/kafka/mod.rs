@@ -22,6 +22,7 @@ pub(crate) mod group;
 pub(crate) mod grow;
 pub(crate) mod lanes;
 pub(crate) mod lookup;
+mod mooring;
 pub(crate) mod onlooker;
 mod producer;
 mod raw;

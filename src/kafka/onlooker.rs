@@ -10,6 +10,7 @@ use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::position::{Offset, Partition, TopicName};
 use crate::kafka::admin::{AdminError, Refusals, unreachable};
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
@@ -21,7 +22,7 @@ pub(super) const PAUSE: Duration = Duration::from_millis(100);
 /// The group of a pipeline, seen from outside.
 pub(crate) struct Group<'a> {
     pipeline: &'a Pipeline,
-    consumer: BaseConsumer<Refusals>,
+    consumer: Moored<BaseConsumer<Refusals>>,
 }
 
 impl<'a> Group<'a> {

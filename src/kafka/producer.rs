@@ -12,6 +12,7 @@ use rdkafka::producer::{BaseRecord, Producer as _, ThreadedProducer};
 use crate::core::event::Write;
 use crate::core::position::{Offset, Partition};
 use crate::kafka::group::GroupMetadata;
+use crate::kafka::mooring::Moored;
 use crate::kafka::raw;
 use crate::kafka::settings::{self, SettingsError};
 use crate::telemetry::Telemetry;
@@ -26,7 +27,7 @@ pub(super) use topic::TopicState;
 
 /// A transactional producer, or one for records outside of transactions. Dropped with an open transaction, it leaves that to the next one of the same id.
 pub(super) struct Producer {
-    client: ThreadedProducer<Ledger>,
+    client: Moored<ThreadedProducer<Ledger>>,
 }
 
 /// Why a call of a transaction failed, by what has to follow.

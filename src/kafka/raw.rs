@@ -1,5 +1,5 @@
 //! What the client's C interface tells and its safe one does not: header names as bytes, membership of the group, positions of
-//! some partitions, the ids of topics, and the moment at which nothing is in flight.
+//! some partitions, the ids of topics, whether it has brokers, and the moment at which nothing is in flight.
 //!
 //! The safe interface panics at a header name that is not UTF-8, which any producer can write; it does not show whether a
 //! snapshot of the group's metadata names a member at all; it tells positions of all partitions or none; and it does not know
@@ -111,6 +111,26 @@ pub(super) fn flush<C: ClientContext>(producer: &Client<C>, within: Duration) ->
     // SAFETY: the client lives as long as the producer, which is borrowed.
     let answer = unsafe { bindings::rd_kafka_flush(producer.native_ptr(), millis) };
     answer == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR
+}
+
+/// What a client knows of its cluster. Neither call waits for the network.
+pub(super) trait Cluster {
+    /// Whether the last metadata that it got, if any, have named a controller.
+    fn has_controller(&self) -> bool;
+    /// Tells it of servers to bootstrap from, with commas between them.
+    fn add_brokers(&self, servers: &CStr);
+}
+
+impl<C: ClientContext> Cluster for Client<C> {
+    fn has_controller(&self) -> bool {
+        // SAFETY: the client is borrowed.
+        unsafe { bindings::rd_kafka_controllerid(self.native_ptr(), 0) != -1 }
+    }
+
+    fn add_brokers(&self, servers: &CStr) {
+        // SAFETY: the client is borrowed, and copies the text.
+        unsafe { bindings::rd_kafka_brokers_add(self.native_ptr(), servers.as_ptr()) };
+    }
 }
 
 /// What the brokers say of a topic.

@@ -20,6 +20,7 @@ use crate::core::record::Record;
 use crate::kafka::context::Context;
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
+use crate::kafka::mooring::Moored;
 use crate::kafka::{raw, settings};
 use crate::telemetry::event::ClientSampled;
 use crate::topology::model::Kafka;
@@ -80,7 +81,7 @@ pub(crate) struct Reader {
     astray: BTreeSet<(String, Partition)>,
     outage: Option<String>,
     refusals: Vec<String>,
-    consumer: Arc<BaseConsumer<Context>>,
+    consumer: Moored<BaseConsumer<Context>>,
 }
 
 struct OpenLane {
@@ -116,11 +117,11 @@ impl Reader {
         wake: Arc<dyn Wake>,
     ) -> Result<Self, ClientError> {
         let config = settings::with_statistics(config.clone(), kafka);
-        let mut consumer: BaseConsumer<Context> = settings::create(&config, Context::new(client), kafka)?;
+
         let waker = Arc::clone(&wake);
-        consumer.set_nonempty_callback(move || waker.consumer());
+        let wakes = |consumer: &mut BaseConsumer<_>| consumer.set_nonempty_callback(move || waker.consumer());
+        let consumer = settings::create_with(&config, Context::new(client), kafka, wakes)?;
         let converter = Converter::of_lanes(policy);
-        let consumer = Arc::new(consumer);
         Ok(Self {
             client,
             open: BTreeMap::new(),
@@ -237,7 +238,7 @@ impl Reader {
         for (topic, partition) in partitions {
             list.add_partition(topic.as_str(), partition.0);
         }
-        raw::position(&*self.consumer, &mut list)
+        raw::position(&self.consumer, &mut list)
             .map_err(|source| self.refused("tell its position", source))?;
         let elements = list.elements();
         let known = elements.iter().filter_map(|element| match element.offset() {

@@ -9,6 +9,7 @@ use rdkafka::error::KafkaError;
 
 use crate::kafka::desk::WRITTEN_WITHIN;
 use crate::kafka::gauge::Isolation;
+use crate::kafka::mooring::{AnyClient, Moored};
 use crate::topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 
 /// The client's own bound for the time between two polls. A worker polls every 100 ms; the client refuses a bound that is
@@ -244,18 +245,31 @@ pub(super) fn message_timeout(pipeline: &Pipeline) -> Duration {
 }
 
 /// Makes a client; the error names the property and hides secrets.
-pub(super) fn create<X, C>(config: &ClientConfig, context: X, kafka: &Kafka) -> Result<C, SettingsError>
-where
-    X: ClientContext,
-    C: FromClientConfigAndContext<X>,
-{
-    config.create_with_context(context).map_err(|error| {
+pub(super) fn create<X: ClientContext, C: FromClientConfigAndContext<X> + AnyClient>(
+    config: &ClientConfig,
+    context: X,
+    kafka: &Kafka,
+) -> Result<Moored<C>, SettingsError> {
+    create_with(config, context, kafka, |_| {})
+}
+
+/// As [`create`]; `prepare` has the client before it is shared.
+pub(super) fn create_with<X: ClientContext, C: FromClientConfigAndContext<X> + AnyClient>(
+    config: &ClientConfig,
+    context: X,
+    kafka: &Kafka,
+    prepare: impl FnOnce(&mut C),
+) -> Result<Moored<C>, SettingsError> {
+    let mut client = config.create_with_context(context).map_err(|error| {
         if let KafkaError::ClientConfig(_, detail, property, _) = error {
             SettingsError::Property { property, detail: masked(detail, kafka) }
         } else {
             SettingsError::Together { detail: masked(error.to_string(), kafka) }
         }
-    })
+    })?;
+    prepare(&mut client);
+    Moored::new(client, &kafka.bootstrap)
+        .map_err(|error| SettingsError::Together { detail: error.to_string() })
 }
 
 /// The client quotes values in its words.

@@ -10,6 +10,7 @@ use crate::core::position::{CommitMark, Founding, Offset, Partition, TopicName};
 use crate::core::time::Timestamp;
 use crate::kafka::context::Context;
 use crate::kafka::error::ClientError;
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings;
 use crate::topology::model::{Kafka, Pipeline, Start};
 
@@ -60,7 +61,8 @@ impl Resolver<'_> {
     fn of_group(&self, group: &str, partition: Partition, log: LogRange) -> Result<Offset, ClientError> {
         let mut config = settings::lane_consumer(self.kafka, self.pipeline);
         config.set("group.id", group);
-        let other: BaseConsumer<Context> = settings::create(&config, Context::new("lookup"), self.kafka)?;
+        let other: Moored<BaseConsumer<Context>> =
+            settings::create(&config, Context::new("lookup"), self.kafka)?;
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition(self.pipeline.source.as_str(), partition.0);
         let found = other.committed_offsets(list, self.patience).and_then(|found| first(&found));
@@ -84,7 +86,7 @@ pub(super) fn founding(
     patience: Duration,
 ) -> Result<Founding, ClientError> {
     let config = settings::impatient_consumer(kafka, pipeline);
-    let consumer: BaseConsumer<Context> = settings::create(&config, Context::new("lookup"), kafka)?;
+    let consumer: Moored<BaseConsumer<Context>> = settings::create(&config, Context::new("lookup"), kafka)?;
     ask(&consumer, pipeline, patience).map_err(|source| refused("tell the group's offsets", source))
 }
 

@@ -19,6 +19,7 @@ use crate::kafka::admin::{AdminError, Refusals, unreachable};
 use crate::kafka::convert::Converter;
 use crate::kafka::desk::DeskError;
 use crate::kafka::lookup::ends_reading;
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
@@ -54,7 +55,7 @@ impl fmt::Debug for Logged<'_> {
 pub(crate) struct StateLog<'a> {
     pipeline: &'a Pipeline,
     topic: &'a TopicName,
-    consumer: BaseConsumer<Refusals>,
+    consumer: Moored<BaseConsumer<Refusals>>,
 }
 
 impl fmt::Debug for StateLog<'_> {

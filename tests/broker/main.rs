@@ -100,6 +100,7 @@ mod scheduled;
 mod source_grows;
 mod stale;
 mod state_moves;
+mod stranded;
 mod tasks_move;
 mod tiers_change;
 mod traced;

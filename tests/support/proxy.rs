@@ -2,7 +2,7 @@
 //! and answers.
 //!
 //! The broker advertises the proxy's address, so that every client comes through it, wherever it bootstraps. Of what
-//! passes only the heads are read: a request's api, correlation id and client id, an answer's correlation id.
+//! passes, but for metadata, only the heads are read: a request's api, correlation id and client id, an answer's correlation id.
 
 use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
@@ -14,6 +14,7 @@ use crate::support::Kafka;
 
 /// The api key of EndTxn: a producer's commit or abort.
 const END_TXN: i16 = 26;
+const METADATA: i16 = 3;
 
 /// What happens to the end of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,6 +25,8 @@ pub(crate) enum Fault {
     LoseAnswer,
     /// The broker does it, and the client hears when the fault is over.
     HoldAnswer,
+    /// Nothing; but metadata name no broker and no controller, as those of a broker that was just fenced do.
+    NoBrokers,
 }
 
 /// A fault for the clients of one pipeline. Dropped, it is over: what was lost stays lost, what was held goes on.
@@ -176,9 +179,10 @@ fn requests(
         let frame = frame(&mut client)?;
         rules.lock().asked.entry(client_id(&frame)).or_default().extend(i16_at(&frame, 0));
         let fault = match (i16_at(&frame, 0), i32_at(&frame, 4)) {
-            (Some(END_TXN), Some(correlation)) => {
-                rules.of(&client_id(&frame)).map(|(number, fault)| (correlation, number, fault))
-            }
+            (Some(api @ (END_TXN | METADATA)), Some(correlation)) => rules
+                .of(&client_id(&frame))
+                .filter(|(_, fault)| (*fault == Fault::NoBrokers) == (api == METADATA))
+                .map(|(number, fault)| (correlation, number, fault)),
             (Some(_) | None, Some(_) | None) => None,
         };
         match fault {
@@ -186,7 +190,11 @@ fn requests(
                 rules.meet(number);
                 continue;
             }
-            Some((correlation, number, fault @ (Fault::LoseAnswer | Fault::HoldAnswer))) => {
+            Some((
+                correlation,
+                number,
+                fault @ (Fault::LoseAnswer | Fault::HoldAnswer | Fault::NoBrokers),
+            )) => {
                 awaited.lock().expect("nobody panics with it").insert(correlation, (number, fault));
             }
             None => {}
@@ -208,6 +216,10 @@ fn answers(
         match fault {
             None => write(&mut *client.lock().expect("nobody panics with it"), &frame)?,
             Some((number, Fault::LoseRequest | Fault::LoseAnswer)) => rules.meet(number),
+            Some((number, Fault::NoBrokers)) => {
+                rules.meet(number);
+                write(&mut *client.lock().expect("nobody panics with it"), &without_brokers(&frame))?;
+            }
             Some((number, Fault::HoldAnswer)) => {
                 rules.meet(number);
                 let (rules, client) = (Arc::clone(rules), Arc::clone(client));
@@ -219,6 +231,12 @@ fn answers(
             }
         }
     }
+}
+
+/// Metadata in their compact form that named one broker, at `127.0.0.1` and without a rack.
+fn without_brokers(answer: &[u8]) -> Vec<u8> {
+    let (head, cluster_id, topics) = (&answer[..9], &answer[30..53], &answer[57..]);
+    [head, &[1], cluster_id, &(-1_i32).to_be_bytes(), topics].concat()
 }
 
 /// What one size announces.

@@ -19,6 +19,7 @@ use rdkafka::{ClientContext, Offset, TopicPartitionList};
 use crate::core::position::TopicName;
 use crate::kafka::admin::AdminError;
 use crate::kafka::admin::plan::{Found, New};
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline, Topology};
@@ -45,9 +46,9 @@ pub(super) enum Trial {
 
 /// Connections to the brokers.
 pub(super) struct Brokers {
-    client: AdminClient<Refusals>,
+    client: Moored<AdminClient<Refusals>>,
     /// Asks first, and hears why it is turned away: nobody takes an admin client's errors off its queue.
-    listener: BaseConsumer<Refusals>,
+    listener: Moored<BaseConsumer<Refusals>>,
 }
 
 impl Brokers {
@@ -124,7 +125,7 @@ impl Brokers {
         partitions: usize,
     ) -> Result<u64, AdminError> {
         let config = settings::impatient_consumer(kafka, pipeline);
-        let group: BaseConsumer<Refusals> = settings::create(&config, Refusals::default(), kafka)?;
+        let group: Moored<BaseConsumer<Refusals>> = settings::create(&config, Refusals::default(), kafka)?;
         let unreachable = |error| self.unreachable(error);
         let mut list = TopicPartitionList::with_capacity(partitions);
         for partition in (0..).take(partitions) {

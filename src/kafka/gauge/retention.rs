@@ -7,6 +7,7 @@ use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifie
 use super::WITHIN;
 use crate::core::position::Lane;
 use crate::kafka::admin::{Refusals, block_on};
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings;
 use crate::topology::model::{Kafka, Pipeline};
 
@@ -24,7 +25,7 @@ pub(crate) enum Retention {
 pub(super) fn of(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
     // Not kept: an admin client has a thread that polls.
     let made = settings::create(&settings::admin(kafka, &pipeline.group), Refusals::default(), kafka);
-    let Ok::<AdminClient<_>, _>(admin) = made else { return Vec::new() };
+    let Ok::<Moored<AdminClient<_>>, _>(admin) = made else { return Vec::new() };
     let topics: Vec<_> = pipeline
         .policy
         .lanes()

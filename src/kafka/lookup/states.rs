@@ -21,6 +21,7 @@ use crate::kafka::context::Context;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::TRY;
 use crate::kafka::lookup::noted::{Entries, NotRead, State};
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
@@ -57,7 +58,7 @@ struct Clients {
 }
 
 /// A client beside the one that is of the group. Dropped, it writes no more logs.
-pub(in crate::kafka) struct Client(pub(in crate::kafka) BaseConsumer<Context>);
+pub(in crate::kafka) struct Client(pub(in crate::kafka) Moored<BaseConsumer<Context>>);
 
 /// One partition, as far as it is read.
 struct Reading {

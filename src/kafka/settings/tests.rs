@@ -24,11 +24,11 @@ fn with(property: &str, value: &str, shown: Shown) -> Kafka {
 fn the_client_takes_the_settings_of_every_kind() {
     let (kafka, pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     for config in [source_consumer(&kafka, &pipeline, "t.p.0.0", 1), lane_consumer(&kafka, &pipeline)] {
-        let made: Result<BaseConsumer<_>, _> = create(&config, DefaultConsumerContext, &kafka);
+        let made: Result<Moored<BaseConsumer<_>>, _> = create(&config, DefaultConsumerContext, &kafka);
         assert_eq!(made.err(), None);
     }
     for config in [transactional_producer(&kafka, &pipeline, "id", 1_000_000), admin(&kafka, "admin")] {
-        let made: Result<BaseProducer<_>, _> = create(&config, DefaultProducerContext, &kafka);
+        let made: Result<Moored<BaseProducer<_>>, _> = create(&config, DefaultProducerContext, &kafka);
         assert_eq!(made.err(), None);
     }
 }
@@ -65,13 +65,13 @@ fn another_name_of_our_property_is_no_way_around_it() {
 fn an_unknown_property_is_named_and_a_secret_is_hidden() {
     let pipeline = fixture::pipeline("p");
     let kafka = with("no.such.property", "1", Shown::Plain);
-    let made: Result<BaseConsumer<_>, _> =
+    let made: Result<Moored<BaseConsumer<_>>, _> =
         create(&source_consumer(&kafka, &pipeline, "t.p.0.0", 1), DefaultConsumerContext, &kafka);
     let text = made.err().unwrap().to_string();
     assert!(text.contains("`no.such.property`"), "{text}");
 
     let kafka = with("security.protocol", "hunter2", Shown::Masked);
-    let made: Result<BaseConsumer<_>, _> =
+    let made: Result<Moored<BaseConsumer<_>>, _> =
         create(&source_consumer(&kafka, &pipeline, "t.p.0.0", 1), DefaultConsumerContext, &kafka);
     let text = made.err().unwrap().to_string();
     assert!(text.contains("`security.protocol`") && !text.contains("hunter2"), "{text}");
@@ -90,7 +90,7 @@ fn transactions_take_as_long_as_the_topology_says_and_records_less() {
 fn the_client_takes_the_longest_session() {
     let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     pipeline.workers.session_timeout = Duration::from_secs(30 * 60);
-    let made: Result<BaseConsumer<_>, _> =
+    let made: Result<Moored<BaseConsumer<_>>, _> =
         create(&source_consumer(&kafka, &pipeline, "t.p.0.0", 1), DefaultConsumerContext, &kafka);
     assert_eq!(made.err(), None);
 }
@@ -102,7 +102,7 @@ fn the_client_takes_every_protocol_with_either_membership() {
             let (mut kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
             (kafka.protocol, pipeline.workers.membership) = (protocol, membership);
             let config = source_consumer(&kafka, &pipeline, "t.p.0.0", 1);
-            let made: Result<BaseConsumer<_>, _> = create(&config, DefaultConsumerContext, &kafka);
+            let made: Result<Moored<BaseConsumer<_>>, _> = create(&config, DefaultConsumerContext, &kafka);
             assert_eq!(made.err(), None, "{protocol:?} {membership:?}");
             let name = (membership == Membership::Static).then_some("t.p.0.0");
             assert_eq!(config.get("group.instance.id"), name);
@@ -116,7 +116,7 @@ fn offsets_reach_a_coordinator_that_was_nowhere_to_be_found_for_a_while() {
     pipeline.policy.flow.transaction_timeout = Duration::from_millis(2_500);
     let mut config = lane_consumer(&unused, &pipeline);
     config.set("test.mock.num.brokers", "1");
-    let consumer: BaseConsumer<_> = create(&config, DefaultConsumerContext, &unused).unwrap();
+    let consumer: Moored<BaseConsumer<_>> = create(&config, DefaultConsumerContext, &unused).unwrap();
     let cluster = consumer.client().mock_cluster().unwrap();
     cluster.create_topic("mock.in", 1, 1).unwrap();
     let mut offsets = TopicPartitionList::new();
@@ -125,7 +125,7 @@ fn offsets_reach_a_coordinator_that_was_nowhere_to_be_found_for_a_while() {
     consumer.committed_offsets(offsets.clone(), PATIENCE).unwrap();
     let kafka = fixture::kafka(&cluster.bootstrap_servers());
     let config = transactional_producer(&kafka, &pipeline, "id", 1_000_000);
-    let producer: ThreadedProducer<_> = create(&config, DefaultProducerContext, &kafka).unwrap();
+    let producer: Moored<ThreadedProducer<_>> = create(&config, DefaultProducerContext, &kafka).unwrap();
     producer.init_transactions(PATIENCE).unwrap();
     producer.begin_transaction().unwrap();
 

@@ -22,6 +22,7 @@ use rdkafka::types::{RDKafkaApiKey, RDKafkaRespErr};
 use super::*;
 use crate::core::event::{AbortCause, Generation, Target, TaskCommit, Write};
 use crate::core::position::{Epoch, Founding, Going, Lane, Offset, Sequence, TierIndex, WriterId};
+use crate::kafka::mooring::Moored;
 use crate::kafka::{fixture, settings};
 use crate::telemetry::metrics::Metrics;
 
@@ -49,7 +50,7 @@ struct Rig {
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
     /// Owns the brokers. Of the group, and no member of it.
-    outsider: BaseConsumer<DefaultConsumerContext>,
+    outsider: Moored<BaseConsumer<DefaultConsumerContext>>,
     metrics: Metrics,
 }
 
@@ -72,7 +73,8 @@ impl Rig {
         let unused = fixture::kafka("127.0.0.1:1");
         let mut config = settings::lane_consumer(&unused, &pipeline);
         config.set("test.mock.num.brokers", count.to_string());
-        let outsider: BaseConsumer<_> = settings::create(&config, DefaultConsumerContext, &unused).unwrap();
+        let outsider: Moored<BaseConsumer<_>> =
+            settings::create(&config, DefaultConsumerContext, &unused).unwrap();
         let cluster = outsider.client().mock_cluster().unwrap();
         let output = pipeline.output.as_ref().unwrap();
         let tiers = pipeline.tiers.iter().map(|tier| &tier.topic.name);

@@ -8,6 +8,7 @@ use rdkafka::topic_partition_list::Offset as ClientOffset;
 
 use crate::core::position::{CommitMark, Partition, TopicName};
 use crate::fail_point::fail_point;
+use crate::kafka::mooring::Moored;
 use crate::kafka::settings::{self, SettingsError};
 use crate::kafka::transaction::TransactorSettings;
 
@@ -16,7 +17,7 @@ const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
 /// Reads the group's committed offsets without being a member.
 pub(super) struct Marks {
-    consumer: BaseConsumer<DefaultConsumerContext>,
+    consumer: Moored<BaseConsumer<DefaultConsumerContext>>,
     source: TopicName,
     group: String,
 }

@@ -114,7 +114,7 @@ fn texts(found: Vec<broker::Found>) -> Vec<String> {
 /// A member of the pipeline's group that owns all partitions.
 fn member(kafka: &Kafka, pipeline: &Pipeline) -> BaseConsumer<DefaultConsumerContext> {
     let config = settings::source_consumer(kafka, pipeline, "t.p.0.0", 1);
-    let member: BaseConsumer<_> = settings::create(&config, DefaultConsumerContext, kafka).unwrap();
+    let member: BaseConsumer<_> = config.create_with_context(DefaultConsumerContext).unwrap();
     member.subscribe(&[pipeline.source.as_str()]).unwrap();
     while member.assignment().unwrap().count() == 0 {
         // Nothing is committed, and the lost position is told as an error.

@@ -21,7 +21,7 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
 
     // The epochs of all members rise when one joins that gets something.
     let config = settings::source_consumer(&rig.kafka, &rig.pipeline, "t.p.1.0", 1);
-    let second: BaseConsumer<_> = settings::create(&config, DefaultConsumerContext, &rig.kafka).unwrap();
+    let second: BaseConsumer<_> = config.create_with_context(DefaultConsumerContext).unwrap();
     second.subscribe(&[rig.pipeline.source.as_str()]).unwrap();
     while second.assignment().unwrap().count() == 0 {
         let _ = rig.member.poll(Duration::from_millis(50));
