@@ -269,7 +269,7 @@ fn well(lag: &PipelineLag) -> Finding {
     let (state, mut reason) = match (due, waiting) {
         (0, 0) => (State::Ok, "nothing is due".to_owned()),
         (0, _) => {
-            let next = next_due_seconds.map(|next| format!(", the next for {}", span(next)));
+            let next = next_due_seconds.map(|next| format!(", the next is due in {}", span(next)));
             (State::Waiting, format!("nothing is due; {waiting} waiting{}", next.unwrap_or_default()))
         }
         _ => (State::Ok, format!("{due} due, none known to be late by more than {}", span(BEHIND))),
