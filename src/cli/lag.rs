@@ -87,10 +87,10 @@ fn acknowledge(
             for loss in &lag.losses {
                 writeln!(
                     out,
-                    "task {} has lost {} offsets, and would be asked: {}",
+                    "task {} has lost {} offsets, the last at {}: that would be acknowledged",
                     loss.partition,
                     loss.records,
-                    command(loss).1
+                    Timestamp::from_millis(loss.at).to_rfc3339()
                 )?;
             }
             writeln!(out, "next: redrive lag ack {name}{}{file} --yes", asking.flags())?;

@@ -4,7 +4,7 @@ use std::net::SocketAddr;
 use std::process::ExitCode;
 
 use anyhow::{Context, Result};
-use signal_hook::consts::{SIGINT, SIGTERM};
+use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
 use crate::admin::health::Health;
@@ -24,15 +24,15 @@ pub(crate) struct PageArgs {
     log: LogArgs,
 }
 
-/// Serves until SIGTERM or SIGINT.
+/// Serves until SIGTERM or SIGINT. It has no limits to reload, and outlives a SIGHUP to every process.
 pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
-    let mut signals = Signals::new([SIGTERM, SIGINT]).context("signals cannot be received")?;
+    let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP]).context("signals cannot be received")?;
     drop(args.log.start(topology)?);
     let (mut topology, clock) = (topology.clone(), Clock::start());
     topology.http.listen = args.listen.unwrap_or(topology.http.listen);
     let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
         .context("the page is not served\nhint: beside a worker it needs an address of its own: --listen 127.0.0.1:9410")?;
     eprintln!("the page of `{}` is at http://{}/", topology.app, front.address());
-    signals.forever().next();
+    signals.forever().find(|signal| *signal != SIGHUP);
     Ok(ExitCode::SUCCESS)
 }

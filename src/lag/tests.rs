@@ -67,6 +67,14 @@ fn a_record_is_fetched_only_where_no_worker_tells_its_time_and_then_once() {
 }
 
 #[test]
+fn a_pause_ends_the_forecast_at_once() {
+    assert_eq!(
+        after("write source 9000 0, wait 40, pause 0, wait 2").lag.forecast.unwrap().drain_seconds,
+        None
+    );
+}
+
+#[test]
 fn retention_risk_is_that_of_the_vectors() {
     let all: Value = serde_json::from_str(include_str!("../../tests/cases/backlog.json")).unwrap();
     for case in all["retention"].as_array().filter(|cases| cases.len() == 6).unwrap() {

@@ -68,7 +68,9 @@ impl Trend {
             // One that keeps up completes just what arrives: what it has in flight would never seem to drain.
             behind.extend(due.is_behind.then_some(backlog));
         }
-        let drain_seconds = forecast::forecast(&behind, rate).map(|time| time.as_secs());
+        // What was completed just before a pause says nothing of its end.
+        let all_work = tasks.iter().all(|(task, due)| !due.is_behind || crew.works_on(*task));
+        let drain_seconds = forecast::forecast(&behind, rate).filter(|_| all_work).map(|time| time.as_secs());
         Some(Forecast { keeps_up: behind.is_empty(), drain_seconds, ..all })
     }
 

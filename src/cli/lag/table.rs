@@ -74,8 +74,39 @@ fn pace(forecast: Forecast) -> String {
         Some(seconds) => format!("drained in about {}", span(approximate(seconds))),
         None => "the slowest partition does not drain at this pace".to_owned(),
     };
+    let dead = Some(forecast.dead_letters_per_second)
+        .filter(|rate| *rate > 0.0)
+        .map(|rate| format!(", {rate:.1}/s are dead letters"))
+        .unwrap_or_default();
     format!(
-        "{:.1}/s arrive, {:.1}/s are completed: {outlook}",
+        "{:.1}/s arrive, {:.1}/s are completed{dead}: {outlook}",
         forecast.arrivals_per_second, forecast.completions_per_second
     )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::lag::report::{LaneLag, PartitionLag};
+
+    #[test]
+    fn only_partitions_with_anything_left_get_a_row_and_what_is_not_known_is_no_zero() {
+        let numbers = Numbers { due: 1200, classic: 1200, stalled_seconds: 70.0, ..Numbers::default() };
+        let behind = PartitionLag { partition: 1, committed: Some(5), numbers, ..PartitionLag::default() };
+        let lane = LaneLag {
+            lane: "source".to_owned(),
+            numbers,
+            partitions: vec![PartitionLag::default(), behind],
+            ..LaneLag::default()
+        };
+        let forecast = Some(Forecast { dead_letters_per_second: 3.0, keeps_up: true, ..Forecast::default() });
+        let lag = PipelineLag { total: Some(numbers), lanes: vec![lane], forecast, ..PipelineLag::default() };
+        let expected = [
+            "lane     due  due lag  waiting  next due  uncommitted  lost  expires in",
+            "source  1200        ?        0         -            0     0           -  no commit for 1m 10s",
+            "  1     1200        ?        0         -            0     0           -  at offset 5, no commit for 1m 10s",
+            "forecast   0.0/s arrive, 0.0/s are completed, 3.0/s are dead letters: it keeps up",
+        ];
+        assert_eq!(lines(&lag, Rows::Partitions), expected);
+    }
 }

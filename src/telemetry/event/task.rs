@@ -240,7 +240,7 @@ impl Happening for RecordsLost {
             %partition,
             %from,
             %to,
-            "records were deleted by retention before they were read"
+            "records were deleted before they were read: the offsets `from` up to, but without, `to`"
         );
     }
 }

@@ -35,6 +35,8 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
     }
     let page = it.page();
     assert_eq!(page.latest().total("waiting"), 6);
+    // Meant for workers: it goes on.
+    page.process.reload("");
     let (before, mut counts) = (proxy.asked(&id).len(), Vec::new());
     eventually("two whole refreshes", || {
         // Each begins with the group's offsets.
