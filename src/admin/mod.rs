@@ -133,7 +133,12 @@ async fn ready(State(sources): State<Sources>) -> Response {
 }
 
 async fn metrics(State(sources): State<Sources>) -> Response {
-    aside(move || exposition(sources.lag.metrics() + &of_process(&sources))).await
+    aside(move || {
+        let mut text = sources.lag.metrics();
+        text.extend(of_process(&sources));
+        exposition(text)
+    })
+    .await
 }
 
 /// Without lag, and so without series for every partition.
@@ -141,15 +146,15 @@ async fn process_metrics(State(sources): State<Sources>) -> Response {
     exposition(of_process(&sources))
 }
 
-fn of_process(sources: &Sources) -> String {
+fn of_process(sources: &Sources) -> Vec<u8> {
     let health = sources.health.snapshot();
     if !health.workers.is_empty() {
         Probed { ready: probe::ready(&health, (sources.now)()).is_good() }.tell(&sources.metrics);
     }
-    sources.metrics.text()
+    sources.metrics.text().into_bytes()
 }
 
-fn exposition(text: String) -> Response {
+fn exposition(text: Vec<u8>) -> Response {
     ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
 }
 

@@ -50,12 +50,16 @@ async fn events(State(feed): State<Feed>) -> impl IntoResponse {
     let events = futures_util::stream::unfold(reports, |mut reports| async {
         reports.changed().await.ok()?;
         let lag = reports.wait_for(Option::is_some).await.ok()?.clone()?;
-        Some((json(lag).await.map(|text| Event::default().data(text)), reports))
+        Some((json(lag).await.map(|text| Event::default().data(String::from_utf8_lossy(&text))), reports))
     });
     // Or nginx in front of it would keep them back.
     ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::default()))
 }
 
-async fn json(lag: Arc<Lag>) -> serde_json::Result<String> {
-    aside(move || serde_json::to_string(&*lag)).await
+async fn json(lag: Arc<Lag>) -> serde_json::Result<Vec<u8>> {
+    aside(move || {
+        let mut text = lag.buffer();
+        serde_json::to_writer(&mut text, &*lag).map(|()| text)
+    })
+    .await
 }

@@ -87,16 +87,9 @@ pub(crate) struct Gauge {
 impl Gauge {
     /// Makes the clients; nothing is asked yet.
     pub(crate) fn open(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, SettingsError> {
-        let client = |isolation| {
-            settings::create(
-                &settings::gauge_consumer(kafka, pipeline, isolation),
-                Refusals::default(),
-                kafka,
-            )
-        };
         Ok(Self {
-            stable: client(Isolation::Committed)?,
-            impatient: client(Isolation::Uncommitted)?,
+            stable: client(kafka, pipeline, Isolation::Committed)?,
+            impatient: client(kafka, pipeline, Isolation::Uncommitted)?,
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
             retention: BTreeMap::new(),
@@ -272,6 +265,10 @@ impl Gauge {
         });
         answered.collect()
     }
+}
+
+fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, SettingsError> {
+    settings::create(&settings::gauge_consumer(kafka, pipeline, isolation), Refusals::default(), kafka)
 }
 
 /// A poll that does not wait serves one event, and does not say whether there was one: so many keep up with a client's logs.

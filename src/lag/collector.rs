@@ -165,7 +165,7 @@ impl Look<'_> {
             crew: Crew::of(&live),
             trouble,
         };
-        let mut lag = tracker.assess(&sample, |wanted| gauge.peek(wanted));
+        let mut lag = tracker.assess(&sample, |wanted| gauge.peek(wanted, sample.reading.tasks().count()));
         if sample.crew.reads_beyond(gauge.pipeline()) {
             gauge.look_for_tiers();
         }

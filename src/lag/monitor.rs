@@ -1,5 +1,6 @@
 //! Keeps the report fresh on a thread of its own: whoever asks for it over HTTP waits for no broker, and costs none a request.
 
+use std::io::Write;
 use std::panic::{self, AssertUnwindSafe};
 use std::sync::Arc;
 use std::time::Duration;
@@ -41,10 +42,12 @@ impl Feed {
     }
 
     /// In Prometheus' text format.
-    pub(crate) fn metrics(&self) -> String {
-        let text =
-            |lag: Arc<Lag>| Exposition { lag: &lag, own: self.own.as_ref(), compat: self.compat }.to_string();
-        self.latest().map(text).unwrap_or_default()
+    pub(crate) fn metrics(&self) -> Vec<u8> {
+        let Some(lag) = self.latest() else { return Vec::new() };
+        let mut text = lag.buffer();
+        // A vector takes whatever is written.
+        let _ = write!(text, "{}", Exposition { lag: &lag, own: self.own.as_ref(), compat: self.compat });
+        text
     }
 }
 

@@ -18,6 +18,20 @@ pub(crate) struct Lag {
     pub(crate) pipelines: Vec<PipelineLag>,
 }
 
+impl Lag {
+    /// Room for it in any form. What is not written of that is never resident, unlike what a buffer leaves behind that grows.
+    pub(crate) fn buffer(&self) -> Vec<u8> {
+        const PER_PARTITION: usize = 1024;
+        Vec::with_capacity(
+            self.pipelines
+                .iter()
+                .flat_map(|it| &it.lanes)
+                .map(|lane| lane.partitions.len() * PER_PARTITION)
+                .sum(),
+        )
+    }
+}
+
 /// One pipeline at one moment.
 #[derive(Clone, Debug, Default, Serialize)]
 pub(crate) struct PipelineLag {

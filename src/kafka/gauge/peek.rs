@@ -1,13 +1,14 @@
 //! The time of one record, where no worker tells it.
 
 use std::collections::BTreeMap;
+use std::thread;
 use std::time::Duration;
 
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Message, Offset as ClientOffset};
 
-use super::{Client, Gauge};
+use super::{Client, Gauge, client};
 use crate::core::position::Offset;
 use crate::core::time::Timestamp;
 use crate::kafka::reader::LaneId;
@@ -16,6 +17,9 @@ use crate::kafka::stopwatch::Stopwatch;
 /// What has not come by then is asked for at the next refresh. Each lane gets half of what is left, so that one
 /// partition that does not answer hides no other lane.
 const WITHIN: Duration = Duration::from_secs(6);
+
+/// A client keeps kilobytes for every partition of a topic that it has ever read: one with more gets a client of its own.
+const MANY: usize = 1_000;
 
 /// Which records are seen.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,23 +40,27 @@ pub(crate) struct Peek {
 pub(crate) type Peeked = Option<(Offset, Timestamp)>;
 
 impl Gauge {
-    /// The answers that came in time.
-    pub(crate) fn peek(&self, mut wanted: Vec<Peek>) -> BTreeMap<Peek, Peeked> {
+    /// The answers that came in time, of a pipeline with so many `tasks`.
+    pub(crate) fn peek(&self, mut wanted: Vec<Peek>, tasks: usize) -> BTreeMap<Peek, Peeked> {
         let (clock, mut found) = (Stopwatch::start(), BTreeMap::new());
         // The client tells the end of a partition without its topic.
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);
         wanted.sort_by_key(kind);
         for alike in wanted.chunk_by(|one, next| kind(one) == kind(next)) {
             let Some((first, left)) = alike.first().zip(clock.left_of(WITHIN)) else { break };
-            let client = match first.isolation {
+            let passing =
+                (tasks > MANY).then(|| client(&self.kafka, &self.pipeline, first.isolation).ok()).flatten();
+            let client = passing.as_ref().unwrap_or(match first.isolation {
                 Isolation::Committed => &self.stable,
                 Isolation::Uncommitted => &self.impatient,
-            };
+            });
             let topic = self.pipeline.lane_topic(first.id.lane).as_str();
             if let Err(error) = self.fetch(client, topic, alike, left / 2, &mut found).and(client.unassign())
             {
                 tracing::debug!(topic, %error, "the time of a record is not known yet");
             }
+            // No report waits for its end. Where there is no thread for that, it ends here.
+            drop(passing.map(|client| thread::Builder::new().spawn(|| drop(client))));
         }
         found
     }
