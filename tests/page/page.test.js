@@ -19,7 +19,7 @@ const TOLD = {
   'retention-risk': [/At risk in 25m/, /source ▲ 25m left of 6h/, /Drained in 2h/],
   'empty': [/✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
   'lost': [/At risk 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
-  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None without a worker/],
+  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None until a worker is heard/],
   'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
   'several': [/2 pipelines need a person/, /Stuck 1 task blocked: dlq/, /Stuck for 3m [\d,]+ behind an open transaction/,
     /Paused · tasks 1, 2 · by on-call .* ticket OPS-1/, /Restoring · task 5 On trial · task 6/,
