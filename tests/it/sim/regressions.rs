@@ -27,4 +27,5 @@ pub(super) const SEEDS: &[u64] = &[
     1_000_004_636,
     // The dead letter of a lethal record was refused once, and the next record ended the process before the second try.
     1_000_007_842,
+    1_000_009_023, // A hold waits a minute for its commit behind a slow rate.
 ];

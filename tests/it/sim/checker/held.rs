@@ -356,7 +356,9 @@ impl Checker {
         });
         let since = self.holds.since.get(&consumed.source).copied();
         let open = self.holds.open_time(consumed.place.partition, now);
-        let waited = since.is_none_or(|since| open - since + UNCOMMITTED >= rules.gap_timeout);
+        // A slow rate keeps back the records before it, and so its commit.
+        let uncommitted = if self.policy.limits.rate.is_some() { UNCOMMITTED * 2 } else { UNCOMMITTED };
+        let waited = since.is_none_or(|since| open - since + uncommitted >= rules.gap_timeout);
         applied.is_none_or(|applied| applied + 1 < version) && !filler && waited
     }
 }
