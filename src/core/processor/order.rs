@@ -74,6 +74,7 @@ impl Processor {
             }
             Decision::Returns(place) => {
                 guarded.held.unrelease(key, place);
+                self.search.left(id);
                 // Its entry does not say that it may have been executed since: the mark does.
                 if policy.verifies() && pending.envelope.life.in_doubt {
                     let before = &mut task.tenure.inherited.doubt_held;

@@ -129,6 +129,11 @@ impl Search {
         }
     }
 
+    /// A record has left its window without a commit: the search would try it for ever, with empty transactions.
+    pub(super) fn left(&mut self, id: DeliveryId) {
+        self.suspects.remove(&id);
+    }
+
     /// A task is gone.
     pub(super) fn forget(&mut self, partition: Partition) {
         self.suspects.retain(|id| id.partition != partition);

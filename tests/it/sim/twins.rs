@@ -23,3 +23,10 @@ fn one_that_takes_its_identity_back_before_it_ends_takes_the_other_along() {
     let nobody_is_left = |seed| ended(seed).is_err_and(|failure| failure.kind == Kind::Stalled);
     assert!((1..=SEEDS).any(nobody_is_left), "it harms nobody");
 }
+
+#[test]
+fn a_suspect_that_is_held_again_is_not_searched_for() {
+    if let Err(failure) = drive_plan(Plan::twins(317), None, None) {
+        panic!("{failure}");
+    }
+}
