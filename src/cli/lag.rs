@@ -10,13 +10,13 @@ use serde_json::json;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pause::RequestArgs;
-use crate::cli::pipeline_of;
 use crate::cli::survey::{self, SurveyArgs};
+use crate::cli::{BadInput, pipeline_of};
 use crate::core::control::Command;
 use crate::core::position::Partition;
 use crate::core::time::Timestamp;
 use crate::lag::report::Loss;
-use crate::topology::model::Topology;
+use crate::topology::model::{Pipeline, Topology};
 
 pub(super) mod table;
 
@@ -40,6 +40,18 @@ enum LagCommand {
     Ack(RequestArgs),
 }
 
+impl LagArgs {
+    /// The pipeline may be named before `ack` or behind it.
+    fn named<'a>(&'a self, ack: &'a RequestArgs) -> Result<Option<&'a str>, BadInput> {
+        match (self.survey.pipeline.as_deref(), ack.pipeline.as_deref()) {
+            (Some(one), Some(other)) if one != other => {
+                Err(BadInput::WhichPipeline { known: format!("{one}`, `{other}") })
+            }
+            (one, other) => Ok(one.or(other)),
+        }
+    }
+}
+
 pub(crate) fn run(
     args: &LagArgs,
     topology: &Topology,
@@ -49,18 +61,20 @@ pub(crate) fn run(
     let rows = if args.partitions { Rows::Partitions } else { Rows::Lanes };
     match &args.command {
         None => survey::show(&args.survey, topology, file, out, |lag| table::lines(lag, rows)),
-        Some(LagCommand::Ack(args)) => acknowledge(args, topology, file, out),
+        Some(LagCommand::Ack(ack)) => {
+            acknowledge(ack, pipeline_of(topology, args.named(ack)?)?, topology, file, out)
+        }
     }
 }
 
 /// Covers the losses that are there now, and none that comes later.
 fn acknowledge(
     args: &RequestArgs,
+    pipeline: &Pipeline,
     topology: &Topology,
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
     let (name, asking) = (&pipeline.name, args.asker.asking()?);
     let lag = survey::reports(topology, slice::from_ref(pipeline))?
         .flat_map(|lag| lag.pipelines)
@@ -97,4 +111,24 @@ fn acknowledge(
         }
     }
     Ok(ExitCode::SUCCESS)
+}
+
+#[cfg(test)]
+mod tests {
+    use clap::Parser;
+
+    use super::*;
+    use crate::cli::{Cli, Command};
+
+    #[test]
+    fn a_pipeline_that_is_named_before_ack_is_not_passed_over() {
+        let named = |line: &str| {
+            let Command::Lag(args) = Cli::parse_from(line.split(' ')).command else { panic!("{line}") };
+            let Some(LagCommand::Ack(ack)) = &args.command else { panic!("{line}") };
+            args.named(ack).ok().map(|name| name.map(str::to_owned))
+        };
+        assert_eq!(named("redrive lag pay ack"), Some(Some("pay".to_owned())));
+        assert_eq!(named("redrive lag ack pay"), Some(Some("pay".to_owned())));
+        assert_eq!(named("redrive lag pay ack orders"), None);
+    }
 }

@@ -24,7 +24,7 @@ use crate::topology::model::{Pipeline, Topology};
 pub(crate) struct SurveyArgs {
     /// The pipeline; all where it is left out
     #[arg(value_name = "PIPELINE")]
-    pipeline: Option<String>,
+    pub(super) pipeline: Option<String>,
     /// Show it anew every few seconds; as JSON, one line each time
     #[arg(long)]
     watch: bool,
