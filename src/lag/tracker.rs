@@ -285,6 +285,11 @@ impl Followed {
         if id.lane != Lane::Source && self.first_due > Some(now.wall) {
             self.spans.due_end = self.spans.next;
         }
+        // The brokers go by timestamps, which are ahead where their writer's clock is: its own word counts for more.
+        if let Some((_, head)) = head.filter(|(told, head)| *told > now.wall && head.due <= told.as_millis())
+        {
+            self.spans.due_end = self.spans.due_end.max(Offset(head.offset).next().min(self.spans.stable));
+        }
         let mut numbers = self.spans.numbers();
         let has_due = numbers.due > 0 && self.first != Some(None);
         let works = sample.crew.works_on(id.partition);
@@ -327,10 +332,12 @@ impl Followed {
         let first = match sample.head(id) {
             Some((told, head)) => {
                 // Where the lane has gone on since, it is taken to be as late as it was.
-                let as_of = if Offset(head.offset) < self.spans.next { told } else { now };
+                let as_of = if Offset(head.offset) < self.spans.next { told.min(now) } else { now };
+                // A tier is timed by its owner's clock, which is ahead where it tells a time that is still to come.
+                let ahead = if matches!(id.lane, Lane::Tier(_)) { told.since(now) } else { Duration::ZERO };
                 First {
                     stamp: Timestamp::from_millis(head.stamp),
-                    due: Timestamp::from_millis(head.due),
+                    due: Timestamp::from_millis(head.due).minus(ahead),
                     as_of,
                 }
             }

@@ -154,7 +154,7 @@ impl World {
                 ["look-anew"] => self.board.note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
                 [
                     switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited" | "unfetched"
-                    | "transactional" | "grown" | "leaderless"),
+                    | "transactional" | "grown" | "leaderless" | "ahead"),
                 ] => drop(self.switches.insert(switch.to_owned())),
                 _ => panic!("`{step}` is no step"),
             }
@@ -168,7 +168,7 @@ impl World {
         self.logs.entry(Lane::Source).and_modify(|log| log.entries.extend(written.repeat(self.arrive)));
         if !self.is("killed") {
             let before = self.worker.clone();
-            self.work(now.wall);
+            self.work(now.wall.plus(Duration::from_secs(if self.is("ahead") { 600 } else { 0 })));
             self.worker.follow(&before, EVERY);
             if !self.is("mute") && !self.is("deaf") {
                 self.board.hear(b"pay/0/0", Some(&serde_json::to_vec(&self.worker).unwrap()), now.mono);
