@@ -203,7 +203,8 @@ fn a_flood_stops_after_its_count_says_so_and_is_resumed_after_the_fix() {
     let limits = "{ flood = '10/1h', breaker = { failing = '50%', over = '30s', probe-every = '10m' } }";
     let it = Operated::of(&draft().http(&handler.url).listen(probes.address()).key("limits", limits));
     let (process, words) = Binary::heard(&it.text, 0);
-    it.says(&["status"], 0, "  OK: ");
+    // Its part of the flood goes by the tasks that run.
+    it.says(&["status"], 0, "  OK: nothing is due\n");
     it.send(0..200);
 
     let said = it.says(&["status"], 1, "PAUSED: the breaker of 1 of 1 workers is open: dead-letter-flood");

@@ -1,7 +1,8 @@
 //! Where lanes begin and go on: at the first start, after a stop, in new partitions, behind what retention deleted, and
 //! where a topic was made anew.
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
+use crate::source_grows::grow;
+use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
@@ -62,8 +63,7 @@ fn latest_means_the_first_start_only_and_new_partitions_begin_at_their_beginning
 
     // Written while nobody runs, the second half to a partition that nobody has seen.
     write(kafka, pipeline, 0, next..next + 10);
-    let grown = NewPartitions::new(pipeline.source.as_str(), 2);
-    wait(admin(kafka).create_partitions([&grown], &AdminOptions::new())).expect("grow the source");
+    grow(kafka, pipeline.source.as_str(), 2);
     draft.apply(kafka);
     write(kafka, pipeline, 1, next + 10..next + 20);
 

@@ -27,6 +27,7 @@ pub(crate) fn grow(kafka: &Kafka, topic: &str, partitions: usize) {
     let grown = NewPartitions::new(topic, partitions);
     let told = runtime.block_on(admin.create_partitions([&grown], &AdminOptions::new())).expect("grow");
     assert!(told.iter().all(Result::is_ok), "{told:?}");
+    eventually("the broker has them", || kafka.knows(topic, i32::try_from(partitions).unwrap()));
 }
 
 fn draft(kafka: &Kafka, probes: &Probes) -> Draft {

@@ -128,7 +128,7 @@ impl Kafka {
         panic!("{name} is not known within {PATIENCE:?}");
     }
 
-    fn knows(&self, topic: &str, partitions: i32) -> bool {
+    pub(crate) fn knows(&self, topic: &str, partitions: i32) -> bool {
         let admin = self.admin();
         let metadata = admin.inner().fetch_metadata(Some(topic), PATIENCE).expect("ask for metadata");
         let led = metadata.topics().iter().flat_map(|topic| topic.partitions()).filter(|p| p.leader() >= 0);
