@@ -82,6 +82,8 @@ pub(crate) struct Gauge {
     retention: BTreeMap<Lane, Retention>,
     described: Option<Stopwatch>,
     looks_for_tiers: bool,
+    /// Whether the last attempt has failed.
+    is_failing: bool,
 }
 
 impl Gauge {
@@ -95,6 +97,7 @@ impl Gauge {
             retention: BTreeMap::new(),
             described: None,
             looks_for_tiers: true,
+            is_failing: false,
         })
     }
 
@@ -115,7 +118,9 @@ impl Gauge {
             polls().for_each(|()| {
                 drop([&self.stable, &self.impatient].map(|client| client.poll(Duration::ZERO)))
             });
-            match self.attempt(&mut now) {
+            let read = self.attempt(&mut now);
+            self.is_failing = read.is_err();
+            match read {
                 Ok(reading) => return Ok(reading),
                 // A leader or the coordinator may just be moving.
                 Err(_) if clock.left_of(WITHIN).is_some() => {
@@ -127,6 +132,13 @@ impl Gauge {
     }
 
     fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<Reading> {
+        if self.is_failing {
+            // While a description of topics waits for a broker the client connects without any pause; for this it keeps its pauses.
+            let source = Some(self.pipeline.source.as_str());
+            [&self.impatient, &self.stable]
+                .into_iter()
+                .try_for_each(|client| client.fetch_metadata(source, WITHIN).map(drop))?;
+        }
         let describes = self.described.is_none_or(|since| since.elapsed() >= RETENTION_EVERY);
         if describes && self.looks_for_tiers {
             let all = self.impatient.fetch_metadata(None, WITHIN)?;

@@ -2,6 +2,7 @@
 #![allow(clippy::as_conversions, reason = "counts and milliseconds are far below where a float loses digits")]
 
 mod book;
+mod lost_broker;
 mod observed;
 mod served;
 
