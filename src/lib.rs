@@ -16,7 +16,8 @@
 //! | [`handler`] | the trait [`handler::Handler`], HTTP, passthrough |
 //! | `kafka` | the only home of the Kafka client: consumers, transactions, topics |
 //! | [`lag`] | what is due, waits, is stuck or at risk, and why |
-//! | `admin` | probes, metrics and the page over HTTP |
+//! | `dlq` | what operators do with dead letters and waiting records: find, claim, close, replay, import |
+//! | `admin` | probes, metrics, the page and those operations over HTTP |
 //! | [`runtime`] | threads, clocks and signals around the core |
 //! | `cli` | one file per subcommand, in the binary |
 //!
@@ -78,6 +79,8 @@ pub mod admin;
 pub mod cli;
 #[cfg(feature = "runtime")]
 pub mod codec;
+#[cfg(feature = "runtime")]
+pub(crate) mod dlq;
 #[cfg(feature = "runtime")]
 pub mod fail_point;
 #[cfg(feature = "runtime")]

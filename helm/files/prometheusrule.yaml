@@ -97,6 +97,35 @@ spec:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} broke invariant {{ $labels.id }} on {{ $labels.instance }}"
             description: "A check of redrive on itself has failed."
             runbook_url: docs/runbooks/invariant-broken.md
+        # Cases are told only while every task has an owner that has read them: `last_over_time` bridges a rebalance.
+        - alert: RedriveEvidenceExpires
+          expr: min by (namespace, app, pipeline) (last_over_time(redrive_case_evidence_expires_seconds[10m])) < 48 * 3600
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} may lose the evidence of a case in {{ $value | humanizeDuration }}"
+            description: "Within 48 hours retention may delete the dead letter of an unfinished case, or the source record that it refers to."
+            runbook_url: docs/runbooks/evidence-expires.md
+        - alert: RedriveEvidenceLost
+          expr: max by (namespace, app, pipeline) (last_over_time(redrive_cases{state="evidence-lost"}[10m])) > 0
+          labels:
+            severity: critical
+          annotations:
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has lost the evidence of {{ $value }} cases"
+            description: "The dead letters of unfinished cases are older than their retention."
+            runbook_url: docs/runbooks/evidence-lost.md
+        # Not by state, or a claim would end one alert and begin another.
+        - alert: RedriveCaseTooOld
+          expr: |
+            max by (namespace, app, pipeline) (
+              last_over_time(redrive_case_oldest_seconds{state=~"open|claimed|replaying"}[10m])
+            ) > 3 * 86400
+          labels:
+            severity: warning
+          annotations:
+            summary: "{{ $labels.app }}/{{ $labels.pipeline }} has a case that is {{ $value | humanizeDuration }} old"
+            description: "A dead letter has awaited a person for more than 3 days."
+            runbook_url: docs/runbooks/case-too-old.md
         - alert: RedriveDueLagHigh
           expr: max by (namespace, app, pipeline, lane) (redrive_due_lag_seconds) > 120
           for: 5m

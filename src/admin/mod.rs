@@ -2,6 +2,7 @@
 //!
 //! Owns `/live`, `/ready`, `/metrics` and the page. It only reads what workers have noted in [`health::Health`] and counted in
 //! [`Metrics`], and the last lag of a [`Feed`]; it asks no broker and no worker, so a probe is answered in any state.
+//! What does ask the brokers has a listener of its own: `operations`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ use crate::telemetry::event::Probed;
 use crate::telemetry::metrics::Metrics;
 
 pub mod health;
+pub(crate) mod operations;
 mod page;
 pub mod probe;
 
@@ -92,25 +94,28 @@ impl Drop for Listener {
 ///
 /// Where the address cannot be had.
 pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenError> {
-    let error = |source| ListenError { address, source };
-    let runtime = tokio::runtime::Builder::new_current_thread()
-        .max_blocking_threads(1)
-        .enable_all()
-        .build()
-        .map_err(error)?;
-    let listener = runtime.block_on(TcpListener::bind(address)).map_err(error)?;
-    let address = listener.local_addr().map_err(error)?;
+    serve("admin", address, 1, routes(sources)).map_err(|source| ListenError { address, source })
+}
+
+/// On a thread of this name, with so many more for what is done [`aside`].
+fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io::Result<Listener> {
+    let runtime =
+        tokio::runtime::Builder::new_current_thread().max_blocking_threads(threads).enable_all().build()?;
+    let listener = runtime.block_on(TcpListener::bind(address))?;
+    let address = listener.local_addr()?;
     let (stop, stopped) = oneshot::channel::<()>();
     let serve = move || {
         runtime.block_on(async {
             tokio::select! {
                 // Serving ends with the process; accepting is tried again by itself.
-                _ = axum::serve(listener, routes(sources)) => {}
+                _ = axum::serve(listener, routes) => {}
                 _ = stopped => {}
             }
         });
+        // What waits for a broker must not hold up the end of the process.
+        runtime.shutdown_background();
     };
-    let thread = std::thread::Builder::new().name("admin".to_owned()).spawn(serve).map_err(error)?;
+    let thread = std::thread::Builder::new().name(name.to_owned()).spawn(serve)?;
     Ok(Listener { address, stop: Some(stop), thread: Some(thread) })
 }
 

@@ -14,18 +14,22 @@ use crate::lag::Feed;
 use crate::lag::report::Lag;
 
 /// The browser loads nothing from anywhere else.
-const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
+pub(super) const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'";
 
-pub(super) fn routes<S>(feed: Feed) -> Router<S> {
-    Router::new().route("/", get(page)).route("/lag", get(lag)).route("/events", get(events)).with_state(feed)
+/// Without the section of dead letters.
+pub(super) const PAGE: &str = include_str!("page.html");
+
+pub(super) fn routes<S: Clone + Send + Sync + 'static>(feed: Feed) -> Router<S> {
+    numbers(feed).route("/", get(page))
+}
+
+pub(super) fn numbers<S>(feed: Feed) -> Router<S> {
+    Router::new().route("/lag", get(lag)).route("/events", get(events)).with_state(feed)
 }
 
 async fn page() -> impl IntoResponse {
-    (
-        [(header::CONTENT_SECURITY_POLICY, POLICY), (header::CACHE_CONTROL, "no-cache")],
-        Html(include_str!("page.html")),
-    )
+    ([(header::CONTENT_SECURITY_POLICY, POLICY), (header::CACHE_CONTROL, "no-cache")], Html(PAGE))
 }
 
 async fn lag(State(feed): State<Feed>) -> Response {

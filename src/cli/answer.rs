@@ -2,7 +2,6 @@
 
 use std::io::{self, Write};
 use std::process::ExitCode;
-use std::time::Duration;
 
 use anyhow::Result;
 use serde::Serialize;
@@ -12,11 +11,8 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use crate::core::control::{Answer, Compliance, RequestId};
 use crate::core::position::Partition;
-use crate::kafka::desk::{Answers, Desk};
+use crate::kafka::desk::{Answers, Desk, PATIENCE};
 use crate::topology::model::{Pipeline, Topology};
-
-/// A worker that runs answers well within this.
-pub(super) const PATIENCE: Duration = Duration::from_secs(10);
 
 /// Show what became of requests to the owner of a task
 #[derive(Debug, clap::Args)]

@@ -178,6 +178,7 @@ fn pipeline_in_words(pipeline: &Pipeline) -> String {
         line(&tier.label, own_topic(&tier.topic));
     }
     line("dlq", own_topic(&pipeline.dead_letter));
+    line("replay", own_topic(&pipeline.replay));
     line("state", own_topic(&pipeline.state));
     if let Some(output) = &pipeline.output {
         line("output", output.to_string());
@@ -313,6 +314,7 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
             "retention": retention(&pipeline.dead_letter),
         },
         "state": { "topic": pipeline.state.name.as_str() },
+        "replay": { "topic": pipeline.replay.name.as_str(), "retention": retention(&pipeline.replay) },
         "control": { "topic": pipeline.control.name.as_str(), "retention": retention(&pipeline.control) },
         "cases": { "topic": pipeline.cases.name.as_str(), "retention": retention(&pipeline.cases) },
         "output": pipeline.output.as_ref().map(|topic| topic.as_str()),

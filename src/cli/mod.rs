@@ -3,7 +3,8 @@
 //! Owns arguments, what is printed, and exit codes: 0 fine; 1 failed, differences found, or needs a person; 2 bad input
 //! or configuration; 3 fatal client error. stdout is data, stderr is talk.
 
-use std::io;
+use std::fmt;
+use std::io::{self, Write as _};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
@@ -11,6 +12,7 @@ use clap::{Parser, Subcommand};
 
 use crate::cli::file_flag::FileFlag;
 use crate::core::control::LONGEST_NAME;
+use crate::dlq::DlqError;
 use crate::kafka::admin::AdminError;
 use crate::kafka::desk::DeskError;
 use crate::runtime::RunError;
@@ -20,16 +22,21 @@ use crate::topology::model::{Pipeline, Topology};
 mod answer;
 mod asker;
 mod check;
+mod counter;
+mod dlq;
 mod file_flag;
 mod lag;
 mod log;
 mod page;
 mod pause;
+mod pending;
 mod resume;
 mod run;
 mod status;
 mod survey;
+mod table;
 mod topics;
+mod trace;
 mod version;
 mod versions;
 
@@ -57,6 +64,10 @@ enum Command {
     Pause(pause::RequestArgs),
     /// Lift a pause and close open breakers. Only says what it would ask until --yes is given
     Resume(resume::ResumeArgs),
+    Dlq(dlq::DlqArgs),
+    Pending(pending::PendingArgs),
+    Trace(trace::TraceArgs),
+    Resend(Box<dlq::replay::ResendArgs>),
     Answer(answer::AnswerArgs),
     Versions(versions::VersionsArgs),
     Version(version::VersionArgs),
@@ -196,6 +207,18 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
         Command::Versions(args) => compiled(named()?, |topology| {
             versions::run(args, topology, FileFlag(file), &mut io::stdout().lock())
         }),
+        Command::Dlq(args) => {
+            compiled(named()?, |topology| dlq::run(args, topology, FileFlag(file), &mut io::stdout().lock()))
+        }
+        Command::Pending(args) => compiled(named()?, |topology| {
+            pending::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
+        Command::Trace(args) => compiled(named()?, |topology| {
+            trace::run(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
+        Command::Resend(args) => compiled(named()?, |topology| {
+            dlq::replay::resend(args, topology, FileFlag(file), &mut io::stdout().lock())
+        }),
         Command::Run(args) => run::run(args, named()?),
     }
 }
@@ -222,10 +245,15 @@ fn compiled(
     match Topology::load(file, &Process) {
         Ok(topology) => then(&topology),
         Err(diagnostics) => {
-            eprintln!("{diagnostics}");
+            talk(format_args!("{diagnostics}"));
             Ok(ExitCode::from(2))
         }
     }
+}
+
+/// A line on stderr. Whether anybody reads it changes nothing of what is done.
+fn talk(words: fmt::Arguments<'_>) {
+    let _ = writeln!(io::stderr(), "{words}");
 }
 
 /// Tells people what went wrong, and the code that says so to scripts.
@@ -234,7 +262,7 @@ fn told(error: &anyhow::Error) -> ExitCode {
         // Whoever read stdout has seen enough.
         return ExitCode::SUCCESS;
     }
-    eprintln!("error: {}", in_words(error));
+    talk(format_args!("error: {}", in_words(error)));
     ExitCode::from(code(error))
 }
 
@@ -243,10 +271,21 @@ fn code(error: &anyhow::Error) -> u8 {
     if let Some(error) = error.downcast_ref::<RunError>() {
         return error.ended.code();
     }
-    let admin = match error.downcast_ref::<DeskError>() {
+    let desk = match error.downcast_ref::<DlqError>() {
+        Some(DlqError::Input(_)) => return 2,
+        Some(DlqError::Refused(_) | DlqError::NotFound(_)) => return 1,
+        Some(DlqError::Kafka(error)) => Some(error),
+        None => error.downcast_ref::<DeskError>(),
+    };
+    let admin = match desk {
         Some(DeskError::Admin(error)) => Some(error),
         Some(DeskError::Fatal { .. }) => return 3,
-        Some(DeskError::Topic { .. } | DeskError::NotWritten { .. }) => return 1,
+        Some(
+            DeskError::Topic { .. }
+            | DeskError::NotWritten { .. }
+            | DeskError::Transaction { .. }
+            | DeskError::Fenced { .. },
+        ) => return 1,
         None => error.downcast_ref::<AdminError>(),
     };
     match admin {

@@ -9,17 +9,21 @@ use signal_hook::iterator::Signals;
 
 use crate::admin::health::Health;
 use crate::cli::log::LogArgs;
+use crate::cli::talk;
 use crate::runtime::clock::Clock;
 use crate::runtime::front::Front;
 use crate::telemetry::metrics::Metrics;
-use crate::topology::model::Topology;
+use crate::topology::model::{AdminListen, Topology};
 
-/// Serve the page, /lag and /metrics without running a worker. Writes nothing to Kafka
+/// Serve the page, /lag and /metrics without running a worker. Writes to Kafka only what operators ask for
 #[derive(Debug, clap::Args)]
 pub(crate) struct PageArgs {
     /// Where to listen, like 127.0.0.1:9410; else `http.listen` of the topology
     #[arg(long, value_name = "ADDRESS")]
     listen: Option<SocketAddr>,
+    /// Where the page with dead letters listens, like 127.0.0.1:9411; else `http.admin-listen` of the topology
+    #[arg(long, value_name = "ADDRESS")]
+    admin_listen: Option<SocketAddr>,
     #[command(flatten)]
     log: LogArgs,
 }
@@ -30,9 +34,13 @@ pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
     drop(args.log.start(topology)?);
     let (mut topology, clock) = (topology.clone(), Clock::start());
     topology.http.listen = args.listen.unwrap_or(topology.http.listen);
+    topology.http.admin_listen = args.admin_listen.map_or(topology.http.admin_listen, AdminListen::At);
     let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
-        .context("the page is not served\nhint: beside a worker it needs an address of its own: --listen 127.0.0.1:9410")?;
-    eprintln!("the page of `{}` is at http://{}/", topology.app, front.address());
+        .context("the page is not served\nhint: beside a worker it needs addresses of its own: --listen 127.0.0.1:9410 --admin-listen 127.0.0.1:9411")?;
+    talk(format_args!("the page of `{}` is at http://{}/", topology.app, front.address()));
+    if let Some(address) = front.admin_address() {
+        talk(format_args!("with its dead letters it is at http://{address}/"));
+    }
     signals.forever().find(|signal| *signal != SIGHUP);
     Ok(ExitCode::SUCCESS)
 }

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::json;
 
-use crate::cli::answer::{Line, PATIENCE};
+use crate::cli::answer::Line;
 use crate::cli::asker::Asker;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::core::control::{Command, Compliance};
 use crate::core::time::in_words;
-use crate::kafka::desk::Desk;
+use crate::kafka::desk::{Desk, PATIENCE};
 use crate::lag::task_list::{grouped, named};
 use crate::topology::model::Topology;
 

@@ -70,7 +70,8 @@ impl Codec {
     /// Reads what was fetched of a lane. A tombstone has nothing to read, and what operators ask for is no value of the source.
     pub fn decode(&mut self, lane: Lane, records: &mut [Record]) {
         let plan = match lane {
-            Lane::Source => &mut self.source,
+            // It may be a corrected value, or one that could not be read before.
+            Lane::Source | Lane::Replay => &mut self.source,
             Lane::Tier(_) => &mut self.tiers,
             Lane::Control | Lane::Held => return,
         };

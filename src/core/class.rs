@@ -98,6 +98,8 @@ pub enum Reason {
     TooLarge,
     /// The broker refuses the copy or the output of a record as invalid.
     Refused,
+    /// An operator has cancelled it while it waited.
+    Cancelled,
     /// No connection to the handler.
     Connect,
     /// The connection ended before the answer was whole.
@@ -217,6 +219,7 @@ impl fmt::Display for Reason {
             Self::BadHeaderName => "bad-header-name",
             Self::TooLarge => "too-large",
             Self::Refused => "refused",
+            Self::Cancelled => "cancelled",
             Self::Connect => "connect",
             Self::Cut => "cut",
             Self::Timeout => "timeout",
@@ -248,6 +251,7 @@ impl FromStr for Reason {
             "bad-header-name" => Self::BadHeaderName,
             "too-large" => Self::TooLarge,
             "refused" => Self::Refused,
+            "cancelled" => Self::Cancelled,
             "connect" => Self::Connect,
             "cut" => Self::Cut,
             "timeout" => Self::Timeout,

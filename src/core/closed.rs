@@ -127,9 +127,16 @@ mod tests {
         state
     }
 
-    /// Source, control and one tier.
+    /// The source and one tier, and nothing in the lanes between them.
     fn lanes(source: &[Option<Option<Place>>], tier: &[Option<Option<Place>>]) -> Vec<LaneState> {
-        vec![lane(SOURCE, source), lane(Lane::Control, &[]), lane(Lane::Held, &[]), lane(TIER, tier)]
+        let empty = |name| lane(name, &[]);
+        vec![
+            lane(SOURCE, source),
+            empty(Lane::Control),
+            empty(Lane::Held),
+            empty(Lane::Replay),
+            lane(TIER, tier),
+        ]
     }
 
     fn shrunk(lanes: &[LaneState]) -> Vec<usize> {
@@ -147,7 +154,7 @@ mod tests {
     #[test]
     fn what_follows_a_record_that_is_not_settled_waits_and_so_does_what_stands_behind_it() {
         let lanes = lanes(&[FREE, None, FREE], &[after(SOURCE, 2), FREE]);
-        assert_eq!(shrunk(&lanes), [1, 0, 0, 0]);
+        assert_eq!(shrunk(&lanes), [1, 0, 0, 0, 0]);
     }
 
     #[test]
@@ -155,38 +162,38 @@ mod tests {
         let mut lanes = lanes(&[FREE, FREE], &[after(SOURCE, 0)]);
         lanes[0].window.pop_front();
         lanes[0].settled = 1;
-        assert_eq!(shrunk(&lanes), [1, 0, 0, 1]);
+        assert_eq!(shrunk(&lanes), [1, 0, 0, 0, 1]);
     }
 
     /// The source's first follows the tier's second, the tier's first the source's second.
     #[test]
     fn records_that_follow_each_other_through_their_lanes_go_together_or_not_at_all() {
         let lanes = lanes(&[after(TIER, 1), FREE], &[after(SOURCE, 1), FREE]);
-        assert_eq!(shrunk(&lanes), [2, 0, 0, 2]);
-        let mut less = vec![1, 0, 0, 2];
+        assert_eq!(shrunk(&lanes), [2, 0, 0, 0, 2]);
+        let mut less = vec![1, 0, 0, 0, 2];
         shrink(&lanes, &mut less);
-        assert_eq!(less, [0, 0, 0, 0]);
-        assert_eq!(grow(&lanes, vec![1, 0, 0, 0]), Some(vec![2, 0, 0, 2]));
-        assert_eq!(smallest(&lanes, &[2, 0, 0, 2]), [2, 0, 0, 2]);
+        assert_eq!(less, [0, 0, 0, 0, 0]);
+        assert_eq!(grow(&lanes, vec![1, 0, 0, 0, 0]), Some(vec![2, 0, 0, 0, 2]));
+        assert_eq!(smallest(&lanes, &[2, 0, 0, 0, 2]), [2, 0, 0, 0, 2]);
     }
 
     #[test]
     fn nothing_grows_over_what_is_not_settled_or_into_a_lane_that_is_not_to_be_taken() {
         let open = lanes(&[FREE, None], &[after(SOURCE, 1)]);
-        assert_eq!(grow(&open, vec![0, 0, 0, 1]), None);
+        assert_eq!(grow(&open, vec![0, 0, 0, 0, 1]), None);
         let mut gone = lanes(&[FREE], &[after(SOURCE, 0)]);
-        assert_eq!(smallest(&gone, &[0, 0, 0, 1]), [0, 0, 0, 0]);
-        assert_eq!(smallest(&gone, &[1, 0, 0, 1]), [1, 0, 0, 0]);
+        assert_eq!(smallest(&gone, &[0, 0, 0, 0, 1]), [0, 0, 0, 0, 0]);
+        assert_eq!(smallest(&gone, &[1, 0, 0, 0, 1]), [1, 0, 0, 0, 0]);
         gone[0].presence = Presence::Absent;
-        assert_eq!(grow(&gone, vec![0, 0, 0, 1]), None);
+        assert_eq!(grow(&gone, vec![0, 0, 0, 0, 1]), None);
     }
 
     #[test]
     fn a_record_may_follow_one_behind_it_in_its_own_lane() {
         let lanes = lanes(&[after(SOURCE, 2), FREE, FREE], &[]);
-        assert_eq!(grow(&lanes, vec![1, 0, 0, 0]), Some(vec![3, 0, 0, 0]));
-        let mut counts = vec![2, 0, 0, 0];
+        assert_eq!(grow(&lanes, vec![1, 0, 0, 0, 0]), Some(vec![3, 0, 0, 0, 0]));
+        let mut counts = vec![2, 0, 0, 0, 0];
         shrink(&lanes, &mut counts);
-        assert_eq!(counts, [0, 0, 0, 0]);
+        assert_eq!(counts, [0, 0, 0, 0, 0]);
     }
 }

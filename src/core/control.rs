@@ -5,12 +5,14 @@
 //! is decided by the [processor](crate::core::processor).
 
 mod answer;
+mod command;
 mod reply;
 mod request;
 
 pub use answer::{Answer, BadAnswer, Compliance};
-pub use reply::{Reply, Trace};
-pub use request::{BadRequestId, Command, Head, LONGEST_NAME, Refusal, Request, RequestId, read};
+pub use command::Command;
+pub use reply::{Reply, Trace, Withdrawal};
+pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, read};
 
 /// Cuts a text to so many bytes, on a character border, and takes what moves a terminal's cursor out of it.
 fn shown(text: &str, most: usize) -> String {

@@ -1,5 +1,6 @@
 //! A record with its identity, its origin, and what has happened to it so far.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -9,6 +10,7 @@ use crate::core::guard::Version;
 use crate::core::history::History;
 use crate::core::position::{Lane, Origin};
 use crate::core::record::Header;
+use crate::core::replay::Replay;
 use crate::core::time::Timestamp;
 
 /// A record on its way through a pipeline. Key, value and foreign headers are those of the source record.
@@ -85,6 +87,10 @@ pub struct Life {
     pub history: History,
     /// Its work may be done: that is verified before it is executed.
     pub in_doubt: bool,
+    /// The replay that has begun this life.
+    pub replay: Option<Arc<Replay>>,
+    /// It was imported as a dead letter that only names its origin.
+    pub is_by_reference: bool,
 }
 
 /// The first failure of a record.

@@ -5,21 +5,24 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use crate::core::case::Docket;
 use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::floor::Floor;
 use crate::core::headers::Packed;
 use crate::core::limits::{Limits, Spread};
 use crate::core::outcome::{Finding, Outcome};
-use crate::core::position::{CommitMark, Epoch, Lane, Offset, Partition, TierIndex, TopicId};
+use crate::core::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
 use crate::core::record::Record;
 use crate::core::sweep::{Sweep, Swept};
 use crate::core::time::Timestamp;
 
 pub use report::{Dropped, Fate, FateKind, Report, StopReason};
 pub use restored::{LaneStart, Restored};
+pub use result::{AbortCause, Flaw, Generation, Slot, Suspects, Target, TransactionId, TransactionResult};
 
 mod report;
 mod restored;
+mod result;
 
 /// What happened outside. All events of a worker arrive one after another.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -104,6 +107,22 @@ pub enum Event {
         /// Those of the entries that are there.
         entries: Vec<Record>,
     },
+    /// Answer to [`Action::ReadCases`].
+    Cases {
+        /// The task.
+        partition: Partition,
+        /// The epoch of the action.
+        epoch: Epoch,
+        /// Its cases.
+        docket: Box<Docket>,
+    },
+    /// Answer to [`Action::Seek`].
+    Sought {
+        /// Where it was looked for.
+        at: DeliveryId,
+        /// The committed record that stands there.
+        record: Option<Box<Record>>,
+    },
     /// The broker has the records that the open transaction holds behind their keys. Comes before its result.
     Stored {
         /// Which transaction.
@@ -160,124 +179,6 @@ pub enum Event {
     Drain,
 }
 
-/// The number of a transaction of this worker.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct TransactionId(pub u64);
-
-/// How a transaction ended.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum TransactionResult {
-    /// The broker said committed.
-    Committed,
-    /// The commit was never sent, or the broker said aborted. The producer is usable or has been made anew.
-    Aborted(AbortCause),
-    /// As `Aborted`, because another producer took over the transactional id, or the broker gave the transaction up.
-    /// The producer is made anew before the next transaction begins, and not if none does.
-    Fenced {
-        /// Which producer.
-        slot: Slot,
-        /// From begin to the refusal.
-        after: Duration,
-        /// The group's when the transaction was formed.
-        generation: Generation,
-    },
-    /// The commit was sent and no verdict came.
-    Unknown,
-}
-
-/// Counts the changes of a group as one member sees them (its epoch with KIP-848): it rises whenever a member comes or goes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Generation(pub i32);
-
-/// Which of a worker's two producers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Slot {
-    /// The one that begins.
-    First,
-    /// The other one.
-    Second,
-}
-
-/// Why a transaction was aborted.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AbortCause {
-    /// Nothing that names a record or a topic: group, coordinator, timeout, sequence, a task that was lost meanwhile.
-    Passing {
-        /// The client's words.
-        detail: String,
-    },
-    /// This destination cannot be written: it is missing, not authorised, or has no leader.
-    Unwritable {
-        /// The destination.
-        target: Target,
-        /// The client's words.
-        detail: String,
-    },
-    /// The broker or the client refuses a record as it is.
-    Refused {
-        /// Its destination.
-        target: Target,
-        /// The task that writes it.
-        partition: Partition,
-        /// What is wrong with it.
-        flaw: Flaw,
-        /// Which writes it can be.
-        suspects: Suspects,
-        /// The client's words.
-        detail: String,
-    },
-}
-
-/// What is wrong with a record that is refused as it is.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
-    /// It, or the batch that it was sent in, is larger than the topic or the client takes.
-    TooLarge,
-    /// The broker says that it is invalid.
-    Invalid,
-}
-
-/// The writes that an error names, by their places in [`Transaction::writes`].
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Suspects {
-    /// Each of these is refused.
-    Each(Vec<usize>),
-    /// At least one of these is; the others were sent in the same batch and fell with it.
-    OneOf(Vec<usize>),
-}
-
-impl AbortCause {
-    /// The client's words.
-    pub fn detail(&self) -> &str {
-        match self {
-            Self::Passing { detail } | Self::Unwritable { detail, .. } | Self::Refused { detail, .. } => {
-                detail
-            }
-        }
-    }
-}
-
-/// A topic that the core writes.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub enum Target {
-    /// The pipeline's output.
-    Output,
-    /// One of its further outputs, by its place in [`crate::core::policy::Outputs::named`].
-    Named(u16),
-    /// Where records go that the guard dropped as stale.
-    StaleOutput,
-    /// A retry topic.
-    Tier(TierIndex),
-    /// The dead letter topic.
-    DeadLetter,
-    /// The state topic: written by the task's owner only.
-    State,
-    /// What happened to dead letters, and the answers to operators.
-    Cases,
-    /// What operators did, of all pipelines.
-    Audit,
-}
-
 /// What the shell is to do next. Actions are carried out in the order in which they are polled.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
@@ -325,6 +226,24 @@ pub enum Action {
         epoch: Epoch,
         /// Where they stand, rising; one at least.
         offsets: Vec<Offset>,
+    },
+    /// Read the cases of a task, as far as any earlier owner has written them; runs beside the worker's loop.
+    ReadCases {
+        /// The task.
+        partition: Partition,
+        /// Its epoch.
+        epoch: Epoch,
+    },
+    /// Read one record of a tier out of its turn. At most one is open per task.
+    Seek {
+        /// The task.
+        partition: Partition,
+        /// Its epoch.
+        epoch: Epoch,
+        /// The tier.
+        lane: Lane,
+        /// Where it stands.
+        offset: Offset,
     },
     /// An entry that was recalled is not there: take the task over anew, with what the state topic holds now.
     BeginAnew {
@@ -446,7 +365,7 @@ impl Part {
     pub const fn of(lane: Lane) -> Self {
         match lane {
             Lane::Control => Self::Requests,
-            Lane::Source | Lane::Held | Lane::Tier(_) => Self::Records,
+            Lane::Source | Lane::Held | Lane::Replay | Lane::Tier(_) => Self::Records,
         }
     }
 }

@@ -13,9 +13,11 @@ use crate::core::policy::{IdentityPolicy, Source};
 use crate::core::position::Origin;
 use crate::core::record::{Header, Record};
 
+mod copy;
 mod packed;
 mod read;
 mod write;
+pub use copy::{Copied, read_copy, with_errand};
 pub use packed::{Packed, Packer};
 pub use read::{BadControlHeader, Waiting, due_of, lenient, read_held, read_waiting};
 
@@ -63,6 +65,12 @@ pub mod name {
         VERSION = "redrive-version";
         GAP_DUE = "redrive-gap-due";
         IN_DOUBT = "redrive-in-doubt";
+        REPLAY_ID = "redrive-replay-id";
+        REPLAYS = "redrive-replays";
+        FORCED = "redrive-forced";
+        // On the replay lane: the person whose replay it is.
+        OPERATOR = "redrive-operator";
+        ERRAND = "redrive-errand";
     }
 }
 

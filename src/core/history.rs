@@ -15,12 +15,17 @@ const BESIDE_LANE: usize = 170;
 
 /// Failures that share lane, class and reason, in the order of their first.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Entry {
-    lane: String,
-    verdict: Verdict,
-    count: u64,
-    first: Timestamp,
-    last: Timestamp,
+pub struct Entry {
+    /// The word of the lane.
+    pub lane: String,
+    /// Class and reason.
+    pub verdict: Verdict,
+    /// How many.
+    pub count: u64,
+    /// When the first was seen.
+    pub first: Timestamp,
+    /// When the last was.
+    pub last: Timestamp,
 }
 
 /// All failures of a record, compressed by (lane, class, reason) to count, first and last. Text form:
@@ -51,6 +56,11 @@ impl History {
             self.entries.pop();
             self.uncounted = self.uncounted.saturating_add(1);
         }
+    }
+
+    /// The failures that are not only counted.
+    pub fn entries(&self) -> &[Entry] {
+        &self.entries
     }
 
     /// Whether there was no failure.

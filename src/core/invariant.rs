@@ -34,6 +34,8 @@ pub enum InvariantId {
     R13,
     /// A suspect is handled alone, and only a record that two owners have left as their suspect is `lethal`.
     R14,
+    /// Every dead letter has one case, one replay at most has its record, and the case says what has become of that.
+    R15,
 }
 
 impl fmt::Display for InvariantId {

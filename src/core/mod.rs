@@ -6,6 +6,8 @@
 
 pub mod breaker;
 mod budget;
+pub mod case;
+mod casework;
 pub mod class;
 pub mod classify;
 mod clock;
@@ -27,6 +29,7 @@ pub mod invariant;
 mod lane;
 pub mod limits;
 pub mod loss;
+pub mod mask;
 pub mod outcome;
 pub mod pointer;
 pub mod policy;
@@ -34,6 +37,7 @@ pub mod position;
 pub mod processor;
 mod random;
 pub mod record;
+pub mod replay;
 pub mod route;
 pub mod rule;
 pub mod state;

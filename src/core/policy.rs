@@ -13,8 +13,10 @@ use crate::core::position::{Lane, TierIndex, TopicName};
 use crate::core::record::HeaderName;
 use crate::core::time::in_words;
 
+pub use dead_letter::DeadLetterPolicy;
 pub use failure::{FailurePolicy, InPlace, Ladder, UnknownOutcome};
 
+mod dead_letter;
 mod failure;
 
 /// Everything the core needs to know of one pipeline.
@@ -26,6 +28,8 @@ pub struct Policy {
     pub source: TopicName,
     /// The control lane: requests of operators.
     pub control: TopicName,
+    /// The replay lane.
+    pub replay: TopicName,
     /// The topic of each tier, in the ladder's order; then those of the tiers that are only drained.
     pub tiers: Vec<TopicName>,
     /// The delays of tiers that the ladder does not have and that still hold records: read, never written.
@@ -50,6 +54,8 @@ pub struct Policy {
     pub concurrency: Option<usize>,
     /// What counts as which failure.
     pub failure: FailurePolicy,
+    /// Whose its dead letters are, and what may be done with them.
+    pub dead_letters: DeadLetterPolicy,
     /// The limits that a worker starts with.
     pub limits: Limits,
     /// The header of a source record that says when it is first handled.
@@ -75,6 +81,7 @@ impl Policy {
         match lane {
             Lane::Source | Lane::Held => &self.source,
             Lane::Control => &self.control,
+            Lane::Replay => &self.replay,
             Lane::Tier(tier) => self.tiers.get(tier.index()).unwrap_or(&self.source),
         }
     }
@@ -94,7 +101,7 @@ impl Policy {
     /// How long a record waits in a lane; `None` where it does not.
     pub fn lane_delay(&self, lane: Lane) -> Option<Duration> {
         match lane {
-            Lane::Source | Lane::Control | Lane::Held => None,
+            Lane::Source | Lane::Control | Lane::Held | Lane::Replay => None,
             Lane::Tier(tier) => self.ladder.delay(tier).or_else(|| {
                 let place = tier.index().checked_sub(self.ladder.delays.len())?;
                 self.draining.get(place).copied()
@@ -102,22 +109,23 @@ impl Policy {
         }
     }
 
-    /// Whether tasks wait for the topic of a lane where it is missing: not for requests that nobody can make, nor for a tier
+    /// Whether tasks wait for the topic of a lane where it is missing: not for requests and replays that nobody can make, nor for a tier
     /// that is only drained and so may be deleted.
     pub fn needs(&self, lane: Lane) -> bool {
         match lane {
             Lane::Source => true,
-            Lane::Control | Lane::Held => false,
+            Lane::Control | Lane::Held | Lane::Replay => false,
             Lane::Tier(tier) => self.ladder.delay(tier).is_some(),
         }
     }
 
-    /// The word of a lane in headers, logs and metrics: `source`, `control`, `held`, `retry.5s`.
+    /// The word of a lane in headers, logs and metrics: `source`, `control`, `held`, `replay`, `retry.5s`.
     pub fn word(&self, lane: Lane) -> String {
         match lane {
             Lane::Source => "source".to_owned(),
             Lane::Control => "control".to_owned(),
             Lane::Held => "held".to_owned(),
+            Lane::Replay => "replay".to_owned(),
             Lane::Tier(_) => format!("retry.{}", in_words(self.lane_delay(lane).unwrap_or_default())),
         }
     }

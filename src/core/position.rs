@@ -89,20 +89,23 @@ pub enum Lane {
     /// Records that were held behind their key, released. No topic: its offsets count what a task has released since it
     /// began, and mean nothing outside of it.
     Held,
+    /// What operators put into the pipeline again.
+    Replay,
     /// One retry topic with one delay.
     Tier(TierIndex),
 }
 
 impl Lane {
     /// How many lanes come before the tiers.
-    const BEFORE_TIERS: usize = 3;
+    const BEFORE_TIERS: usize = 4;
 
-    /// The place of this lane in a task: the source, the control lane, what was held, then the tiers in the ladder's order.
+    /// The place of this lane in a task: the source, the control lane, what was held, replays, then the tiers in the ladder's order.
     pub fn index(self) -> usize {
         match self {
             Self::Source => 0,
             Self::Control => 1,
             Self::Held => 2,
+            Self::Replay => 3,
             Self::Tier(tier) => tier.index().saturating_add(Self::BEFORE_TIERS),
         }
     }
@@ -112,7 +115,8 @@ impl Lane {
         match index.checked_sub(Self::BEFORE_TIERS) {
             None if index == 0 => Self::Source,
             None if index == 1 => Self::Control,
-            None => Self::Held,
+            None if index == 2 => Self::Held,
+            None => Self::Replay,
             Some(tier) => Self::Tier(TierIndex::at(tier)),
         }
     }
@@ -130,6 +134,16 @@ pub struct Origin {
 }
 
 impl Origin {
+    /// Reads the text form.
+    pub fn read(text: &str) -> Option<Self> {
+        let (rest, offset) = text.rsplit_once('/')?;
+        let (topic, partition) = rest.rsplit_once('/').filter(|(topic, _)| !topic.is_empty())?;
+        let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
+        let origin =
+            || Self { topic: TopicName::new(topic), partition: Partition(partition), offset: Offset(offset) };
+        (partition >= 0 && offset >= 0).then(origin)
+    }
+
     /// Lends the parts of the text form.
     pub(crate) fn spelled<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
         let (mut partition, mut offset) = (itoa::Buffer::new(), itoa::Buffer::new());
@@ -223,6 +237,8 @@ pub struct CommitMark {
     pub going: Going,
     /// Whether an operator has paused it; the state topic says who.
     pub paused: bool,
+    /// Whether its tiers may have records to pass over; the state topic says which.
+    pub withdraws: bool,
     /// What its owner may have called the handler for.
     pub custody: Custody,
     /// What it has lost that nobody has acknowledged.
@@ -248,6 +264,7 @@ impl fmt::Display for CommitMark {
             write!(f, " id={id}")?;
         }
         write!(f, "{}{}", self.custody, if self.paused { " paused" } else { "" })?;
+        f.write_str(if self.withdraws { " withdraws" } else { "" })?;
         if let Some(lost) = self.lost {
             write!(f, " lost={lost}")?;
         }
@@ -352,7 +369,7 @@ impl FromStr for CommitMark {
             return Err(bad());
         }
         let (mut sequence, mut writer, mut founding) = (None, None, None);
-        let (mut topic, mut going) = (None, Going::On);
+        let (mut topic, mut going, mut withdraws) = (None, Going::On, false);
         let (mut paused, mut custody, mut lost) = (false, Custody::default(), None);
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
@@ -371,13 +388,15 @@ impl FromStr for CommitMark {
                 going = Going::Stale;
             } else if word == "paused" {
                 paused = true;
+            } else if word == "withdraws" {
+                withdraws = true;
             } else {
                 custody.read(word);
             }
         }
         match (sequence, writer, founding) {
             (Some(sequence), Some(writer), Some(founding)) => {
-                Ok(Self { sequence, writer, founding, topic, going, paused, custody, lost })
+                Ok(Self { sequence, writer, founding, topic, going, paused, withdraws, custody, lost })
             }
             (None, ..) | (_, None, _) | (.., None) => Err(bad()),
         }

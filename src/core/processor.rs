@@ -26,8 +26,10 @@ mod abort;
 mod absent;
 mod blocks;
 mod call;
+mod cases;
 mod check;
 mod commit;
+mod copies;
 mod custody;
 mod deliver;
 mod effects;
@@ -52,6 +54,7 @@ mod take_back;
 mod trial;
 mod twin;
 mod version;
+mod withdraw;
 mod write;
 
 use commit::Open;
@@ -60,6 +63,8 @@ use pace::Pace;
 pub use stale::NotAccepted;
 use suspect::Search;
 use trial::Trials;
+#[cfg(feature = "runtime")]
+pub(crate) use version::version_of;
 
 /// The state machine of one worker. It has no clock and no IO: time and answers come in with [`Processor::handle`],
 /// work goes out through [`Processor::poll_action`].
@@ -213,6 +218,8 @@ impl Processor {
             Event::Present { lane } => self.is_now(lane, Presence::There),
             Event::End { partition, epoch, lane, end } => self.found_end((partition, epoch, lane), end),
             Event::Recalled { partition, epoch, entries } => self.recalled(partition, epoch, entries),
+            Event::Cases { partition, epoch, docket } => self.cases_read(partition, epoch, docket, now),
+            Event::Sought { at, record } => self.sought_is(at, record.map(|record| *record)),
             Event::Stored { transaction, offsets } => self.stored(transaction, offsets),
             Event::Swept { partition, epoch, found } => self.swept(partition, epoch, found, now),
             Event::Handled { delivery, outcome } => self.handled(delivery, outcome, now),
@@ -344,6 +351,8 @@ impl Processor {
         task.pause_is_noted = pause.is_some();
         self.set_pause(partition, pause, now);
         self.inherit(partition, &found);
+        self.inherit_withdrawn(partition, std::mem::take(&mut found.withdrawn));
+        self.actions.push_back(Action::ReadCases { partition, epoch });
         let Some(task) = self.tasks.get_mut(&partition) else { return };
         if !repeats.is_empty() {
             task.stale = Some(Stale::Asked(repeats.clone()));
@@ -395,6 +404,8 @@ impl Processor {
                 }
                 Timer::Execution(delivery) => self.execute(delivery, now),
                 Timer::Recommit(..) => {
+                    let kept_since = now.wall.minus(self.policy.dead_letters.cases_retention());
+                    task.casework.docket.iter_mut().for_each(|docket| docket.forget(kept_since));
                     self.pace.wanted.insert(partition);
                     let next = now.mono.plus(self.policy.flow.recommit);
                     self.timers.insert((next, timer));

@@ -11,12 +11,14 @@ pub use blockers::{Blocker, Blockers, DeadPredecessor, blockers_key};
 pub use held::{Held, TaskClock, clock_key, held_key, is_held_key};
 pub use keys::{HeldEntry, Keys};
 pub use pause::{PAUSE_KEY, Pause};
+pub use withdrawn::{Withdrawn, withdrawn_key, withdrawn_value};
 
 mod applied;
 mod blockers;
 mod held;
 mod keys;
 mod pause;
+mod withdrawn;
 
 use crate::core::position::{Founding, Offset, TopicId, TopicName};
 use crate::core::time::Timestamp;
@@ -215,10 +217,7 @@ fn present<'a, T>(
 
 /// The key of a lane's position.
 pub fn position_key(lane: &str) -> Bytes {
-    let mut key = BytesMut::new();
-    put_part(&mut key, POSITION);
-    put_part(&mut key, lane.as_bytes());
-    key.freeze()
+    key_of(&[POSITION, lane.as_bytes()])
 }
 
 impl LanePosition {
@@ -258,23 +257,30 @@ impl LanePosition {
     }
 }
 
-fn put_part(to: &mut BytesMut, part: &[u8]) {
+/// A key of these parts.
+pub(crate) fn key_of(parts: &[&[u8]]) -> Bytes {
+    let mut key = BytesMut::with_capacity(parts.iter().map(|part| part.len().saturating_add(4)).sum());
+    parts.iter().for_each(|part| put_part(&mut key, part));
+    key.freeze()
+}
+
+pub(crate) fn put_part(to: &mut BytesMut, part: &[u8]) {
     // The client carries no record that long.
     to.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
     to.extend_from_slice(part);
 }
 
 /// What is not read yet.
-struct Rest<'a>(&'a [u8]);
+pub(crate) struct Rest<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Rest<'a> {
-    fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
+    pub(crate) fn array<const N: usize>(&mut self) -> Option<[u8; N]> {
         let (first, rest) = self.0.split_first_chunk()?;
         self.0 = rest;
         Some(*first)
     }
 
-    fn part(&mut self) -> Option<&'a [u8]> {
+    pub(crate) fn part(&mut self) -> Option<&'a [u8]> {
         let length = usize::try_from(u32::from_be_bytes(self.array()?)).ok()?;
         let (part, rest) = self.0.split_at_checked(length)?;
         self.0 = rest;

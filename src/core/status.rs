@@ -1,6 +1,7 @@
 //! How a worker, its tasks and their lanes are at one moment.
 
 use crate::core::breaker::BreakerState;
+use crate::core::case::Tally;
 use crate::core::limits::ByShare;
 use crate::core::position::{Lane, Offset};
 use crate::core::state::Pause;
@@ -25,6 +26,8 @@ pub struct TaskStatus {
     pub heads: Vec<(Lane, Head)>,
     /// Where it keeps anything of keys.
     pub keys: Option<KeyStatus>,
+    /// Its cases, once they are read.
+    pub cases: Option<Tally>,
 }
 
 /// The first record of a lane whose fate is not committed.

@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use foldhash::fast::FixedState;
 use hashbrown::HashMap;
 
+use crate::core::casework::Casework;
 use crate::core::clock::Clock;
 use crate::core::closed::{self, Place};
 use crate::core::custody::{Standing, Tenure};
@@ -275,6 +276,7 @@ pub(crate) struct Task {
     pub(crate) dead_letters: u64,
     /// What it has lost, until an acknowledgement of that is committed.
     pub(crate) lost: Option<Lost>,
+    pub(crate) casework: Casework,
 }
 
 impl Task {
@@ -303,6 +305,7 @@ impl Task {
             completed: 0,
             dead_letters: 0,
             lost: None,
+            casework: Casework::default(),
         }
     }
 
@@ -337,7 +340,7 @@ impl Task {
     /// Why a part of it does not go on. Where the state topic cannot be written, neither does: what moves a lane notes it there.
     pub(crate) fn block_of(&self, part: Part) -> Option<&Block> {
         match part {
-            Part::Records => self.block.as_ref(),
+            Part::Records => self.casework.awaited.as_ref().or(self.block.as_ref()),
             Part::Requests => {
                 let stateless = self.block.as_ref().filter(|block| block.target == Target::State);
                 self.mute.as_ref().or(stateless)
@@ -360,7 +363,8 @@ impl Task {
         let unblocked = self.block_of(Part::of(lane)).is_none() || self.catches_up;
         // There is room again once what is held is released, which waits for nothing behind the source.
         let full = lane == Lane::Source && self.is_full();
-        self.executes() && self.winds_down.is_none() && unblocked && open && !full
+        let knows = lane != Lane::Replay || self.casework.docket.is_some();
+        self.executes() && self.winds_down.is_none() && unblocked && open && !full && knows
     }
 
     /// Whether its source is read no further until held records are released.
@@ -405,14 +409,17 @@ impl Task {
         let waited = tiers.iter().map(|state| state.in_flight(lead)).sum::<usize>();
         // It has no lead: an earlier owner may have died of any held record.
         let held = self.lanes.get(Lane::Held.index()).map_or(0, |held| held.in_flight(Lead::Withheld));
-        let (source, tiers) = (in_flight(Lane::Source), waited.saturating_add(held));
+        // Replays take a quarter at most, of the room of what has waited.
+        let replays = in_flight(Lane::Replay);
+        let most = if lane == Lane::Replay { (window / 4).max(1).saturating_sub(replays) } else { window };
+        let (source, tiers) = (in_flight(Lane::Source), waited.saturating_add(held).saturating_add(replays));
         let own = match lane {
             Lane::Source => source,
-            Lane::Tier(_) | Lane::Held => tiers,
+            Lane::Tier(_) | Lane::Held | Lane::Replay => tiers,
             // Requests run no handler and are few.
             Lane::Control => return window.saturating_sub(in_flight(Lane::Control)),
         };
-        window.saturating_sub(source.saturating_add(tiers)).min(share.saturating_sub(own))
+        window.saturating_sub(source.saturating_add(tiers)).min(share.saturating_sub(own)).min(most)
     }
 
     /// Whether a lane has passed offsets without any record that are not committed.

@@ -37,6 +37,11 @@ impl Converter {
         Self { piece: if policy.order.holds() { 0 } else { PIECE }, ..Self::default() }
     }
 
+    /// For records that are looked at and mostly let go.
+    pub(super) fn passing() -> Self {
+        Self { piece: PIECE, ..Self::default() }
+    }
+
     /// Copies one record. Null and empty, repeated headers and their order are kept; headers whose names are not UTF-8
     /// are counted and left out.
     pub(super) fn record(&mut self, from: &BorrowedMessage<'_>) -> Record {

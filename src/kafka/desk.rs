@@ -3,8 +3,9 @@
 //! Needs nothing but Kafka: no worker on this machine, no place in the group. What is asked and what an answer means is not
 //! decided here.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -12,7 +13,7 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 use rdkafka::message::Message;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
-use crate::core::control::{Answer, BadAnswer, Request, RequestId};
+use crate::core::control::{Answer, BadAnswer, Command, Request, RequestId};
 use crate::core::event::{Target, Write};
 use crate::core::headers::Packed;
 use crate::core::position::{Offset, Partition, TopicName};
@@ -64,6 +65,22 @@ pub(crate) enum DeskError {
         /// The client's words.
         detail: String,
     },
+    /// A transaction may not have been committed.
+    #[error("transactional id `{id}`: {detail}")]
+    Transaction {
+        /// Whose.
+        id: String,
+        /// The client's words.
+        detail: String,
+    },
+    /// Another process writes under this id now, or the broker has given up a transaction that took too long.
+    #[error(
+        "transactional id `{id}` is fenced: another process has taken over, or this one stood still for too long"
+    )]
+    Fenced {
+        /// Which.
+        id: String,
+    },
     /// The client says of itself that it cannot go on.
     #[error("the client cannot go on: {code}: {detail}")]
     Fatal {
@@ -72,6 +89,21 @@ pub(crate) enum DeskError {
         /// The client's words.
         detail: String,
     },
+}
+
+/// A worker that runs answers well within this.
+pub(crate) const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Who does something, and for which ticket: as any worker takes it, and as the audit has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Actor {
+    pub(crate) by: String,
+    pub(crate) ticket: Option<String>,
+}
+
+/// A number that nobody else draws: seeded by the system, and counted up within a process.
+pub(crate) fn random() -> u64 {
+    RandomState::new().hash_one(std::process::id())
 }
 
 /// How many tasks a pipeline has.
@@ -134,24 +166,32 @@ impl<'a> Desk<'a> {
         Ok(Tasks { all, reachable: own.min(all) })
     }
 
-    /// Writes requests, each to the control lane of its task, and waits up to `patience` for their answers. Those that are
-    /// missing in what is returned have none yet.
+    /// Writes requests, each to the control lane of its task, and waits up to `patience` for their answers. Gives their ids in
+    /// their order; those that are missing among the answers have none yet.
     pub(crate) fn ask(
         &self,
-        requests: &[(Partition, Request)],
+        Actor { by, ticket }: &Actor,
+        at: Timestamp,
+        commands: impl IntoIterator<Item = (Partition, Command)>,
         patience: Duration,
-    ) -> Result<Answers, DeskError> {
+    ) -> Result<(Vec<RequestId>, Answers), DeskError> {
+        let request = |(partition, command)| {
+            let id = RequestId::draw(partition, at, random());
+            (partition, Request { id, by: by.clone(), at, ticket: ticket.clone(), command })
+        };
+        let requests: &[(Partition, Request)] = &commands.into_iter().map(request).collect::<Vec<_>>();
         for topic in [&self.pipeline.control, &self.pipeline.cases] {
             self.look(&topic.name, requests.iter().map(|(partition, _)| *partition))?;
         }
         // No answer lies before what is there now.
         let mut starts = BTreeMap::new();
-        for (partition, _) in requests {
-            let (_, end) = self.watermarks(*partition)?;
-            starts.insert(*partition, end);
+        for partition in requests.iter().map(|(partition, _)| *partition).collect::<BTreeSet<_>>() {
+            starts.insert(partition, self.watermarks(partition)?.1);
         }
         self.write(requests)?;
-        self.read(&starts, requests.iter().map(|(_, request)| &request.id), patience)
+        let ids: Vec<RequestId> = requests.iter().map(|(_, request)| request.id.clone()).collect();
+        let answers = self.read(&starts, ids.iter(), patience)?;
+        Ok((ids, answers))
     }
 
     /// Waits up to `patience` for the answers to requests that were written before.

@@ -9,8 +9,8 @@ use crate::core::policy::{
 };
 use crate::core::position::TopicName;
 use crate::topology::model::{
-    Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough, Pipeline, Protocol, Start,
-    Tier, TopicSettings, Topology, Workers,
+    AdminListen, Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough, Pipeline,
+    Protocol, Start, Tier, TopicSettings, Topology, Workers,
 };
 
 pub(crate) fn kafka(bootstrap: &str) -> Kafka {
@@ -25,7 +25,11 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
         tracing: None,
         app: "t".to_owned(),
         kafka: kafka(bootstrap),
-        http: Http { listen, compat: false },
+        http: Http { listen, compat: false, admin_listen: AdminListen::Off, tokens_file: None },
+        jobs: OwnTopic {
+            name: TopicName::new(&format!("t.{}.jobs", pipeline.name)),
+            cleanup: Cleanup::Compact,
+        },
         bulletins: OwnTopic {
             name: TopicName::new(&format!("t.{}.bulletins", pipeline.name)),
             cleanup: Cleanup::Delete(Duration::from_secs(3600)),
@@ -60,6 +64,8 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
             name: name.to_owned(),
             source,
             control: TopicName::new(&format!("t.{name}.control")),
+            replay: TopicName::new(&format!("t.{name}.replay")),
+            dead_letters: Default::default(),
             draining: Vec::new(),
             tiers: delays.map(|(label, _)| TopicName::new(&format!("t.{name}.retry.{label}"))).to_vec(),
             outputs: Outputs { main: Some(TopicName::new(&format!("{name}.out"))), named: Vec::new() },
@@ -104,6 +110,7 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
         dead_letter: own("dlq", Cleanup::Delete(week * 2)),
         state: own("state", Cleanup::Compact),
         control: own("control", Cleanup::Delete(week)),
+        replay: own("replay", Cleanup::Delete(week)),
         cases: own("cases", Cleanup::CompactDelete(week * 6)),
         topics: TopicSettings { replication: None, min_isr: None },
         workers: Workers {

@@ -137,7 +137,7 @@ impl Lanes {
         let (client, config) = ("busy-lanes", settings::busy_lane_consumer(kafka, pipeline));
         let made = Reader::new(client, &config, kafka, &pipeline.policy, Arc::clone(wake));
         let reader = made.inspect_err(|error| tracing::warn!(client, "{error}")).ok()?;
-        pipeline.policy.tiers.iter().for_each(|tier| reader.introduce(tier));
+        pipeline.policy.tiers.iter().chain([&pipeline.policy.replay]).for_each(|tier| reader.introduce(tier));
         Some(reader)
     }
 

@@ -4,6 +4,7 @@
 //! nothing about a record. No signature outside this module mentions a type of the client library.
 
 pub(crate) mod admin;
+pub(crate) mod archivist;
 #[cfg(test)]
 #[cfg(feature = "broker-tests")]
 #[path = "../../tests/support/kafka.rs"]
@@ -21,6 +22,7 @@ pub(crate) mod gauge;
 pub(crate) mod group;
 pub(crate) mod grow;
 pub(crate) mod lanes;
+pub(crate) mod logs;
 pub(crate) mod lookup;
 mod mooring;
 pub(crate) mod onlooker;
@@ -28,6 +30,7 @@ mod producer;
 mod raw;
 pub(crate) mod reader;
 pub(crate) mod recall;
+pub(crate) mod scribe;
 mod settings;
 pub(crate) mod source;
 pub(crate) mod start;

@@ -86,7 +86,7 @@ fn listed(topic: &TopicName, partitions: usize) -> TopicPartitionList {
 }
 
 /// The partitions of an answer that have an offset.
-fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
+pub(super) fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
     let mut all = BTreeMap::new();
     for found in list.elements() {
         found.error()?;

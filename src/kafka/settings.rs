@@ -91,7 +91,7 @@ pub(super) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig 
 
 /// As [`lane_consumer`], for the lanes of so many partitions.
 pub(super) fn calm_lane_consumer(kafka: &Kafka, pipeline: &Pipeline, partitions: usize) -> ClientConfig {
-    let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 1);
+    let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 2);
     Layers::of(kafka, &pipeline.group)
         .consumer_defaults()
         // Every fetch names every lane: the client has no fetch sessions. A record that comes ends the wait.
@@ -125,6 +125,19 @@ pub(super) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig
     config.set("queued.min.messages", "100000").set("queued.max.messages.kbytes", "16384");
     // Its end is told by an answer without records: a broker is not to hold that back for more.
     config.set("fetch.wait.max.ms", "10");
+    config
+}
+
+/// As [`state_consumer`], for ranges of any topic. What retention deletes of one while it is read is gone.
+pub(super) fn browsing_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> ClientConfig {
+    let mut config = state_consumer(kafka, pipeline);
+    config
+        .set("auto.offset.reset", "earliest")
+        .set("queued.min.messages", "20000")
+        .set("queued.max.messages.kbytes", "8192");
+    if isolation == Isolation::Uncommitted {
+        config.set("isolation.level", "read_uncommitted");
+    }
     config
 }
 

@@ -187,7 +187,7 @@ fn hand_over(found: &BorrowedMessage<'_>, each: &mut impl FnMut(&Logged<'_>)) {
 }
 
 /// Whether the brokers do not let us read.
-fn is_refusal(error: &KafkaError) -> bool {
+pub(super) fn is_refusal(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
     matches!(
         code,

@@ -56,6 +56,8 @@ pub(crate) struct TaskNews {
     pub(crate) heads: BTreeMap<String, HeadNews>,
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) keys: Option<KeyNews>,
+    /// Once they are read.
+    pub(crate) cases: Option<CaseNews>,
 }
 
 /// What a task has committed since it was taken over.
@@ -87,6 +89,17 @@ pub(crate) struct HeadNews {
     pub(crate) queued: bool,
     /// For how many milliseconds it has been the head while nothing that is known held it up.
     pub(crate) stood: u64,
+}
+
+/// See [`crate::core::case::Tally`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct CaseNews {
+    /// By the word of a state: how many, and when the oldest was opened.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) states: BTreeMap<String, (u64, i64)>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) oldest_reference: Option<i64>,
 }
 
 /// See [`crate::core::status::KeyStatus`].

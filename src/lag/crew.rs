@@ -8,6 +8,7 @@ use crate::core::time::Timestamp;
 use crate::kafka::gauge::Reading;
 use crate::kafka::reader::LaneId;
 use crate::lag::bulletin::{Bulletin, PauseNews, TaskNews};
+use crate::lag::cases;
 use crate::lag::report::{Blocked, Calls, Held, Paused, PipelineLag, Worker};
 use crate::lag::task_list::grouped;
 use crate::telemetry::blocked::{BlockedBy, unread};
@@ -83,6 +84,7 @@ impl<'a> Crew<'a> {
                 .map(|(PauseNews { at, by, ticket }, tasks)| Paused { tasks, by, at, ticket })
                 .collect(),
             blocked: self.blocked(pipeline, reading),
+            cases: cases::of(self, pipeline, reading, now),
             restoring: those(|news| news.restoring),
             on_trial: those(|news| news.on_trial),
             workers: self.workers.iter().map(worker).collect(),
@@ -190,9 +192,8 @@ fn in_words(by: BlockedBy) -> String {
         | BlockedBy::Tier
         | BlockedBy::DeadLetter
         | BlockedBy::State => return format!("their {} topic cannot be written", by.as_str()),
-        BlockedBy::Cases | BlockedBy::Audit => {
-            return format!("requests wait, records go on: the {} topic cannot be written", by.as_str());
-        }
+        BlockedBy::Cases => "requests and dead letters wait: the cases topic cannot be written",
+        BlockedBy::Audit => "requests wait, records go on: the audit topic cannot be written",
         BlockedBy::Source => "the source cannot be read",
         BlockedBy::PositionsStale => "the group's offsets are gone, and repeats must be accepted",
         BlockedBy::Partitions => "the source has more partitions than redrive's own topics",

@@ -9,7 +9,7 @@ use std::fmt;
 
 use crate::core::forecast::approximate;
 use crate::lag::board::Board;
-use crate::lag::report::{Held, Lag, Numbers, PipelineLag};
+use crate::lag::report::{Cases, Held, Lag, Numbers, PipelineLag};
 use crate::lag::state::State;
 
 /// A gauge: its name, its help, and its value where it has one.
@@ -50,7 +50,12 @@ const OF_TASK: [Family<Held>; 3] = [
     ("redrive_version_keys", "Keys of which the guard has a version.", |it| count(it.version_keys?)),
 ];
 
-const OF_PIPELINE: [Family<PipelineLag>; 7] = [
+const OF_PIPELINE: [Family<PipelineLag>; 8] = [
+    (
+        "redrive_case_evidence_expires_seconds",
+        "Until retention may delete the evidence of the first case that awaits a person.",
+        |it| it.cases.as_ref()?.evidence_expires_seconds,
+    ),
     (
         "redrive_unacknowledged_lost_records",
         "Offsets that were deleted unread, until `redrive lag ack`.",
@@ -84,6 +89,12 @@ const OF_STATE: [Family<Option<usize>>; 2] = [
     }),
 ];
 
+/// How many cases a state has, and the age of the oldest.
+const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
+    ("redrive_cases", "Cases of dead letters by state.", |(count, _)| Some(approximate(*count))),
+    ("redrive_case_oldest_seconds", "Age of the oldest case of an unfinished state.", |(_, oldest)| *oldest),
+];
+
 /// A report as it is scraped.
 pub(super) struct Exposition<'a> {
     pub(super) lag: &'a Lag,
@@ -96,6 +107,7 @@ impl fmt::Display for Exposition<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (mut pipelines, mut partitions, mut compat, mut tasks, mut states) =
             (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let mut cases = Vec::new();
         for it in &self.lag.pipelines {
             let of = format!(r#"app="{}",pipeline="{}""#, self.lag.app, it.pipeline);
             let own = self.own.map(|board| board.own_tasks(&it.pipeline));
@@ -116,12 +128,19 @@ impl fmt::Display for Exposition<'_> {
             states.extend(
                 State::ALL.map(|state| (format!(r#"{of},state="{}""#, state.as_str()), place(state))),
             );
+            if let Some(Cases { states, oldest_seconds, .. }) = &it.cases {
+                let of_state = |(state, count): (&&str, &u64)| {
+                    (format!(r#"{of},state="{state}""#), (*count, oldest_seconds.get(state).copied()))
+                };
+                cases.extend(states.iter().map(of_state));
+            }
             pipelines.push((of, it));
         }
         write(f, &OF_PARTITION, &partitions)?;
         write(f, &COMPAT, &compat)?;
         write(f, &OF_TASK, &tasks)?;
         write(f, &OF_PIPELINE, &pipelines)?;
+        write(f, &OF_CASES, &cases)?;
         write(f, &OF_STATE, &states)
     }
 }

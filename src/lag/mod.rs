@@ -6,6 +6,7 @@
 
 pub(crate) mod board;
 pub(crate) mod bulletin;
+mod cases;
 pub(crate) mod collector;
 mod crew;
 mod exposition;

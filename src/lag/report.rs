@@ -52,9 +52,11 @@ pub(crate) struct PipelineLag {
     pub(crate) tasks: usize,
     /// Of all lanes; `None` where the brokers could not be asked, and then there are no lanes.
     pub(crate) total: Option<Numbers>,
-    /// The source, the tiers by their delay, the control lane.
+    /// The source, the tiers by their delay, the replay lane, the control lane.
     pub(crate) lanes: Vec<LaneLag>,
     pub(crate) held: Vec<Held>,
+    /// `None` unless the owners of all tasks have told theirs.
+    pub(crate) cases: Option<Cases>,
     /// Losses that workers have passed, and nobody has acknowledged.
     pub(crate) losses: Vec<Loss>,
     /// `None` without workers, and until they were heard twice.
@@ -166,6 +168,19 @@ pub(crate) struct Held {
     pub(crate) oldest_seconds: Option<f64>,
     /// Keys with a version. Only a worker knows.
     pub(crate) version_keys: Option<usize>,
+}
+
+/// The cases of a pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Serialize)]
+pub(crate) struct Cases {
+    /// How many there are in each state, by its word; all states are there.
+    pub(crate) states: BTreeMap<&'static str, u64>,
+    /// The age of the oldest of each unfinished state that has any, up to a minute too high.
+    pub(crate) oldest_seconds: BTreeMap<&'static str, f64>,
+    /// Until retention may delete the first dead letter that awaits a person, or the source record that one refers to.
+    pub(crate) evidence_expires_seconds: Option<f64>,
+    pub(crate) owner: Option<String>,
+    pub(crate) runbook: Option<String>,
 }
 
 /// What a task has lost.

@@ -12,6 +12,7 @@ use super::state::{Circumstances, State, judge};
 use crate::core::position::Partition;
 use crate::core::time::Monotonic;
 
+mod cases;
 mod world;
 
 use world::World;
@@ -64,6 +65,12 @@ fn a_record_is_fetched_only_where_no_worker_tells_its_time_and_then_once() {
     assert_eq!(world.peeks, 0);
     world.play("stop, wait 60");
     assert_eq!((world.peeks, world.lag.total.unwrap().due_lag_seconds), (1, Some(89.0)));
+}
+
+#[test]
+fn the_replay_lane_stands_between_the_tiers_and_the_control_lane() {
+    let lanes: Vec<_> = after("wait 2").lag.lanes.into_iter().map(|lane| lane.lane).collect();
+    assert_eq!(lanes, ["source", "retry.1m", "retry.2d", "replay", "control"]);
 }
 
 #[test]

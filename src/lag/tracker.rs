@@ -106,7 +106,9 @@ impl Tracker {
             self.learn(peek(self.wanted(sample)), *now);
             let mut backlogs = BTreeMap::new();
             let mut lanes: Vec<Lane> = reading.partitions.keys().copied().collect();
-            lanes.sort_by_key(|lane| (*lane == Lane::Control, pipeline.policy.lane_delay(*lane)));
+            lanes.sort_by_key(|lane| {
+                (*lane == Lane::Control, *lane == Lane::Replay, pipeline.policy.lane_delay(*lane))
+            });
             for lane in lanes {
                 let found = self.lane(sample, lane, &mut backlogs);
                 circumstances.perishes |=
@@ -227,7 +229,9 @@ impl Tracker {
             backlog.is_behind |= followed.is_behind && numbers.due > 0 && lane != Lane::Control;
             match lane {
                 Lane::Source => (backlog.source_end, backlog.source_due) = (Some(spans.stable), numbers.due),
-                Lane::Tier(_) => backlog.tiers_due = backlog.tiers_due.saturating_add(numbers.due),
+                Lane::Replay | Lane::Tier(_) => {
+                    backlog.tiers_due = backlog.tiers_due.saturating_add(numbers.due)
+                }
                 Lane::Control | Lane::Held => {}
             }
             partitions.push(PartitionLag {

@@ -355,6 +355,7 @@ impl Account {
             | Report::Pause { .. }
             | Report::Trial { .. }
             | Report::TrialOver { .. }
+            | Report::Replayed(..)
             | Report::Settled(_)
             | Report::Broken(_) => {}
         }

@@ -3,6 +3,7 @@
 use std::{fmt, io};
 
 use crate::admin::ListenError;
+use crate::admin::operations::OpenError;
 use crate::handler::BuildHandlerError;
 use crate::kafka::admin::{AdminError, VerifyError};
 use crate::kafka::error::ClientError;
@@ -100,6 +101,16 @@ impl From<BuildHandlerError> for RunError {
 impl From<ListenError> for RunError {
     fn from(error: ListenError) -> Self {
         Self { ended: Ended::NeedsPerson, detail: error.to_string() }
+    }
+}
+
+impl From<OpenError> for RunError {
+    fn from(error: OpenError) -> Self {
+        let ended = match &error {
+            OpenError::Tokens(_) | OpenError::NeedsTokens(_) => Ended::BadConfiguration,
+            OpenError::Listen { .. } => Ended::NeedsPerson,
+        };
+        Self { ended, detail: error.to_string() }
     }
 }
 

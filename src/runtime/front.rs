@@ -1,9 +1,10 @@
-//! What a process shows over HTTP: its listener, and the monitor that keeps the lag fresh.
+//! What a process shows over HTTP: its listeners, and the monitor that keeps the lag fresh.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
 
 use crate::admin::health::Health;
+use crate::admin::operations::Operations;
 use crate::admin::{Listener, Sources, listen};
 use crate::lag::Feed;
 use crate::lag::board::Board;
@@ -19,6 +20,7 @@ use crate::topology::model::Topology;
 #[derive(Debug)]
 pub(crate) struct Front {
     listener: Listener,
+    operations: Option<Operations>,
     _monitor: Monitor,
 }
 
@@ -34,16 +36,22 @@ impl Front {
         let feed = Feed::new(&topology.http, own.clone());
         let sources = Sources { health, metrics, lag: feed.clone(), now: Arc::new(move || clock.mono()) };
         let listener = listen(topology.http.listen, sources)?;
+        let operations = Operations::open(topology, feed.clone(), Arc::new(move || clock.now()))?;
         let collector = Collector::open(
             topology,
             &topology.pipelines,
             own.unwrap_or_default(),
             Arc::new(move || clock.now()),
         )?;
-        Ok(Self { listener, _monitor: Monitor::start(collector, feed).map_err(from_system)? })
+        Ok(Self { listener, operations, _monitor: Monitor::start(collector, feed).map_err(from_system)? })
     }
 
     pub(crate) const fn address(&self) -> SocketAddr {
         self.listener.address()
+    }
+
+    /// Where operations are served, if they are.
+    pub(crate) fn admin_address(&self) -> Option<SocketAddr> {
+        self.operations.as_ref().map(Operations::address)
     }
 }

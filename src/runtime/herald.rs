@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use crate::core::case::Tally;
 use crate::core::forecast::approximate;
 use crate::core::limits::Share;
 use crate::core::position::{Partition, WriterId};
@@ -12,7 +13,7 @@ use crate::core::status::{Head, KeyStatus, TaskStatus};
 use crate::core::time::{Monotonic, Now, Timestamp};
 use crate::kafka::bulletins::Publisher;
 use crate::lag::board::Board;
-use crate::lag::bulletin::{Bulletin, HeadNews, KeyNews, PauseNews, Progress, TaskNews};
+use crate::lag::bulletin::{Bulletin, CaseNews, HeadNews, KeyNews, PauseNews, Progress, TaskNews};
 use crate::lag::report::{Calls, Used};
 use crate::runtime::account::Account;
 use crate::telemetry::Telemetry;
@@ -125,6 +126,13 @@ fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
             versions,
             held,
             oldest_held: oldest_held.map(Timestamp::as_millis),
+        }),
+        cases: status.cases.map(|Tally { states, oldest_reference }| CaseNews {
+            states: states
+                .into_iter()
+                .map(|(state, count)| (state.as_str().to_owned(), (count.cases, count.oldest.as_millis())))
+                .collect(),
+            oldest_reference: oldest_reference.map(Timestamp::as_millis),
         }),
         ..TaskNews::default()
     }

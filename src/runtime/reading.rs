@@ -74,7 +74,7 @@ impl Reading {
         let Some(Demand { epoch, most }) = self.demands.of(id) else { return Met::Nothing };
         let fetch = match id.lane {
             Lane::Source => self.source.fetch(id.partition, most),
-            Lane::Control | Lane::Held | Lane::Tier(_) => self.tiers.fetch(id, most),
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => self.tiers.fetch(id, most),
         };
         match fetch {
             Fetch::Records(mut records) => {
@@ -104,7 +104,7 @@ impl Reading {
     pub(super) fn position(&self, id: LaneId) -> Option<(&TopicName, Offset)> {
         match id.lane {
             Lane::Source => self.source.position(id.partition),
-            Lane::Control | Lane::Held | Lane::Tier(_) => self.tiers.position(id),
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => self.tiers.position(id),
         }
     }
 
@@ -112,7 +112,7 @@ impl Reading {
     pub(super) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         match id.lane {
             Lane::Source => self.source.begin_anew(id.partition, offset),
-            Lane::Control | Lane::Held | Lane::Tier(_) => self.tiers.begin_anew(id, offset),
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => self.tiers.begin_anew(id, offset),
         }
     }
 

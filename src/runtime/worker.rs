@@ -16,6 +16,7 @@ use crate::core::position::{Lane, Partition, WriterId};
 use crate::core::processor::Processor;
 use crate::core::time::Monotonic;
 use crate::fail_point::fail_point;
+use crate::kafka::archivist::Archivist;
 use crate::kafka::epochs::Owned;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::{Found, Lookup};
@@ -95,6 +96,7 @@ pub(crate) struct Worker {
     deliveries: Deliveries,
     seat: Seat,
     lookup: Lookup,
+    archivist: Archivist,
     /// Where the pipeline holds records.
     recaller: Option<Recaller>,
     /// Where it forgets keys.
@@ -352,6 +354,7 @@ impl Worker {
             Found::Entries { partition, epoch, entries } => {
                 self.due.push_back(Event::Recalled { partition, epoch, entries });
             }
+            Found::Read(event) => self.due.push_back(event),
             Found::Swept { partition, epoch, found } => {
                 let found = found.inspect_err(|detail| self.account.sweep_failed(partition, detail));
                 self.due.push_back(Event::Swept { partition, epoch, found: found.unwrap_or_default() });
@@ -398,9 +401,12 @@ impl Worker {
 
     /// Everything is committed and nothing runs: ends what uses the group's membership, then gives that up.
     fn leave(self) -> Result<(), WorkerError> {
-        let Self { deliveries, lookup, transactor, reading: Reading { source, tiers, .. }, .. } = self;
+        let Self {
+            deliveries, lookup, archivist, transactor, reading: Reading { source, tiers, .. }, ..
+        } = self;
         drop(deliveries);
         drop(lookup);
+        drop(archivist);
         transactor.end();
         drop(tiers);
         fail_point!(BeforeLeave);

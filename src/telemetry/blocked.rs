@@ -13,7 +13,7 @@ use crate::core::time::Monotonic;
 pub enum BlockedBy {
     /// The output cannot be written.
     Output,
-    /// A retry topic cannot be written.
+    /// A retry topic cannot be written, or the replay topic.
     Tier,
     /// The dead letter topic cannot be written.
     DeadLetter,
@@ -107,7 +107,7 @@ pub fn unread(policy: &Policy, lane: Lane) -> Option<BlockedBy> {
     match lane {
         Lane::Source => Some(BlockedBy::Source),
         Lane::Tier(_) => policy.needs(lane).then_some(BlockedBy::Tier),
-        Lane::Control | Lane::Held => None,
+        Lane::Control | Lane::Held | Lane::Replay => None,
     }
 }
 
@@ -116,7 +116,7 @@ impl From<Target> for BlockedBy {
         match target {
             Target::Output | Target::Named(_) => Self::Output,
             Target::StaleOutput => Self::StaleOutput,
-            Target::Tier(_) => Self::Tier,
+            Target::Tier(_) | Target::Replay => Self::Tier,
             Target::DeadLetter => Self::DeadLetter,
             Target::State => Self::State,
             Target::Cases => Self::Cases,

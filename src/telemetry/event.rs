@@ -24,7 +24,7 @@ pub use delivery::{ExecutionEnded, ExecutionStarted};
 pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use limits::{Reloaded, WorkerSampled};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
-pub use process::{Probed, Published};
+pub use process::{Operated, Probed, Published};
 pub use report::Reported;
 pub use state::{HeldMissing, StateUnusable, StateUsable, SweepFailed};
 pub use task::{

@@ -51,7 +51,9 @@ impl GuardSeries {
                 matches!(verdict.reason, Reason::VersionConflict | Reason::VersionGap)
                     .then_some(&self.quarantined)
             }
-            FateKind::Retry(_) | FateKind::Hop | FateKind::Obeyed => None,
+            FateKind::Drop(Dropped::Withdrawn) | FateKind::Retry(_) | FateKind::Hop | FateKind::Obeyed => {
+                None
+            }
         };
         if let Some(series) = series {
             series.inc_by(fate.count);

@@ -59,6 +59,7 @@ pub(super) struct Families {
     pub(super) executions: HistogramVec,
     pub(super) lateness: HistogramVec,
     pub(super) dead_letters: IntCounterVec,
+    pub(super) replays: IntCounterVec,
     pub(super) transactions: IntCounterVec,
     pub(super) transaction_seconds: HistogramVec,
     pub(super) transaction_records: HistogramVec,
@@ -192,6 +193,11 @@ impl Families {
                 "dead_letters_total",
                 "Dead letters by class and reason, counted when their transaction is committed.",
                 &["pipeline", "class", "reason"],
+            ),
+            replays: count(
+                "replay_records_total",
+                "Records of replays by result, counted when their transaction is committed.",
+                &["pipeline", "result"],
             ),
             verdicts: count(
                 "guard_verdicts_total",

@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
+use crate::core::mask::Mask;
 use crate::core::position::{Lane, OffsetRange, Partition};
 use crate::core::time::Monotonic;
 use crate::telemetry::blocked::BlockedClock;
@@ -29,6 +30,7 @@ pub struct Telemetry {
     metrics: Metrics,
     pipeline: String,
     worker: usize,
+    mask: Mask,
     lanes: Vec<LaneSeries>,
     series: WorkerSeries,
     guard: Option<GuardSeries>,
@@ -45,6 +47,7 @@ impl Telemetry {
             metrics: metrics.clone(),
             pipeline: pipeline.name.clone(),
             worker,
+            mask: pipeline.policy.dead_letters.mask.clone(),
             lanes: lanes.map(|label| LaneSeries::new(metrics, &pipeline.name, label)).collect(),
             series: WorkerSeries::new(metrics, &pipeline.name),
             guard: GuardSeries::new(metrics, pipeline),

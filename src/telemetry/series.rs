@@ -8,6 +8,7 @@ use crate::core::class::Class;
 use crate::core::event::Dropped;
 use crate::core::invariant::InvariantId;
 use crate::core::outcome::{Cause, Outcome};
+use crate::core::replay::ReplayResult;
 use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{Rebalance, RemakeCause, TaskState};
 use crate::telemetry::metrics::Metrics;
@@ -55,12 +56,13 @@ impl LaneSeries {
         &self.succeeded
     }
 
-    /// Records that the guard dropped.
+    /// Records that were dropped.
     pub(super) const fn dropped(&self, why: Dropped) -> &IntCounter {
-        let [duplicate, stale] = &self.dropped;
+        let [duplicate, stale, withdrawn] = &self.dropped;
         match why {
             Dropped::Duplicate => duplicate,
             Dropped::Stale => stale,
+            Dropped::Withdrawn => withdrawn,
         }
     }
 
@@ -93,6 +95,9 @@ impl WorkerSeries {
         // There from the start with 0, so that the first of each is a rise that an alert sees.
         for cause in RemakeCause::ALL {
             families.producer_reinits.with_label_values(&[pipeline, cause.as_str()]);
+        }
+        for result in ReplayResult::ALL {
+            families.replays.with_label_values(&[pipeline, result.as_str()]);
         }
         for kind in Rebalance::ALL {
             families.rebalances.with_label_values(&[pipeline, kind.as_str()]);

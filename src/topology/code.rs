@@ -64,6 +64,8 @@ codes! {
     BadReason = "bad-reason",
     /// A network address that is none.
     BadAddress = "bad-address",
+    /// Operations that anybody on the network could use.
+    NeedsTokens = "needs-tokens",
     /// A URL that cannot be called.
     BadUrl = "bad-url",
     /// A pipeline without a handler.

@@ -1,19 +1,18 @@
 //! Text to [`Topology`], with every problem at once.
 
-use std::net::{Ipv4Addr, SocketAddr};
 use std::path::Path;
 
 use sha2::{Digest, Sha256};
 use toml::de::DeTable;
 
-use crate::topology::address;
 use crate::topology::code::Code;
 use crate::topology::diagnostic::{Diagnostic, Diagnostics};
 use crate::topology::environment::Environment;
 use crate::topology::fixed::Fixed;
+use crate::topology::http;
 use crate::topology::kafka;
 use crate::topology::keys;
-use crate::topology::model::{Http, Pipeline, Protocol, Topology};
+use crate::topology::model::{Pipeline, Protocol, Topology};
 use crate::topology::name::check_part;
 use crate::topology::neighbour;
 use crate::topology::pipeline;
@@ -21,10 +20,6 @@ use crate::topology::reading::{Read, Reading};
 use crate::topology::section::Section;
 use crate::topology::telemetry;
 use crate::topology::topics::{self, AppTopics};
-use crate::topology::value::or;
-
-/// Where probes and metrics listen.
-const LISTEN: SocketAddr = SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400);
 
 impl Topology {
     /// Compiles the text of a topology file; `file` is its name in diagnostics.
@@ -65,22 +60,19 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
     });
     let (log_level, tracing) = (telemetry::log_level(reading, top), telemetry::tracing(reading, top));
     let kafka = kafka::read(reading, top);
-    let http = top.section(reading, "http", keys::HTTP);
-    let listen = or(http.field("listen"), LISTEN, |field| {
-        field.told(reading).and_then(|told| address::listener(reading, &told))
-    });
-    let compat = or(http.field("compat"), false, |field| field.switch(reading, false, true));
+    let http = http::read(reading, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app.as_ref().map(|(shared, app)| (shared, app.as_str())).map_err(|reported| *reported);
     let pipelines = pipelines(reading, top, named, protocol);
-    let ((AppTopics { audit, bulletins }, app), pipelines) = (app?, pipelines?);
+    let ((AppTopics { audit, bulletins, jobs }, app), pipelines) = (app?, pipelines?);
     let fixed = Fixed::of(text, reading.environment);
     Ok(Topology {
         app,
         kafka: kafka?,
-        http: Http { listen, compat },
+        http,
         audit,
         bulletins,
+        jobs,
         pipelines,
         log_level,
         tracing: tracing?,

@@ -13,7 +13,8 @@ pub(crate) struct Keys {
 pub(crate) const TOP: Keys =
     Keys { table: "top level", names: &["app", "kafka", "http", "log", "tracing", "defaults", "pipeline"] };
 pub(crate) const KAFKA: Keys = Keys { table: "kafka", names: &["bootstrap", "protocol", "properties"] };
-pub(crate) const HTTP: Keys = Keys { table: "http", names: &["listen", "compat"] };
+pub(crate) const HTTP: Keys =
+    Keys { table: "http", names: &["listen", "admin-listen", "tokens-file", "compat"] };
 pub(crate) const DEFAULTS: Keys = Keys {
     table: "defaults",
     names: &[
@@ -123,7 +124,10 @@ pub(crate) const LIMITS: Keys = Keys {
 pub(crate) const SHARES: Keys = Keys { table: "pipeline.NAME.limits", names: &["new", "retry", "replay"] };
 pub(crate) const BREAKER: Keys =
     Keys { table: "pipeline.NAME.limits.breaker", names: &["failing", "over", "min", "probe-every"] };
-pub(crate) const DEAD_LETTER: Keys = Keys { table: "pipeline.NAME.dead-letter", names: &["retention"] };
+pub(crate) const DEAD_LETTER: Keys = Keys {
+    table: "pipeline.NAME.dead-letter",
+    names: &["retention", "owner", "runbook", "mask", "allow-edit", "max-replays"],
+};
 pub(crate) const TOPICS: Keys =
     Keys { table: "pipeline.NAME.topics", names: &["replication", "min-isr", "tier-retention", "names"] };
 pub(crate) const WORKERS: Keys = Keys {

@@ -112,18 +112,23 @@ fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
         return Err(field.wrong_type(reading, "a rate like `\"900/s\"`"));
     }
     let told = field.told(reading)?;
-    let rate = told.text.split_once('/').and_then(|(count, per)| {
+    rate_in(&told.text).ok_or_else(|| {
+        let message = format!("`{}`: {told} is not a rate", field.path);
+        let hint = "a whole number from 1, `/`, and a unit or a time up to 1d: `\"900/s\"`, `\"100/5m\"`";
+        reading.report_with_hint(Code::BadRate, &told.at, message, hint)
+    })
+}
+
+/// Reads `900/s` or `100/5m`.
+pub(crate) fn rate_in(text: &str) -> Option<Rate> {
+    let rate = text.split_once('/').and_then(|(count, per)| {
         let per = match per.starts_with(|c: char| c.is_ascii_digit()) {
             true => duration::parse(per),
             false => duration::parse(&format!("1{per}")),
         };
         Some(Rate { count: count.parse().ok()?, per: per.ok()? })
     });
-    rate.filter(|rate| rate.count > 0 && TIMES.contains(&rate.per)).ok_or_else(|| {
-        let message = format!("`{}`: {told} is not a rate", field.path);
-        let hint = "a whole number from 1, `/`, and a unit or a time up to 1d: `\"900/s\"`, `\"100/5m\"`";
-        reading.report_with_hint(Code::BadRate, &told.at, message, hint)
-    })
+    rate.filter(|rate| rate.count > 0 && TIMES.contains(&rate.per))
 }
 
 /// `0.5` or `"50%"`; also `"0.5"`, as the environment gives it.

@@ -12,14 +12,16 @@ pub mod model;
 
 mod address;
 mod compile;
+mod dead_letter;
 mod failure;
 mod fixed;
 mod forgetting;
 mod handler;
 mod holding;
+mod http;
 mod kafka;
 mod keys;
-mod limits;
+pub(crate) mod limits;
 mod moment;
 mod name;
 mod nearest;

@@ -33,6 +33,8 @@ pub struct Topology {
     pub audit: OwnTopic,
     /// What the workers of all pipelines say of themselves; one partition.
     pub bulletins: OwnTopic,
+    /// The replays of all pipelines, and how far each has come; one partition.
+    pub jobs: OwnTopic,
     /// The pipelines, in the order of the file.
     pub pipelines: Vec<Pipeline>,
     /// What the file says is logged; `None`: the command line says it.
@@ -105,6 +107,21 @@ pub struct Http {
     pub listen: SocketAddr,
     /// Whether due lag is also exported under the names that kafka-lag-exporter has.
     pub compat: bool,
+    /// Operations on dead letters, and the page with them.
+    pub admin_listen: AdminListen,
+    /// Who may use those; without it, whoever reaches them on this machine.
+    pub tokens_file: Option<PathBuf>,
+}
+
+/// Where operations listen.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdminListen {
+    /// Nowhere.
+    Off,
+    /// Nobody has said where: here, unless another process on this machine does.
+    IfFree(SocketAddr),
+    /// Here.
+    At(SocketAddr),
 }
 
 /// One source topic, one handler, an optional output, one consumer group, and its own topics.
@@ -143,6 +160,8 @@ pub struct Pipeline {
     pub state: OwnTopic,
     /// Its control lane.
     pub control: OwnTopic,
+    /// Its replay lane.
+    pub replay: OwnTopic,
     /// What happened to its dead letters, and the answers to operators.
     pub cases: OwnTopic,
     /// How its own topics are made.
@@ -352,6 +371,7 @@ impl Pipeline {
             Lane::Source => "source",
             Lane::Control => "control",
             Lane::Held => "held",
+            Lane::Replay => "replay",
             Lane::Tier(tier) => self.tier(tier).map_or("retry", |tier| &tier.label),
         }
     }
@@ -361,6 +381,7 @@ impl Pipeline {
         match lane {
             Lane::Source | Lane::Held => &self.source,
             Lane::Control => &self.control.name,
+            Lane::Replay => &self.replay.name,
             Lane::Tier(tier) => self.tier(tier).map_or(&self.source, |tier| &tier.topic.name),
         }
     }

@@ -11,9 +11,10 @@ use crate::topology::topics::{AppTopics, Named};
 
 /// Tells every problem between pipelines, and between the topics of one.
 pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], shared: Option<&AppTopics>) {
-    if let Some(AppTopics { audit, bulletins }) = shared {
+    if let Some(AppTopics { audit, bulletins, jobs }) = shared {
         check_shared(reading, drafts, &audit.name, "what operators did");
         check_shared(reading, drafts, &bulletins.name, "how its workers are");
+        check_shared(reading, drafts, &jobs.name, "how far replays have come");
     }
     let owners = check_own(reading, drafts);
     for draft in drafts {

@@ -10,6 +10,7 @@ use crate::core::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
 use crate::core::position::TopicName;
 use crate::core::record::HeaderName;
 use crate::topology::code::Code;
+use crate::topology::dead_letter;
 use crate::topology::failure::Rules;
 use crate::topology::handler;
 use crate::topology::keys;
@@ -84,12 +85,14 @@ pub(crate) fn read(
     let due = or(section.unless_off("due"), None, |field| due(reading, &field, &retry).map(Some));
     let (limits, member) = limits::read(reading, &section);
     let (workers, flow) = workers::read(reading, &section, protocol);
+    let dead_letters = dead_letter::read(reading, &section);
     let mut own = Vec::new();
     let topics = topics::read(
         reading,
         &section,
         group.as_deref().map_err(|reported| *reported),
         retry.tiers.as_deref().map_err(|reported| *reported),
+        &dead_letters,
         &mut own,
     );
     let handler_timeout = handler.as_ref().map_or(Duration::ZERO, handler::timeout);
@@ -105,6 +108,8 @@ pub(crate) fn read(
             name: name.clone(),
             source: source.clone(),
             control: topics.control.name.clone(),
+            replay: topics.replay.name.clone(),
+            dead_letters,
             draining: Vec::new(),
             tiers: topics.tiers.iter().map(|tier| tier.topic.name.clone()).collect(),
             outputs: Outputs {
@@ -141,6 +146,7 @@ pub(crate) fn read(
             dead_letter: topics.dead_letter,
             state: topics.state,
             control: topics.control,
+            replay: topics.replay,
             cases: topics.cases,
             topics: topics.settings,
             workers,

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::core::policy::DeadLetterPolicy;
 use crate::core::position::TopicName;
 use crate::core::time::in_words;
 use crate::topology::code::Code;
@@ -16,15 +17,13 @@ use crate::topology::value::or;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const MINUTE: Duration = Duration::from_secs(60);
-/// How long requests of operators are kept.
+/// How long requests of operators are kept, and what they replay.
 const CONTROL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 /// How long it is known what operators did.
 const AUDIT_RETENTION: Duration = Duration::from_secs(90 * 86_400);
 /// A bulletin is read at once or never.
 const BULLETIN_RETENTION: Duration = Duration::from_secs(3_600);
 
-/// How much longer than a dead letter itself it is known what happened to it.
-const CASES_OUTLIVE: u32 = 3;
 /// Longer than anybody keeps anything in Kafka.
 pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
 
@@ -36,6 +35,7 @@ pub(crate) struct Topics {
     pub(crate) dead_letter: OwnTopic,
     pub(crate) state: OwnTopic,
     pub(crate) control: OwnTopic,
+    pub(crate) replay: OwnTopic,
     pub(crate) cases: OwnTopic,
 }
 
@@ -45,7 +45,7 @@ pub(crate) struct Named {
     pub(crate) at: Place,
 }
 
-/// Reads `topics` and `dead-letter`. Names that can be used are added to `named` even where others cannot.
+/// Reads `topics`. Names that can be used are added to `named` even where others cannot.
 ///
 /// Without the group or the tiers nothing has a name, but the tables are read all the same.
 pub(crate) fn read(
@@ -53,20 +53,20 @@ pub(crate) fn read(
     pipeline: &Section<'_>,
     group: Read<&str>,
     tiers: Read<&[(Duration, Place)]>,
+    dead_letters: &DeadLetterPolicy,
     named: &mut Vec<Named>,
 ) -> Read<Topics> {
     let section = pipeline.section(reading, "topics", keys::TOPICS);
-    let dead_letter = pipeline.section(reading, "dead-letter", keys::DEAD_LETTER);
+
     let settings = settings(reading, &section);
-    let retention =
-        or(dead_letter.field("retention"), DAY * 14, |field| field.duration(reading, &(MINUTE..=CENTURY)));
+
     let tier_retention =
         or(section.field("tier-retention"), DAY * 7, |field| field.duration(reading, &(MINUTE..=CENTURY)));
     let names = section.open_section(reading, "names");
     let (group, tiers) = (group?, tiers?);
     let labels: Vec<String> = tiers.iter().map(|(delay, _)| format!("retry.{}", in_words(*delay))).collect();
     let known: Vec<&str> =
-        labels.iter().map(String::as_str).chain(["dlq", "state", "control", "cases"]).collect();
+        labels.iter().map(String::as_str).chain(["dlq", "state", "control", "cases", "replay"]).collect();
     let mut retired = Vec::new();
     for field in names.fields().iter().filter(|field| !known.contains(&field.name)) {
         match tier_delay(field.name) {
@@ -95,10 +95,11 @@ pub(crate) fn read(
     let topics: Vec<Read<Tier>> =
         labels.iter().zip(tiers).map(|(label, (delay, _))| tier(label, *delay)).collect();
     let retired: Vec<Read<Tier>> = retired.iter().map(|(label, delay)| tier(label, *delay)).collect();
-    let dead_letter = own("dlq", Cleanup::Delete(retention));
+    let dead_letter = own("dlq", Cleanup::Delete(dead_letters.retention));
+    let replay = own("replay", Cleanup::Delete(CONTROL_RETENTION));
     let state = own("state", Cleanup::Compact);
     let control = own("control", Cleanup::Delete(CONTROL_RETENTION));
-    let cases = own("cases", Cleanup::CompactDelete(retention.saturating_mul(CASES_OUTLIVE)));
+    let cases = own("cases", Cleanup::CompactDelete(dead_letters.cases_retention()));
     let tiers = topics.into_iter().collect::<Read<_>>()?;
     let retired = retired.into_iter().collect::<Read<_>>()?;
     Ok(Topics {
@@ -108,6 +109,7 @@ pub(crate) fn read(
         dead_letter: dead_letter?,
         state: state?,
         control: control?,
+        replay: replay?,
         cases: cases?,
     })
 }
@@ -116,15 +118,20 @@ pub(crate) fn read(
 pub(crate) struct AppTopics {
     pub(crate) audit: OwnTopic,
     pub(crate) bulletins: OwnTopic,
+    pub(crate) jobs: OwnTopic,
 }
 
 /// Those of an app whose name stands at `at`.
 pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTopics> {
-    let own = |word: &str, retention| {
+    let own = |word: &str, cleanup| {
         let name = check_topic(reading, at, &format!("{app}.{word}"), "shorten the name of the app")?;
-        Ok(OwnTopic { name, cleanup: Cleanup::Delete(retention) })
+        Ok(OwnTopic { name, cleanup })
     };
-    Ok(AppTopics { audit: own("audit", AUDIT_RETENTION)?, bulletins: own("bulletins", BULLETIN_RETENTION)? })
+    Ok(AppTopics {
+        audit: own("audit", Cleanup::Delete(AUDIT_RETENTION))?,
+        bulletins: own("bulletins", Cleanup::Delete(BULLETIN_RETENTION))?,
+        jobs: own("jobs", Cleanup::Compact)?,
+    })
 }
 
 /// The delay of a tier by its lane's word, spelled as redrive spells it.

@@ -54,40 +54,38 @@ fn header<'found>(found: &'found Found, name: &str) -> Option<&'found [u8]> {
     found.headers.iter().find(|(found, _)| found == name).and_then(|(_, value)| value.as_deref())
 }
 
-fn foreign(found: &Found) -> Vec<(String, Option<Vec<u8>>)> {
+pub(crate) fn foreign(found: &Found) -> Vec<(String, Option<Vec<u8>>)> {
     found.headers.iter().filter(|(name, _)| !name.starts_with("redrive-")).cloned().collect()
 }
 
-fn foreign_of(record: &RawRecord) -> Vec<(String, Option<Vec<u8>>)> {
+pub(crate) fn foreign_of(record: &RawRecord) -> Vec<(String, Option<Vec<u8>>)> {
     let named = |(name, value): &(Vec<u8>, Option<Vec<u8>>)| {
         (String::from_utf8(name.clone()).unwrap(), value.clone())
     };
     record.headers.iter().map(named).filter(|(name, _)| !name.starts_with("redrive-")).collect()
 }
 
-fn cases() -> Vec<(String, RawRecord)> {
+pub(crate) fn cases() -> Vec<(String, RawRecord)> {
     let file: Value = serde_json::from_str(CASES).unwrap();
     let cases = file["cases"].as_array().unwrap();
-    cases
-        .iter()
-        .map(|case| {
-            let headers = case["headers"].as_array().map(Vec::as_slice).unwrap_or_default();
-            let record = RawRecord {
-                timestamp: case["timestamp_ms"].as_i64().unwrap_or(LATELY),
-                key: payload(&case["key"]),
-                value: payload(&case["value"]),
-                headers: headers.iter().map(|pair| (name(&pair[0]), payload(&pair[1]))).collect(),
-            };
-            (case["name"].as_str().unwrap().to_owned(), record)
-        })
-        .collect()
+    cases.iter().map(|case| (case["name"].as_str().unwrap().to_owned(), record_of(case))).collect()
+}
+
+pub(crate) fn record_of(case: &Value) -> RawRecord {
+    let headers = case["headers"].as_array().map(Vec::as_slice).unwrap_or_default();
+    RawRecord {
+        timestamp: case["timestamp_ms"].as_i64().unwrap_or(LATELY),
+        key: payload(&case["key"]),
+        value: payload(&case["value"]),
+        headers: headers.iter().map(|pair| (name(&pair[0]), payload(&pair[1]))).collect(),
+    }
 }
 
 fn name(value: &Value) -> Vec<u8> {
     value.as_str().map_or_else(|| payload(value).unwrap(), |name| name.as_bytes().to_vec())
 }
 
-fn payload(value: &Value) -> Option<Vec<u8>> {
+pub(crate) fn payload(value: &Value) -> Option<Vec<u8>> {
     value["b64"].as_str().map(base64)
 }
 

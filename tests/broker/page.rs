@@ -13,10 +13,10 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 /// Chromium, driven by `tests/page/live.js`, which bounds every wait and ends with its input.
-struct Browser(Child);
+pub(crate) struct Browser(Child);
 
 impl Browser {
-    fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let mut node = Command::new("node");
         node.arg(concat!(env!("CARGO_MANIFEST_DIR"), "/tests/page/live.js"));
         Self(
@@ -39,11 +39,15 @@ impl Browser {
 
     fn finish(mut self) {
         self.order("compare", "");
+        self.close();
+    }
+
+    pub(crate) fn close(mut self) {
         drop(self.0.stdin.take());
         assert!(ended(&mut self.0).success());
     }
 
-    fn order(&mut self, verb: &str, what: &str) {
+    pub(crate) fn order(&mut self, verb: &str, what: &str) {
         let mut answer = String::new();
         let heard = writeln!(self.0.stdin.as_mut().unwrap(), "{}", serde_json::json!([verb, what]))
             .and_then(|()| BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut answer));

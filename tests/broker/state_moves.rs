@@ -122,7 +122,7 @@ fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values
     scene.tells(&[], 2, "records of keys that move are unread");
     scene.work_to("6");
     let own = pipeline(&scene.topology);
-    for topic in [&own.tiers[0].topic, &own.dead_letter, &own.state, &own.control, &own.cases] {
+    for topic in [&own.tiers[0].topic, &own.dead_letter, &own.state, &own.control, &own.cases, &own.replay] {
         grow(Kafka::shared(), topic.name.as_str(), 3);
     }
     scene.worker_says("is new, and other tasks have its keys", 1);

@@ -84,6 +84,8 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
         name: "orders".to_owned(),
         source: topic("orders"),
         control: topic("control"),
+        replay: topic("replay"),
+        dead_letters: Default::default(),
         draining: Vec::new(),
         tiers: ["tier-0", "tier-1", "tier-2"].map(topic).to_vec(),
         outputs: Outputs { main: Some(topic("out")), named: Vec::new() },

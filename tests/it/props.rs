@@ -95,7 +95,7 @@ fn life() -> impl Strategy<Value = Life> {
                 detail: cut_detail(detail),
             }),
             history,
-            in_doubt: false,
+            ..Life::default()
         }
     })
 }
@@ -126,6 +126,8 @@ fn policy(ladder: Ladder) -> Policy {
         name: "orders".to_owned(),
         source: TopicName::new("orders"),
         control: TopicName::new("control"),
+        replay: TopicName::new("replay"),
+        dead_letters: Default::default(),
         draining: Vec::new(),
         tiers: ladder.delays.iter().map(|_| TopicName::new("tier")).collect(),
         outputs: Outputs::default(),
@@ -355,7 +357,7 @@ proptest! {
     #[test]
     fn a_commit_mark_is_read_back_whatever_later_versions_add(
         sequence in any::<u64>(), writer in any::<u64>(), partitions in any::<u32>(), topic in option::of(any::<[u8; 16]>()),
-        stale in any::<bool>(), more in "( [a-z]{1,5}=[a-z0-9]{0,5}){0,3}",
+        stale in any::<bool>(), withdraws in any::<bool>(), more in "( [a-z]{1,5}=[a-z0-9]{0,5}){0,3}",
     ) {
         prop_assume!([" seq=", " by=", " of=", " id="].iter().all(|ours| !more.contains(ours)));
         let mark = CommitMark {
@@ -365,6 +367,7 @@ proptest! {
             topic: topic.map(TopicId),
             going: if stale { Going::Stale } else { Going::On },
             paused: false,
+            withdraws,
             custody: Default::default(),
             lost: None,
         };

@@ -51,6 +51,9 @@ fn nothing_is_allocated_for_a_record_but_its_envelope_and_the_result_of_its_hand
                     let found = Box::new(Restored { lanes, ..Restored::default() });
                     events.push_back(Event::Restored { partition, epoch, found });
                 }
+                Action::ReadCases { partition, epoch } => {
+                    events.push_back(Event::Cases { partition, epoch, docket: Box::default() });
+                }
                 Action::Fetch { partition, epoch, lane: lane @ Lane::Source, most } if source.len() > 0 => {
                     let records = source.by_ref().take(most).collect();
                     events.push_back(Event::Fetched { partition, epoch, lane, records });

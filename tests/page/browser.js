@@ -4,6 +4,7 @@ import assert from 'node:assert/strict';
 import { existsSync } from 'node:fs';
 import path from 'node:path';
 import { fileURLToPath } from 'node:url';
+import axe from 'axe-core';
 import { chromium } from 'playwright-core';
 
 /** The bound of every wait, for a machine that is busy. */
@@ -48,4 +49,34 @@ export const screenshot = (page, name) => page.screenshot({ path: path.join(SCRE
 /** No field was missing, or of another type than the page expects. */
 export async function assertWhole(page) {
   assert.doesNotMatch(await page.locator('body').innerHTML(), /undefined|NaN|null|Infinity|∞|\[object|Unreadable data/);
+}
+
+export async function look(page, width, colorScheme) {
+  await page.setViewportSize({ width, height: 800 });
+  await page.emulateMedia({ colorScheme });
+}
+
+/** Only a table may be wider than its place, and then it scrolls by itself. */
+export async function assertFits(page, where) {
+  const wide = await page.$$eval('html, .card, .answers > *, .panels > *, .node > ul, .column', all =>
+    all.filter(box => box.scrollWidth > box.clientWidth + 1).map(box => `${box.tagName}: ${box.textContent.slice(0, 40)}`));
+  assert.deepEqual(wide, [], `${where}: too wide: ${wide}`);
+}
+
+async function assertAccessible(page, where) {
+  if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(`${axe.source};0`);
+  const found = await page.evaluate(async () => (await window.axe.run({ resultTypes: ['violations'], preload: false })).violations
+    .map(({ id, nodes: [node] }) => `${id}: ${node.html}: ${node.failureSummary}`));
+  assert.deepEqual(found, [], `${where}: ${found.join('\n')}`);
+}
+
+/** Structure goes with the width and colours with the scheme: two of the four looks show axe all of both. */
+export async function inEveryLook(page, name) {
+  for (const [width, scheme, audit] of [[1280, 'light', assertAccessible], [1280, 'dark'], [400, 'dark', assertAccessible], [400, 'light']]) {
+    const where = `${name}-${width}-${scheme}`;
+    await look(page, width, scheme);
+    await screenshot(page, where);
+    await assertFits(page, where);
+    await audit?.(page, where);
+  }
 }

@@ -2,7 +2,7 @@
 
 export const NOW = Date.UTC(2026, 0, 15, 9, 30);
 const WEEK = 7 * 86400;
-const DELAYS = { 'source': null, 'retry.5s': 5, 'retry.1m': 60, 'retry.1h': 3600, 'control': null };
+const DELAYS = { 'source': null, 'retry.5s': 5, 'retry.1m': 60, 'retry.1h': 3600, 'replay': null, 'control': null };
 const SPANS = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
 const COUNTS = ['due', 'waiting', 'uncommitted', 'lost', 'classic'];
 const AT_REST = {
@@ -40,6 +40,15 @@ function calls(rate, used) {
   return { rate, tokens: 12, shares: { new: share(0.9), replay: share(0), retry: share(0.1) } };
 }
 
+const CASE_STATES = ['open', 'claimed', 'replaying', 'recovered', 'failed', 'compensated', 'duplicate', 'stale', 'wont-fix', 'cancelled', 'evidence-lost'];
+const cases = (counts, more) => ({
+  states: Object.fromEntries(CASE_STATES.map(state => [state, counts[state] ?? 0])),
+  oldest_seconds: {}, evidence_expires_seconds: null, owner: null, runbook: null, ...more,
+});
+const CASES = cases({ 'open': 1204, 'claimed': 3, 'replaying': 40, 'recovered': 880, 'wont-fix': 2, 'evidence-lost': 1 }, {
+  oldest_seconds: { open: 7200, claimed: 600 }, evidence_expires_seconds: 90_000, owner: 'team-payments', runbook: 'https://wiki.example/payments',
+});
+
 const finding = (state, reason, next = 'redrive lag payments --partitions') =>
   ({ state, reason, needs_person: !['OK', 'WAITING', 'BEHIND'].includes(state), next });
 
@@ -54,6 +63,7 @@ function pipeline(findings, { name = 'payments', size = 12, load = {}, rates = [
     pipeline: name, group: `shop.${name}`, at: NOW, took_seconds: 0.02, state, reason, next, findings,
     exit_code: Number(findings.some(of => of.needs_person)), tasks: size, total: total(lanes), lanes,
     held: [{ partition: 7, records: hour ? 38 : 0, oldest_seconds: hour ? 740 : 0, version_keys: 52_310 }],
+    cases: cases({}),
     forecast: {
       arrivals_per_second: rates[0], completions_per_second: rates[1], dead_letters_per_second: rates[1] / 5000,
       keeps_up: !load.source?.due, drain_seconds: drain,
@@ -74,10 +84,10 @@ const RETRIES = {
 };
 const backlog = (due, due_lag_seconds, more) => ({ ...RETRIES, source: { due, due_lag_seconds, ...more } });
 const behind = time => finding('BEHIND', `the oldest has been due for ${time} in source partition 7`);
-const NOBODY = { workers: [], together: null, forecast: null, held: [] };
+const NOBODY = { workers: [], together: null, forecast: null, held: [], cases: null };
 
 export const busy = more => pipeline([finding('BEHIND', '51026 due, the oldest for 42s in source partition 7 (and 11 more); drained in about 1m 22s')],
-  { load: backlog(6200, 42), rates: [1240, 2150], drain: 82, ...more });
+  { load: backlog(6200, 42), rates: [1240, 2150], drain: 82, cases: CASES, ...more });
 export const waitingOnly = more => pipeline([finding('WAITING', 'nothing is due; records wait for their time')], { load: RETRIES, ...more });
 export const empty = more => pipeline([finding('OK', 'nothing is due, nothing waits', 'redrive lag --watch')], more);
 export const stalled = more => pipeline([finding('STALLED', 'records of `source` are due, and nothing was committed for 4m'), behind('4m')],

@@ -8,7 +8,8 @@ import { STATES } from './fixtures.js';
 /** The path and type of each value in it. */
 function shape(value, path = '') {
   if (Array.isArray(value)) return [path, `${path}: list`, ...value.flatMap(item => shape(item, `${path}[]`))];
-  if (value === null) return [path];
+  // The ages of cases are a map, with a field for each state that has any.
+  if (value === null || path.endsWith('.cases.oldest_seconds')) return [path];
   if (typeof value === 'object') return [path, ...Object.entries(value).flatMap(([field, inner]) => shape(inner, `${path}.${field}`))];
   return [path, `${path}: ${typeof value}`];
 }
@@ -23,6 +24,14 @@ try {
 
   const verbs = {
     open: url => page.goto(url),
+    click: name => page.getByRole('button', { name, exact: true }).or(page.getByRole('link', { name, exact: true })).first().click(),
+    /** `label=text` */
+    fill: what => page.getByLabel(what.split('=')[0], { exact: true }).fill(what.slice(what.indexOf('=') + 1)),
+    /** Neither the document nor a script in it has this. */
+    async lack(text) {
+      const all = await page.evaluate(() => [document.body.innerText, document.cookie, location.href, JSON.stringify([localStorage, sessionStorage])]);
+      assert(!all.join().includes(text), `it has ${text}`);
+    },
     async see(pattern) {
       await says(page, new RegExp(pattern));
       await assertWhole(page);

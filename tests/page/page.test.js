@@ -2,8 +2,7 @@
 
 import assert from 'node:assert/strict';
 import { after, before, describe, it } from 'node:test';
-import axe from 'axe-core';
-import { SCREENSHOTS, assertWhole, launch, says, screenshot, tab, unfold, words } from './browser.js';
+import { SCREENSHOTS, assertFits, assertWhole, inEveryLook, launch, look, says, tab, unfold, words } from './browser.js';
 import { NOW, STATES, busy, empty, lag, pausedByOperator, stalled, waitingOnly } from './fixtures.js';
 import { serve } from './server.js';
 
@@ -12,14 +11,17 @@ const RENDER_GOAL_MS = 200;
 /** What a person must be able to read in each state, with nothing unfolded. */
 const TOLD = {
   'busy': [/No pipeline needs a person/, /Due 51,026 the oldest for 42s/, /Drained in 1m 22s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
-    /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has 6,200 due/],
+    /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has 6,200 due/, /replay 0 due/,
+    /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 evidence-lost 880 recovered 2 wont-fix/,
+    /▲ Retention may delete the evidence of a case in 1d 1h.* Owned by team-payments. Runbook/],
   'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
   'stalled': [/STALLED needs a person/, /Stuck for 4m/, /also ▲ BEHIND/, /Does not drain/, /At risk Not yet/],
   'breaker-open': [/Stuck 12 tasks paused by the breaker/, /Breaker open on 3 of 3 workers: failing/, /Next redrive status payments/],
   'retention-risk': [/At risk in 25m/, /source ▲ 25m left of 6h/, /Drained in 2h/],
   'empty': [/✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
   'lost': [/At risk 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
-  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None until a worker is heard/],
+  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None until a worker is heard/,
+    /Cases of dead letters Not known/],
   'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
   'several': [/2 pipelines need a person/, /Stuck 1 task blocked: dlq/, /Stuck for 3m [\d,]+ behind an open transaction/,
     /Paused · tasks 1, 2 · by on-call .* ticket OPS-1/, /Restoring · task 5 On trial · task 6/,
@@ -72,7 +74,7 @@ describe('the page', () => {
   const test = (name, body) => it(name, async t => {
     server = await serve();
     try {
-      await look(1280, 'light');
+      await look(page, 1280, 'light');
       await page.goto(server.url);
       await body(t);
       assert.deepEqual(faults.splice(0), []);
@@ -89,52 +91,22 @@ describe('the page', () => {
     return page.evaluate(() => window.renders[0]);
   }
 
-  async function look(width, colorScheme) {
-    await page.setViewportSize({ width, height: 800 });
-    await page.emulateMedia({ colorScheme });
-  }
-
   const pass = seconds => page.evaluate(seconds => window.pass(seconds), seconds);
   const focused = () => page.evaluate(() => document.activeElement.ariaLabel ?? document.activeElement.textContent.split(' · ')[0]);
   const selection = () => page.evaluate(() => getSelection().toString());
-
-  /** Only a table may be wider than its place, and then it scrolls by itself. */
-  async function assertFits(where) {
-    const wide = await page.$$eval('html, .card, .answers > *, .panels > *, .node > ul, .column', all =>
-      all.filter(box => box.scrollWidth > box.clientWidth + 1).map(box => `${box.tagName}: ${box.textContent.slice(0, 40)}`));
-    assert.deepEqual(wide, [], `${where}: too wide: ${wide}`);
-  }
-
-  async function assertAccessible(where) {
-    if (!await page.evaluate(() => 'axe' in window)) await page.evaluate(`${axe.source};0`);
-    const found = await page.evaluate(async () => (await window.axe.run({ resultTypes: ['violations'], preload: false })).violations
-      .map(({ id, nodes: [node] }) => `${id}: ${node.html}: ${node.failureSummary}`));
-    assert.deepEqual(found, [], `${where}: ${found.join('\n')}`);
-  }
-
-  /** Structure goes with the width and colours with the scheme: two of the four looks show axe all of both. */
-  async function inEveryLook(name) {
-    for (const [width, scheme, audit] of [[1280, 'light', assertAccessible], [1280, 'dark'], [400, 'dark', assertAccessible], [400, 'light']]) {
-      const where = `${name}-${width}-${scheme}`;
-      await look(width, scheme);
-      await screenshot(page, where);
-      await assertFits(where);
-      await audit?.(where);
-    }
-  }
 
   // One after the other on one page, so that what a state leaves behind is seen in the next.
   test('tells each state in words, fits 1280 and 400 px, and is accessible in light and dark', async () => {
     for (const [name, data] of Object.entries(STATES)) {
       await show(data);
-      await inEveryLook(name);
+      await inEveryLook(page, name);
       await assertWhole(page);
       const text = await words(page);
       for (const pattern of TOLD[name]) assert.match(text, pattern, `${name} lacks ${pattern}: ${text}`);
     }
     await show(STATES['breaker-open']);
     await unfold(page);
-    await inEveryLook('unfolded');
+    await inEveryLook(page, 'unfolded');
   });
 
   test('gives no all-clear that the numbers do not bear out', async () => {
@@ -195,12 +167,12 @@ describe('the page', () => {
 
   test('shows markup in any text as text, however long', async () => {
     const markup = `"'><img src=x>\`<img src=x>\`${'w'.repeat(250)}`;
-    await look(400, 'light');
+    await look(page, 400, 'light');
     await show(JSON.parse(JSON.stringify(STATES.several), (field, value) => typeof value === 'string' && field !== 'state' ? value + markup : value));
     await unfold(page);
     assert.equal(await words(page, 'h2'), `refunds${markup}`);
     assert.equal(await page.locator('img').count(), 0);
-    await assertFits('long texts');
+    await assertFits(page, 'long texts');
   });
 
   test('says that the connection is lost, keeps the last numbers, and comes back after a 502', async () => {
@@ -209,7 +181,7 @@ describe('the page', () => {
     server.fail();
     await says(page, /Not live Connection lost.* as of 2026-01-15 09:30:00 UTC .* Due 0/);
     assert.doesNotMatch(await words(page), /No pipeline needs a person/);
-    await inEveryLook('connection-lost');
+    await inEveryLook(page, 'connection-lost');
     await pass(2);
     await page.waitForFunction(() => window.failures === 2);
     server.send(STATES.stalled);
@@ -256,7 +228,7 @@ describe('the page', () => {
     assert.match(await words(page, 'tbody tr'), /^source \/ 7 9,100 /);
     for (const [what, times] of Object.entries({ 'from nothing': first, 'an update': updates })) {
       const [, , median, , slowest] = times.map(Math.round).sort((a, b) => a - b);
-      t.diagnostic(`1,000 partitions × 5 lanes, ${what}: median ${median} ms, slowest ${slowest} ms; the goal is ${RENDER_GOAL_MS} ms`);
+      t.diagnostic(`1,000 partitions × 6 lanes, ${what}: median ${median} ms, slowest ${slowest} ms; the goal is ${RENDER_GOAL_MS} ms`);
       assert(median <= 5 * RENDER_GOAL_MS, `${what} took ${median} ms, over five times the goal`);
     }
   });

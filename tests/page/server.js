@@ -3,20 +3,28 @@
 import { once } from 'node:events';
 import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
+import { text } from 'node:stream/consumers';
 
-const PAGE = readFileSync(new URL('../../src/admin/page.html', import.meta.url));
+const PAGE = readFileSync(new URL('../../src/admin/page.html', import.meta.url), 'utf8');
+const LETTERS = readFileSync(new URL('../../src/admin/letters.js', import.meta.url), 'utf8');
 const POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:";
 const BASE = '/behind/a/proxy/';
 
-export async function serve() {
+/** With `operate` it is the listener for operations: that gives `[status, answer]` for a method with its path, and a body. */
+export async function serve(operate) {
+  const page = operate ? PAGE.replace('// letters.js\n', () => LETTERS) : PAGE;
   const streams = new Set();
   let latest = ':\n\n';
-  const http = createServer((request, response) => {
+  const http = createServer(async (request, response) => {
     if (request.url === BASE) {
-      response.writeHead(200, { 'content-type': 'text/html', 'content-security-policy': POLICY }).end(PAGE);
+      response.writeHead(200, { 'content-type': 'text/html', 'content-security-policy': POLICY }).end(page);
     } else if (request.url === `${BASE}events` && latest) {
       response.writeHead(200, { 'content-type': 'text/event-stream' }).write(latest);
       streams.add(response.on('close', () => streams.delete(response)));
+    } else if (operate) {
+      const body = await text(request);
+      const [status, answer] = await operate(`${request.method} ${request.url.replace(BASE, '')}`, body && JSON.parse(body));
+      response.writeHead(status, { 'content-type': 'application/json' }).end(JSON.stringify(answer));
     } else {
       response.writeHead(502).end();
     }

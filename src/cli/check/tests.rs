@@ -66,6 +66,7 @@ pipeline payments
   retry.1m     shop.payments.retry.1m, kept 7d 1m
   retry.10m    shop.payments.retry.10m, kept 7d 10m
   dlq          shop.payments.dlq, kept 14d
+  replay       shop.payments.replay, kept 7d
   state        shop.payments.state, compacted
   output       payments.applied
   stale-output payments.stale
@@ -82,6 +83,7 @@ pipeline audit
   decode       json
   retry.1h     shop.audit.retry.1h, kept 7d 1h
   dlq          shop.audit.dlq, kept 14d
+  replay       shop.audit.replay, kept 7d
   state        shop.audit.state, compacted
   order        by `/customer` of the value, latest version in `/v` of the value, another value under it is a dead letter
   ladder       1h ×24, then dead letter (deadline)

@@ -1,5 +1,6 @@
 //! The lanes of a pipeline as a table for people.
 
+use crate::cli::counter::counts;
 use crate::cli::survey::labelled;
 use crate::core::forecast::approximate;
 use crate::lag::report::{Forecast, Numbers, PipelineLag};
@@ -16,7 +17,7 @@ pub(in crate::cli) enum Rows {
     Partitions,
 }
 
-/// The table, what is held, and the forecast; nothing where the brokers could not be asked.
+/// The table, what is held, the cases that await a person, and the forecast; nothing where the brokers could not be asked.
 pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
     let mut rows = Vec::from_iter(lag.total.map(|_| HEAD.map(str::to_owned)));
     for lane in &lag.lanes {
@@ -41,6 +42,13 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
         let oldest = lag.held.iter().filter_map(|held| held.oldest_seconds).reduce(f64::max);
         let oldest = oldest.map(|age| format!(", the oldest is {} old", span(age))).unwrap_or_default();
         lines.push(labelled("held", &format!("{} behind their keys{oldest}", lag.held_records())));
+    }
+    if let Some(cases) = &lag.cases
+        && let Some(oldest) = cases.oldest_seconds.values().copied().reduce(f64::max)
+    {
+        let awaiting =
+            cases.oldest_seconds.keys().filter_map(|state| Some((state, cases.states.get(state)?)));
+        lines.push(labelled("cases", &format!("{}; the oldest is {} old", counts(awaiting), span(oldest))));
     }
     lines.extend(lag.forecast.map(|forecast| labelled("forecast", &pace(forecast))));
     lines

@@ -231,7 +231,9 @@ impl Growth<'_> {
             )
         }));
         for step in self.plan.steps().iter().filter(|step| !matches!(step.change, Change::Create(_))) {
-            if step.role == "source" || step.role == "control" || step.role.starts_with("retry.") {
+            if ["source", "control", "replay"].contains(&step.role.as_str())
+                || step.role.starts_with("retry.")
+            {
                 refusals.extend(self.unread(&TopicName::new(&step.topic), census)?);
             }
         }

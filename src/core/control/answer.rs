@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 
 use super::{Refusal, RequestId, shown};
 use crate::core::position::WriterId;
+use crate::core::state::key_of;
 use crate::core::time::Timestamp;
 
 /// The kind of an answer among the cases.
@@ -70,12 +71,7 @@ impl Answer {
 
     /// The key of the answer to a request.
     pub fn key(id: &RequestId) -> Bytes {
-        let mut key = BytesMut::new();
-        for part in [KIND, id.as_str().as_bytes()] {
-            key.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
-            key.extend_from_slice(part);
-        }
-        key.freeze()
+        key_of(&[KIND, id.as_str().as_bytes()])
     }
 
     /// The value of its record.

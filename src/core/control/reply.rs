@@ -4,7 +4,9 @@ use bytes::Bytes;
 use serde_json::json;
 
 use super::{Answer, Head};
+use crate::core::case::Step;
 use crate::core::position::Origin;
+use crate::core::record::Record;
 use crate::core::state::Pause;
 use crate::core::time::Timestamp;
 
@@ -30,6 +32,21 @@ pub enum Trace {
     Pause(Option<Pause>),
     /// That line, and that what its task has lost until then is shown no more.
     Acknowledged(Timestamp),
+    /// That line, and this change of a case.
+    Case(Step),
+    /// That line, and that a record has left its tier.
+    Withdrawn(Withdrawal),
+}
+
+/// A record that is taken out of its tier.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Withdrawal {
+    /// The key of what the state topic notes of it.
+    pub note: Bytes,
+    /// Its source record.
+    pub origin: Origin,
+    /// Its copy for the replay lane.
+    pub copy: Record,
 }
 
 impl Reply {
@@ -56,6 +73,16 @@ impl Reply {
 
     /// About how many bytes it writes.
     pub(crate) fn weight(&self) -> usize {
-        self.answer.words.len().saturating_mul(2).saturating_add(1024)
+        let copy = if let Trace::Withdrawn(Withdrawal { copy, .. }) = &self.trace {
+            copy.value.as_ref()
+        } else {
+            None
+        };
+        self.answer
+            .words
+            .len()
+            .saturating_mul(2)
+            .saturating_add(1024)
+            .saturating_add(copy.map_or(0, Bytes::len))
     }
 }

@@ -6,14 +6,11 @@ use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde_json::{Map, Value, json};
 
-use super::shown;
-use crate::core::guard::Version;
-use crate::core::position::{OffsetRange, Partition};
+use super::{Command, shown};
+use crate::core::position::Partition;
 use crate::core::record::Record;
 use crate::core::time::Timestamp;
 
@@ -77,93 +74,6 @@ impl FromStr for RequestId {
             Ok(Self(Arc::from(text)))
         } else {
             Err(BadRequestId { text: shown(text, LONGEST_ID) })
-        }
-    }
-}
-
-/// What an operator can ask of the owner of a task.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Command {
-    /// To call the handler no more until it is resumed.
-    Pause,
-    /// To go on after a pause, and to close the breaker of its worker.
-    Resume,
-    /// To show no more what it has lost until then.
-    AcknowledgeLoss(Timestamp),
-    /// To go on though these records may be handled once more.
-    AcceptRepeats(Vec<OffsetRange>),
-    /// That the versions of a key up to this one count as applied.
-    SkipVersions {
-        /// The order key.
-        key: Bytes,
-        /// The last version that is skipped.
-        to: Version,
-    },
-}
-
-impl Command {
-    /// Its word in requests, answers and audits.
-    pub const fn word(&self) -> &'static str {
-        match self {
-            Self::Pause => "pause",
-            Self::Resume => "resume",
-            Self::AcknowledgeLoss(_) => "acknowledge-loss",
-            Self::AcceptRepeats(_) => "accept-repeats",
-            Self::SkipVersions { .. } => "skip-versions",
-        }
-    }
-
-    fn arguments(&self) -> Value {
-        match self {
-            Self::Pause | Self::Resume => json!({}),
-            Self::AcknowledgeLoss(until) => json!({ "until": until.as_millis() }),
-            Self::AcceptRepeats(ranges) => {
-                json!({ "ranges": ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>() })
-            }
-            Self::SkipVersions { key, to } => json!({ "key": STANDARD.encode(key), "to": to.0 }),
-        }
-    }
-
-    fn read(word: &str, arguments: &Value) -> Result<Self, Refusal> {
-        let bad = |why: String| Refusal::BadArguments { command: word.to_owned(), why };
-        match word {
-            "pause" => Ok(Self::Pause),
-            "resume" => Ok(Self::Resume),
-            "acknowledge-loss" => {
-                let until = arguments.get("until").and_then(Value::as_i64).map(Timestamp::from_millis);
-                until.map(Self::AcknowledgeLoss).ok_or_else(|| bad("it says no time `until`".to_owned()))
-            }
-            "accept-repeats" => {
-                let ranges = arguments.get("ranges").and_then(Value::as_array);
-                let ranges = ranges.filter(|ranges| !ranges.is_empty());
-                let ranges = ranges.ok_or_else(|| bad("it names no `ranges`".to_owned()))?;
-                let range = |range: &Value| {
-                    let text = range.as_str().ok_or_else(|| bad("a range is no text".to_owned()))?;
-                    text.parse::<OffsetRange>().map_err(|error| bad(shown(&error.to_string(), LONGEST_NAME)))
-                };
-                Ok(Self::AcceptRepeats(ranges.iter().map(range).collect::<Result<_, _>>()?))
-            }
-            "skip-versions" => {
-                let key = arguments.get("key").and_then(Value::as_str);
-                let key = key.and_then(|key| STANDARD.decode(key).ok());
-                let key = key.ok_or_else(|| bad("it names no `key` in base64".to_owned()))?;
-                let to = arguments.get("to").and_then(Value::as_i64);
-                let to = to.ok_or_else(|| bad("it says no version `to`".to_owned()))?;
-                Ok(Self::SkipVersions { key: Bytes::from(key), to: Version(to) })
-            }
-            _ => Err(Refusal::UnknownCommand { command: shown(word, LONGEST_NAME) }),
-        }
-    }
-}
-
-impl fmt::Display for Command {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(self.word())?;
-        match self {
-            Self::Pause | Self::Resume => Ok(()),
-            Self::AcknowledgeLoss(until) => write!(f, " until {}", until.to_rfc3339()),
-            Self::AcceptRepeats(ranges) => ranges.iter().try_for_each(|range| write!(f, " {range}")),
-            Self::SkipVersions { key, to } => write!(f, " `{}` to {to}", key.escape_ascii()),
         }
     }
 }

@@ -1,8 +1,11 @@
 //! The formats, byte for byte where others read them, and requests of any bytes.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 
 use super::*;
+use crate::core::case::{Change, State};
 use crate::core::guard::Version;
 use crate::core::position::{Offset, OffsetRange, Origin, Partition, TopicName, WriterId};
 use crate::core::record::Record;
@@ -65,6 +68,25 @@ fn a_request_is_written_as_it_always_was_and_read_back() {
 }
 
 #[test]
+fn commands_about_cases_and_waiting_records_are_read_back() {
+    let changes = [
+        Change::Claim(Duration::from_secs(60)),
+        Change::Release,
+        Change::Close(State::WontFix, "why".to_owned()),
+        Change::Reopen,
+    ];
+    let opened = Timestamp::from_millis(5);
+    let of_cases =
+        changes.map(|change| Command::Case { id: "t/0/7#2".parse().unwrap(), seen: 3, opened, change });
+    let (lane, offset) = ("retry.5s".to_owned(), Offset(9));
+    let of_tiers = [Command::Expedite { lane: lane.clone(), offset }, Command::Cancel { lane, offset }];
+    for command in of_cases.into_iter().chain(of_tiers) {
+        let asked = Request { command, ..request() };
+        assert_eq!(read(&record(Some(&asked.key()), Some(&asked.value()))).1, Ok(asked.command));
+    }
+}
+
+#[test]
 fn a_skip_carries_keys_of_any_bytes() {
     let command = Command::SkipVersions { key: Bytes::from_static(b"a\0\xff"), to: Version(-7) };
     let skip = Request { command, ticket: None, ..request() };
@@ -108,8 +130,8 @@ fn a_command_of_a_newer_version_is_refused_as_such_and_its_asker_is_known() {
     let (head, words) = refused(r#"{"version":2,"by":"ada","command":"claim","what":{}}"#);
     assert!(words.contains("version `2`") && words.contains("older"), "{words}");
     assert_eq!((head.by.as_deref(), head.command.as_deref()), (Some("ada"), Some("claim")));
-    let (_, words) = refused(r#"{"version":1,"by":"ada","command":"claim"}"#);
-    assert!(words.contains("`claim`") && words.contains("older"), "{words}");
+    let (_, words) = refused(r#"{"version":1,"by":"ada","command":"fly"}"#);
+    assert!(words.contains("`fly`") && words.contains("older"), "{words}");
 }
 
 #[test]

@@ -5,6 +5,7 @@ use crate::core::control::Reply;
 use crate::core::custody::Charge;
 use crate::core::event::{Part, Target};
 use crate::core::position::{Lane, OffsetRange, Origin, Partition};
+use crate::core::replay::ReplayResult;
 use crate::core::state::Pause;
 
 /// A change that people must see.
@@ -104,6 +105,8 @@ pub enum Report {
         /// What became of it.
         reply: Box<Reply>,
     },
+    /// So many records of replays have come to this result, committed.
+    Replayed(ReplayResult, u64),
     /// Records got their fate, committed.
     Settled(Vec<Fate>),
     /// An invariant does not hold: a defect of redrive itself.
@@ -136,30 +139,33 @@ pub enum FateKind {
     Hold,
     /// Is a dead letter.
     DeadLetter(crate::core::outcome::Verdict),
-    /// Had no effect: the guard dropped it.
+    /// Had no effect.
     Drop(Dropped),
     /// Was an operator's request, carried out or refused.
     Obeyed,
 }
 
-/// Why the guard dropped a record.
+/// Why a record was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dropped {
     /// The same version with the same value is applied.
     Duplicate,
     /// A newer version is applied.
     Stale,
+    /// An operator has taken it out of its tier, or it is a copy whose case is not to be replayed any more.
+    Withdrawn,
 }
 
 impl Dropped {
     /// Every reason.
-    pub const ALL: [Self; 2] = [Self::Duplicate, Self::Stale];
+    pub const ALL: [Self; 3] = [Self::Duplicate, Self::Stale, Self::Withdrawn];
 
     /// The word in logs and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Duplicate => "duplicate",
             Self::Stale => "stale",
+            Self::Withdrawn => "withdrawn",
         }
     }
 }

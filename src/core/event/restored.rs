@@ -1,7 +1,7 @@
 //! What a worker finds of a task that it takes over.
 
 use crate::core::position::{CommitMark, Founding, Offset, TopicId};
-use crate::core::state::{Keys, Pause};
+use crate::core::state::{Keys, Pause, Withdrawn};
 
 /// What Kafka knows of a task when it is taken over.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -20,6 +20,8 @@ pub struct Restored {
     pub ends: Vec<Offset>,
     /// Who has paused it, by the state topic.
     pub pause: Option<Pause>,
+    /// What its tiers are to pass over, by the state topic.
+    pub withdrawn: Withdrawn,
     /// The task has run before, and the group has no mark of it any more.
     pub mark_is_gone: bool,
     /// So many offsets were deleted unread before where its lanes go on; 0 where nobody knows how many.

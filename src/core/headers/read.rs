@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
+use super::copy::replay;
 use super::{PREFIX, foreign, is_foreign, name};
 use crate::core::class::{Class, Reason};
 use crate::core::envelope::{Envelope, FirstFailure, Identity, LastFailure, Life};
@@ -21,7 +22,7 @@ const LONGEST_ID: usize = 512;
 /// How far a due time may lie past timestamp and deadline: the hop of a longest tier on top.
 const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
 /// How far ahead of its origin, or of its copy where that is later, a record may be due that was never attempted.
-const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
+pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
 /// A record that waited in a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,11 +119,7 @@ fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<
         event_id: Some(control.required(&name::EVENT_ID, id)?),
         operation_id: Some(control.required(&name::OPERATION_ID, id)?),
     };
-    let origin = Origin {
-        topic: control.required(&name::ORIGIN_TOPIC, topic)?,
-        partition: Partition(control.required(&name::ORIGIN_PARTITION, natural)?),
-        offset: Offset(control.required(&name::ORIGIN_OFFSET, natural)?),
-    };
+    let origin = origin(&control, topic)?;
     let origin_timestamp = control.required(&name::ORIGIN_TIMESTAMP, time)?;
     let attempt = control.required(&name::ATTEMPT, natural)?;
     let executions = control.required(&name::EXECUTIONS, natural)?;
@@ -147,26 +144,53 @@ fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<
     })
 }
 
-fn life(control: &Control<'_>, attempt: u32, executions: u32) -> Result<Life, BadControlHeader> {
-    let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
+pub(super) fn life(control: &Control<'_>, attempt: u32, executions: u32) -> Result<Life, BadControlHeader> {
     let history: History = control.optional(&name::HISTORY, parsed)?.unwrap_or_default();
     let in_doubt = control.optional(&name::IN_DOUBT, parsed)?.unwrap_or_default();
-    let mut life = Life { attempt, executions, history, in_doubt, ..Life::default() };
-    if executions == 0 {
-        return Ok(life);
+    let replay = replay(control)?.map(Into::into);
+    let mut life = Life { attempt, executions, history, in_doubt, replay, ..Life::default() };
+    // A replay keeps how it began.
+    if executions == 0 && life.replay.is_some() {
+        life.first_attempt_at = control.optional(&name::FIRST_ATTEMPT_AT, time)?;
+        life.first_failure = control
+            .optional(&name::FIRST_FAILED_AT, time)?
+            .map(|at| first_failure(control, at))
+            .transpose()?;
     }
-    life.first_attempt_at = Some(control.required(&name::FIRST_ATTEMPT_AT, time)?);
-    life.deadline_at = Some(control.required(&name::DEADLINE_AT, time)?);
-    life.first_failure = Some(FirstFailure {
-        at: control.required(&name::FIRST_FAILED_AT, time)?,
+    if executions > 0 {
+        life.first_attempt_at = Some(control.required(&name::FIRST_ATTEMPT_AT, time)?);
+        life.deadline_at = Some(control.required(&name::DEADLINE_AT, time)?);
+        life.first_failure = Some(first_failure(control, control.required(&name::FIRST_FAILED_AT, time)?)?);
+        life.last_failure = Some(last_failure(control)?);
+    }
+    Ok(life)
+}
+
+fn first_failure(control: &Control<'_>, at: Timestamp) -> Result<FirstFailure, BadControlHeader> {
+    Ok(FirstFailure {
+        at,
         class: control.required(&name::FIRST_CLASS, parsed)?,
         reason: control.required(&name::FIRST_REASON, parsed)?,
         lane: control.required(&name::FIRST_LANE, id)?,
-    });
+    })
+}
+
+pub(super) fn last_failure(control: &Control<'_>) -> Result<LastFailure, BadControlHeader> {
+    let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
     let class: Class = control.required(&name::CLASS, parsed)?;
     let reason: Reason = control.required(&name::REASON, parsed)?;
-    life.last_failure = Some(LastFailure { class, reason, detail });
-    Ok(life)
+    Ok(LastFailure { class, reason, detail })
+}
+
+pub(super) fn origin(
+    control: &Control<'_>,
+    topic: impl Fn(&Bytes) -> Option<TopicName>,
+) -> Result<Origin, BadControlHeader> {
+    Ok(Origin {
+        topic: control.required(&name::ORIGIN_TOPIC, topic)?,
+        partition: Partition(control.required(&name::ORIGIN_PARTITION, natural)?),
+        offset: Offset(control.required(&name::ORIGIN_OFFSET, natural)?),
+    })
 }
 
 /// What can be saved of a record whose control headers are broken: its identity and origin where they can be read,
@@ -177,28 +201,24 @@ pub fn lenient(record: Record, here: Origin) -> Envelope {
         event_id: control.required(&name::EVENT_ID, id).ok(),
         operation_id: control.required(&name::OPERATION_ID, id).ok(),
     };
-    let origin = (|| {
-        Ok::<_, BadControlHeader>(Origin {
-            topic: control.required(&name::ORIGIN_TOPIC, topic)?,
-            partition: Partition(control.required(&name::ORIGIN_PARTITION, natural)?),
-            offset: Offset(control.required(&name::ORIGIN_OFFSET, natural)?),
-        })
-    })()
-    .unwrap_or(here);
+    let origin = origin(&control, topic).ok();
+    // Its replay is to hear of its end, and its case is known by its origin.
+    let replay = origin.as_ref().and_then(|_| replay(&control).ok()?).map(Into::into);
+    let origin = origin.unwrap_or(here);
     let origin_timestamp = control.required(&name::ORIGIN_TIMESTAMP, time).unwrap_or(record.timestamp);
     let Record { key, value, headers, .. } = record;
     let foreign = foreign(headers);
-    let (version, gap_due, order_key, life) = (None, None, None, Life::default());
+    let (version, gap_due, order_key, life) = (None, None, None, Life { replay, ..Life::default() });
     Envelope { key, value, foreign, identity, origin, origin_timestamp, version, gap_due, order_key, life }
 }
 
 /// The control headers among all headers of a record.
-struct Control<'a> {
-    headers: &'a [Header],
+pub(super) struct Control<'a> {
+    pub(super) headers: &'a [Header],
 }
 
 impl Control<'_> {
-    fn optional<T>(
+    pub(super) fn optional<T>(
         &self,
         name: &HeaderName,
         read: impl Fn(&Bytes) -> Option<T>,
@@ -214,7 +234,7 @@ impl Control<'_> {
         value.map(Some).ok_or_else(|| bad(Problem::Malformed))
     }
 
-    fn required<T>(
+    pub(super) fn required<T>(
         &self,
         name: &HeaderName,
         read: impl Fn(&Bytes) -> Option<T>,
@@ -224,7 +244,7 @@ impl Control<'_> {
     }
 }
 
-fn id(value: &Bytes) -> Option<Bytes> {
+pub(super) fn id(value: &Bytes) -> Option<Bytes> {
     Some(value.clone()).filter(|id| (1..=LONGEST_ID).contains(&id.len()) && std::str::from_utf8(id).is_ok())
 }
 
@@ -232,23 +252,23 @@ fn text(value: &Bytes) -> Option<String> {
     std::str::from_utf8(value).ok().map(str::to_owned)
 }
 
-fn topic(value: &Bytes) -> Option<TopicName> {
+pub(super) fn topic(value: &Bytes) -> Option<TopicName> {
     std::str::from_utf8(value).ok().filter(|name| !name.is_empty()).map(TopicName::new)
 }
 
-fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
+pub(super) fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
 /// Decimal ASCII, without the plus sign that Rust would take.
-fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
+pub(super) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
     if value.first() == Some(&b'+') { None } else { parsed(value) }
 }
 
-fn natural<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {
+pub(super) fn natural<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {
     decimal(value).filter(|number| *number >= T::from(0))
 }
 
-fn time(value: &Bytes) -> Option<Timestamp> {
+pub(super) fn time(value: &Bytes) -> Option<Timestamp> {
     decimal(value).map(Timestamp::from_millis)
 }

@@ -203,7 +203,7 @@ fn control_headers_stay_within_4_kib_however_many_failures_there_were() {
     let verdict = Verdict { class: Class::Permanent, reason: "r".repeat(64).parse().unwrap() };
     for headers in [
         Packer::default().of_waiting(&envelope, Timestamp::from_millis(i64::MAX)).to_vec(),
-        Packer::default().of_dead_letter(&envelope, &verdict, Payload::AtOrigin).to_vec(),
+        Packer::default().of_dead_letter(&envelope, &verdict, u32::MAX, Payload::AtOrigin).to_vec(),
     ] {
         let control = headers.iter().filter(|header| header.name.as_str().starts_with(PREFIX));
         let size: usize = control

@@ -33,14 +33,20 @@ impl Packer {
         self.finish()
     }
 
-    /// The headers of a dead letter that ends with `verdict`.
-    pub fn of_dead_letter(&mut self, envelope: &Envelope, verdict: &Verdict, payload: Payload) -> Packed {
+    /// The headers of a dead letter that ends with `verdict`, and is the `case`-th of its origin.
+    pub fn of_dead_letter(
+        &mut self,
+        envelope: &Envelope,
+        verdict: &Verdict,
+        case: u32,
+        payload: Payload,
+    ) -> Packed {
         self.story(envelope);
         if envelope.life.executions > 0 {
             self.counts(&envelope.life);
         }
         self.verdict(verdict.class, &verdict.reason);
-        self.text(&name::CASE, format_args!("{}#1", envelope.origin));
+        self.text(&name::CASE, format_args!("{}#{case}", envelope.origin));
         match payload {
             Payload::Carried => {}
             Payload::AtOrigin => self.text(&name::PAYLOAD_REF, &envelope.origin),
@@ -62,6 +68,10 @@ impl Packer {
                 }
             }
         });
+        if let Some(replay) = &envelope.life.replay {
+            self.add(&name::REPLAY_ID, replay.id.as_str());
+            self.number(&name::REPLAYS, replay.count);
+        }
     }
 
     /// Foreign headers, identity, origin, first and last failure, as tiers and the dead letter topic share them.
@@ -107,6 +117,15 @@ impl Packer {
     fn unfinished(&mut self, envelope: &Envelope) {
         self.story(envelope);
         self.counts(&envelope.life);
+        if let Some(replay) = &envelope.life.replay {
+            replay
+                .case
+                .into_iter()
+                .for_each(|case| self.text(&name::CASE, format_args!("{}#{case}", envelope.origin)));
+            if replay.is_forced {
+                self.add(&name::FORCED, "true");
+            }
+        }
         if let Some(failure) = &envelope.life.last_failure {
             self.verdict(failure.class, &failure.reason);
         }

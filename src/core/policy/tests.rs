@@ -9,7 +9,9 @@ pub(crate) fn policy(tiers: &[u64]) -> Policy {
         name: "orders".to_owned(),
         source: TopicName::new("orders"),
         control: TopicName::new("shop.orders.control"),
+        replay: TopicName::new("shop.orders.replay"),
         draining: Vec::new(),
+        dead_letters: DeadLetterPolicy::default(),
         tiers: tiers.iter().map(|seconds| TopicName::new(&format!("shop.orders.retry.{seconds}s"))).collect(),
         outputs: Outputs { main: Some(TopicName::new("orders.done")), named: Vec::new() },
         identity: IdentityPolicy::default(),
@@ -46,5 +48,8 @@ fn lanes_are_named_by_the_largest_unit_that_holds_their_delay() {
     let mut policy = policy(&[5, 60, 90, 7200]);
     policy.draining = vec![Duration::from_secs(86_400)];
     let words: Vec<String> = policy.lanes().map(|lane| policy.word(lane)).collect();
-    assert_eq!(words, ["source", "control", "retry.5s", "retry.1m", "retry.90s", "retry.2h", "retry.1d"]);
+    assert_eq!(
+        words,
+        ["source", "control", "replay", "retry.5s", "retry.1m", "retry.90s", "retry.2h", "retry.1d"]
+    );
 }

@@ -68,7 +68,7 @@ impl Processor {
         let Some(mut pending) = stage.take_waiting() else { return };
         let (asks, first) = (pending.asks_first(&self.policy), pending.began.is_none());
         let life = &pending.envelope.life;
-        if life.first_attempt_at.is_none() || life.in_doubt != self.policy.verifies() {
+        if life.deadline_at.is_none() || life.in_doubt != self.policy.verifies() {
             let life = &mut Arc::make_mut(&mut pending.envelope).life;
             life.first_attempt_at.get_or_insert(now.wall);
             life.deadline_at.get_or_insert(now.wall.plus(self.policy.deadline));
@@ -282,12 +282,15 @@ impl Processor {
         let life = &mut Arc::make_mut(&mut pending.envelope).life;
         life.in_doubt = false;
         if life.executions == 0 {
-            (life.first_attempt_at, life.deadline_at) = (None, None);
+            life.deadline_at = None;
+            // That of an earlier life stays.
+            life.first_attempt_at.take_if(|_| life.replay.is_none());
         }
         self.pause(id, pending, Duration::ZERO, now);
     }
 
     fn note(&self, id: DeliveryId, pending: &mut Pending, verdict: &Verdict, detail: String, now: Now) {
+        let detail = self.masked(&pending.envelope, detail);
         note_failure(Arc::make_mut(&mut pending.envelope), verdict, detail, &self.word(id.lane), now.wall);
     }
 

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::abort::{FIRST_BACKOFF, LONGEST_BACKOFF, doubled};
 use super::blocks::{Carries, Purpose};
+use super::cases::Filing;
 use super::check::{self, Ended};
 use super::effects::{NewestEffects, apply, commit_keys, effect_write, notes_clock, release_write};
 use super::forget::forgets;
@@ -40,6 +41,7 @@ pub(super) struct Open {
     pub(super) stored: BTreeMap<DeliveryId, Offset>,
     /// The suspects of a search that it tries.
     tried: BTreeSet<DeliveryId>,
+    pub(super) filings: BTreeMap<Partition, Filing>,
 }
 
 #[derive(Debug)]
@@ -228,9 +230,12 @@ impl Processor {
         let records = taken.len();
         let newest = NewestEffects::of(&taken);
         let (mut writes, mut last) = (Vec::with_capacity(records + newest.count()), None);
+        let mut filed = Vec::new();
         for settled in taken.iter().copied() {
             let before = writes.len();
-            write_of(settled, &self.policy, now.wall, &mut self.packer, &mut writes);
+            let case = self.file(settled, &mut open.filings, now.wall, &mut filed);
+            write_of((settled, case), &self.policy, now.wall, &mut self.packer, &mut writes);
+            writes.append(&mut filed);
             if let Some(effect) = newest.effect(settled) {
                 writes.push(effect_write(settled, effect, &self.policy.order, now.wall));
             }
@@ -245,6 +250,7 @@ impl Processor {
         for OpenTask { partition, notes, clock, counts, .. } in &open.tasks {
             writes.extend(clock.then(|| self.clock_write(*partition, now)).flatten());
             self.write_tombstones(*partition, now, &mut writes);
+            self.write_passed_over(*partition, counts, now.wall, &mut writes);
             self.write_notes(*partition, notes, counts, now, &mut writes);
         }
         let written = writes.iter().skip(before);
@@ -428,6 +434,10 @@ impl Processor {
                     }
                 }
                 state.shrink();
+            }
+            task.casework.committed(&task.lanes);
+            if let Some((filing, docket)) = open.filings.get(&partition).zip(task.casework.docket.as_mut()) {
+                self.actions.extend(filing.commit(docket).map(Action::Report));
             }
             if let Some(guarded) = &mut task.guarded {
                 guarded.clock_due &= !clock;

@@ -140,7 +140,9 @@ fn has_survived(task: &Task, records: usize, now: Now) -> bool {
             Lane::Control => true,
             Lane::Held => is_empty && task.guarded.as_ref().is_none_or(|guarded| guarded.held.rests()),
             Lane::Source => state.has_caught_up(0) || is_empty && task.is_full(),
-            Lane::Tier(_) => state.has_caught_up(0) || is_empty && state.held_until(now.mono).is_some(),
+            Lane::Replay | Lane::Tier(_) => {
+                state.has_caught_up(0) || is_empty && state.held_until(now.mono).is_some()
+            }
         }
     };
     task.lanes().all(|(lane, state)| state.done >= records || has_no_more(lane, state))

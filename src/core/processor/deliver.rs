@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 
 use hashbrown::hash_map::Entry as KeyEntry;
 
+use super::cases::{has_case, is_imported};
 use super::forget::forgets;
 use super::gate::floods;
 use super::look::Look;
@@ -11,7 +12,7 @@ use super::order::Turn;
 use super::write::weight_of;
 use super::{Processor, Timer};
 use crate::core::envelope::DeliveryId;
-use crate::core::event::{Action, Part};
+use crate::core::event::{Action, Dropped, Part};
 use crate::core::guard::KeyHash;
 use crate::core::invariant::InvariantId;
 use crate::core::lane::{Disposition, Entry, Form, Pending, Presence, Settled, Stage, Unread};
@@ -132,7 +133,10 @@ impl Processor {
             Look::Decided { envelope, fate } => {
                 // It may be what others of its key are held behind.
                 let holds = task.guarded.as_ref().is_some_and(|guarded| guarded.mode.holds());
-                let key = self.policy.order.key_of(&envelope).filter(|_| holds && id.lane != Lane::Control);
+                let is_apart = id.lane == Lane::Control
+                    || fate == Disposition::Drop(Dropped::Withdrawn)
+                    || is_imported(&envelope);
+                let key = self.policy.order.key_of(&envelope).filter(|_| holds && !is_apart);
                 let key = key.map(|key| task.hash(key));
                 let Some(lane) = task.lane(id.lane) else { return };
                 lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Moving });
@@ -224,8 +228,11 @@ impl Processor {
     pub(super) fn put(&mut self, id: DeliveryId, pending: Pending, fate: Disposition, now: Now) {
         self.settled = self.settled.saturating_add(1);
         self.check_attempts(id, &pending.envelope, &fate);
-        if floods(&fate) {
+        if floods(&pending.envelope, &fate) {
             self.gate.breaker.dead_letter(now.mono);
+        }
+        if has_case(&pending.envelope, &fate) {
+            self.await_cases(id.partition, now);
         }
         let Some(task) = self.tasks.get(&id.partition) else { return };
         let place = (id.lane, id.offset);

@@ -37,6 +37,17 @@ impl Processor {
             Guard::None => None,
             Guard::Latest(_) => {
                 let version = envelope.version.filter(|_| matches!(fate, Disposition::Emit(_)))?;
+                // What was forced past the guard takes its key nowhere.
+                if envelope.life.replay.is_some()
+                    && task
+                        .guarded
+                        .as_deref()?
+                        .newest(key, at)
+                        .0
+                        .is_some_and(|newest| newest.version > version)
+                {
+                    return None;
+                }
                 Some(Effect { key, newest: Entry { version, tag: fingerprint(envelope.value.as_deref()) } })
             }
             Guard::Contiguous(rules) => {

@@ -10,7 +10,7 @@ use super::Processor;
 use crate::core::breaker::{Breaker, BreakerState};
 use crate::core::budget::{Bucket, Rota, Usage};
 use crate::core::class::Reason;
-use crate::core::envelope::DeliveryId;
+use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::event::{Action, Report};
 use crate::core::lane::Disposition;
 use crate::core::limits::{ByShare, Limits, Rate, Share, Spread};
@@ -200,15 +200,21 @@ pub(super) const fn share_of(lane: Lane) -> Share {
     match lane {
         Lane::Source | Lane::Held | Lane::Control => Share::New,
         Lane::Tier(_) => Share::Retry,
+        Lane::Replay => Share::Replay,
     }
 }
 
 /// Whether a fate counts for the flood: a dead letter, but for those that the order of a key or the age of a record asks for.
-/// Stopping would only make more of those.
-pub(super) const fn floods(fate: &Disposition) -> bool {
+/// Stopping would only make more of those. Nor does what an operator has caused: a replay has thresholds of its own.
+pub(super) const fn floods(envelope: &Envelope, fate: &Disposition) -> bool {
     let Disposition::DeadLetter(verdict) = fate else { return false };
-    !matches!(
-        verdict.reason,
-        Reason::VersionConflict | Reason::VersionGap | Reason::PredecessorDead | Reason::Expired
-    )
+    envelope.life.replay.is_none()
+        && !matches!(
+            verdict.reason,
+            Reason::Cancelled
+                | Reason::VersionConflict
+                | Reason::VersionGap
+                | Reason::PredecessorDead
+                | Reason::Expired
+        )
 }

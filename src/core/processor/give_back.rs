@@ -112,8 +112,11 @@ impl Processor {
                 let in_transaction =
                     self.open.as_ref().is_some_and(|open| open.holds(**partition, task.epoch));
                 // What is blocked cannot be committed: the next owner settles it again.
-                let finished =
-                    task.running == 0 && task.ready() == 0 && !owes_a_note(task) && !self.owes_a_mark(task);
+                let finished = task.running == 0
+                    && task.ready() == 0
+                    && task.casework.awaited.is_none()
+                    && !owes_a_note(task)
+                    && !self.owes_a_mark(task);
                 !in_transaction && (finished || until <= now.mono)
             })
             .map(|(partition, task)| (*partition, task.epoch))

@@ -12,18 +12,22 @@ use crate::core::class::{Class, Reason};
 use crate::core::classify::classify_undecodable;
 use crate::core::control::Reply;
 use crate::core::decoded::{Decoded, Decoding, Undecodable};
-use crate::core::envelope::{DeliveryId, Envelope, FirstFailure, LastFailure};
-use crate::core::headers::{self, Waiting};
+use crate::core::envelope::{DeliveryId, Envelope, FirstFailure, LastFailure, Life};
+use crate::core::headers::{self, BadControlHeader, NoOperationId, Waiting};
 use crate::core::lane::Disposition;
 use crate::core::outcome::Verdict;
 use crate::core::policy::{Guard, TombstoneVersion};
 use crate::core::position::{Lane, Origin};
 use crate::core::record::Record;
+use crate::core::replay::{Errand, Replay};
 use crate::core::route;
 use crate::core::time::{Now, Timestamp};
 
 /// A record that a flood holds back is looked at again this often.
 const LOOK_AGAIN: Duration = Duration::from_secs(1);
+
+/// A record that waits for a commit, or for something to be read, is looked at again this often.
+pub(super) const SOON: Duration = Duration::from_millis(10);
 
 /// What becomes of a record when it is first looked at.
 pub(super) enum Look {
@@ -42,8 +46,8 @@ impl Processor {
         let kept = self.gate.breaker.is_flooded().then(|| record.clone());
         let mut look = self.look_at(id, record, now);
         // A dead letter that needs no handler goes as a probe too, and only where no new record waits that could succeed.
-        if let (Some(record), Look::Decided { fate, .. }) = (kept, &look)
-            && floods(fate)
+        if let (Some(record), Look::Decided { envelope, fate }) = (kept, &look)
+            && floods(envelope, fate)
         {
             let until_probe =
                 self.gate.breaker.shut_until(now.mono).map(|at| at.since(now.mono).min(LOOK_AGAIN));
@@ -73,6 +77,7 @@ impl Processor {
             Lane::Source => self.look_at_source(id, record, here, now),
             // Whatever it holds, it gets an answer and nothing else.
             Lane::Control => return self.look_at_request(record, here, now),
+            Lane::Replay => self.look_at_copy(id, record, here, now),
             // Read from no topic.
             Lane::Held | Lane::Tier(_) => self.look_at_waiting(id, record, here, now),
         };
@@ -83,7 +88,7 @@ impl Processor {
             Look::Deliver { envelope, .. } | Look::Decided { envelope, .. } => envelope,
             Look::Wait { .. } | Look::Skips { .. } => return look,
         };
-        Arc::make_mut(&mut envelope).life = crate::core::envelope::Life::default();
+        Arc::make_mut(&mut envelope).life = Life { replay: envelope.life.replay.clone(), ..Life::default() };
         let detail = format!("`{unnamed}` header names are not UTF-8; the whole record stands at its origin");
         self.dead(id, envelope, Verdict { class: Class::Poison, reason: Reason::BadHeaderName }, detail, now)
     }
@@ -92,7 +97,18 @@ impl Processor {
         let decoding = record.decoded.take();
         let decoded = decoding.as_deref().and_then(|decoded| decoded.as_ref().ok());
         let (envelope, named) = headers::from_source(record, decoded, origin, &self.policy.identity);
-        match (Arc::new(envelope), named) {
+        self.identified(id, (Arc::new(envelope), named), decoding, now)
+    }
+
+    /// A record at the beginning of a life, as far as it has an operation id.
+    pub(super) fn identified(
+        &self,
+        id: DeliveryId,
+        named: (Arc<Envelope>, Result<(), NoOperationId>),
+        decoding: Decoding,
+        now: Now,
+    ) -> Look {
+        match named {
             (envelope, Ok(())) => self.scheduled(id, self.ordered(id, envelope, decoding, None, now), now),
             // What cannot be read holds no id either.
             (envelope, Err(_)) if matches!(decoding.as_deref(), Some(Err(_))) => {
@@ -142,13 +158,11 @@ impl Processor {
         let longest = self.policy.deadline.max(delay);
         let Waiting { envelope, due } = match headers::read_waiting(&record, &self.policy.source, longest) {
             Ok(waiting) => waiting,
-            Err(bad) => {
-                let verdict = Verdict { class: Class::Poison, reason: Reason::BadControlHeader };
-                let order_key = order_key_in(&record.decoded);
-                let envelope = Arc::new(Envelope { order_key, ..headers::lenient(record, here) });
-                return self.dead(id, envelope, verdict, bad.to_string(), now);
-            }
+            Err(bad) => return self.unbelievable(id, record, here, &bad, now),
         };
+        if let Some(look) = self.passed_over(id, &record, &envelope) {
+            return look;
+        }
         let lane_due = record.timestamp.plus(delay);
         // Counted by the writer's clock where that is less: this reader's may be behind.
         let remaining = due.since(now.wall).min(due.since(lane_due));
@@ -167,8 +181,27 @@ impl Processor {
         }
     }
 
+    /// A record of one of redrive's own topics whose control headers are broken.
+    pub(super) fn unbelievable(
+        &self,
+        id: DeliveryId,
+        record: Record,
+        here: Origin,
+        bad: &BadControlHeader,
+        now: Now,
+    ) -> Look {
+        let verdict = Verdict { class: Class::Poison, reason: Reason::BadControlHeader };
+        let order_key = order_key_in(&record.decoded);
+        let mut envelope = Envelope { order_key, ..headers::lenient(record, here) };
+        // Nobody has looked whether its case was still to be replayed: that stays as it is, and its replay hears of it.
+        if let Some(replay) = envelope.life.replay.as_mut().filter(|_| id.lane == Lane::Replay) {
+            *replay = Arc::new(Replay { case: None, errand: Some(Errand::Replay), ..Replay::clone(replay) });
+        }
+        self.dead(id, Arc::new(envelope), verdict, bad.to_string(), now)
+    }
+
     /// A record with what its order goes by in its value, as far as that could be read.
-    fn ordered(
+    pub(super) fn ordered(
         &self,
         id: DeliveryId,
         mut envelope: Arc<Envelope>,
@@ -228,7 +261,7 @@ impl Processor {
     }
 
     /// A dead letter that no handler ever saw.
-    fn dead(
+    pub(super) fn dead(
         &self,
         id: DeliveryId,
         mut envelope: Arc<Envelope>,
@@ -236,8 +269,14 @@ impl Processor {
         detail: String,
         now: Now,
     ) -> Look {
+        let detail = self.masked(&envelope, detail);
         note_failure(Arc::make_mut(&mut envelope), &verdict, detail, &self.word(id.lane), now.wall);
         Look::Decided { envelope, fate: Disposition::DeadLetter(verdict) }
+    }
+
+    /// A text about a record without what stands in its masked fields.
+    pub(super) fn masked(&self, envelope: &Envelope, detail: String) -> String {
+        self.policy.dead_letters.mask.secrets(envelope.value.as_deref(), &envelope.foreign).scrub_cut(detail)
     }
 
     /// The word of a lane, for headers.
@@ -247,7 +286,7 @@ impl Processor {
 }
 
 /// The key of a record's order, where it stands in the value and could be read.
-fn order_key_in(decoding: &Decoding) -> Option<Bytes> {
+pub(super) fn order_key_in(decoding: &Decoding) -> Option<Bytes> {
     decoding.as_deref()?.as_ref().ok()?.order_key.as_ref()?.name().cloned()
 }
 

@@ -6,9 +6,9 @@
 use bytes::Bytes;
 
 use super::Processor;
-use super::look::Look;
+use super::look::{Look, SOON};
 use super::write::{entry, state_entry};
-use crate::core::control::{self, Answer, Command, Head, Refusal, Reply, Trace};
+use crate::core::control::{self, Answer, Command, Head, Refusal, Reply, Trace, Withdrawal};
 use crate::core::event::{Part, Target, Write};
 use crate::core::guard::Version;
 use crate::core::headers;
@@ -16,7 +16,8 @@ use crate::core::lane::Disposition;
 use crate::core::policy::{Guard, Policy};
 use crate::core::position::{Lane, Offset, Origin, Partition};
 use crate::core::record::Record;
-use crate::core::state::{PAUSE_KEY, Pause};
+use crate::core::replay::Errand;
+use crate::core::state::{PAUSE_KEY, Pause, withdrawn_value};
 use crate::core::time::{Now, Timestamp};
 
 /// What a request has come to that is carried out.
@@ -31,7 +32,10 @@ struct Done {
 impl Processor {
     pub(super) fn look_at_request(&mut self, record: Record, place: Origin, now: Now) -> Look {
         let (head, command) = control::read(&record);
-        let done = command.and_then(|command| self.carry_out(place.partition, &head, &command, now));
+        if command.as_ref().is_ok_and(|command| self.waits_for(place.partition, command)) {
+            return Look::Wait { record, remaining: SOON };
+        }
+        let done = command.and_then(|command| self.carry_out(&place, &head, &command, now));
         let (result, skips, trace) = match done {
             Ok(Done { words, skips, trace }) => (Ok(words), skips, trace),
             Err(refusal) => (Err(refusal), None, Trace::Audit),
@@ -51,15 +55,57 @@ impl Processor {
         Look::Skips { envelope: envelope.into(), reply }
     }
 
+    /// Whether something has to be read before a command can be judged.
+    fn waits_for(&mut self, partition: Partition, command: &Command) -> bool {
+        match command {
+            Command::Case { id, .. } => !self.knows_case(partition, id),
+            Command::Expedite { lane, offset } | Command::Cancel { lane, offset } => {
+                self.seeks(partition, lane, *offset)
+            }
+            Command::Pause
+            | Command::Resume
+            | Command::AcknowledgeLoss(_)
+            | Command::AcceptRepeats(_)
+            | Command::SkipVersions { .. } => false,
+        }
+    }
+
     /// Does what is asked, and says in words what was done.
     fn carry_out(
         &mut self,
-        partition: Partition,
+        place: &Origin,
         head: &Head,
         command: &Command,
         now: Now,
     ) -> Result<Done, Refusal> {
+        let (partition, declined) = (place.partition, |why| Refusal::Declined { why });
         match command {
+            Command::Case { id, seen, opened, change } => {
+                let step = self
+                    .change_case(place, head, (id, *seen, *opened), change, now.wall)
+                    .map_err(declined)?;
+                let words = format!("case `{id}` is {}", step.case.in_words(now.wall));
+                Ok(Done { words, skips: None, trace: Trace::Case(step) })
+            }
+            Command::Expedite { lane, offset } | Command::Cancel { lane, offset } => {
+                let ticket =
+                    head.ticket.as_ref().map(|ticket| format!(" for `{ticket}`")).unwrap_or_default();
+                let (errand, is) = if matches!(command, Command::Cancel { .. }) {
+                    let by = head.by.as_deref().unwrap_or_default();
+                    (
+                        Errand::Cancel(format!("cancelled by `{by}`{ticket}")),
+                        "is not handled, and ends as a dead letter `cancelled`",
+                    )
+                } else {
+                    (Errand::Expedite, "is due now")
+                };
+                let withdrawal = self.withdraw(place, (lane, *offset), &errand).map_err(declined)?;
+                Ok(Done {
+                    words: format!("`{}` {is}", withdrawal.origin),
+                    skips: None,
+                    trace: Trace::Withdrawn(withdrawal),
+                })
+            }
             Command::Pause => {
                 let pause = Some(Pause { by: head.by.clone(), at: head.at, ticket: head.ticket.clone() });
                 self.set_pause(partition, pause.clone(), now);
@@ -147,6 +193,11 @@ pub(super) fn writes_of(
         writes.push(write(Target::Cases, Some(Answer::key(id)), reply.answer.to_bytes()));
     }
     writes.push(write(Target::Audit, None, reply.audit(&policy.name)));
+    if let Trace::Withdrawn(Withdrawal { note, origin, copy }) = &reply.trace {
+        writes.push(write(Target::State, Some(note.clone()), withdrawn_value(origin)));
+        let (key, value, headers) = (copy.key.clone(), copy.value.clone(), copy.headers.clone().into());
+        writes.push(Write { target: Target::Replay, partition, timestamp: Some(now), key, value, headers });
+    }
     if let Trace::Pause(pause) = &reply.trace {
         writes.push(state_entry(
             partition,

@@ -35,6 +35,8 @@ pub(super) enum Turn {
 enum Decision {
     /// The handler has it, as this version.
     Goes(Option<Version>),
+    /// The handler has it though its version, or a newer one, is applied: an operator wants that.
+    Forced,
     /// Its fate is decided.
     Ends(Disposition, String),
     /// It was released and is held again.
@@ -69,6 +71,11 @@ impl Processor {
                     Arc::make_mut(&mut pending.envelope).version = version;
                 }
                 pending.admitted = guarded.mode == Mode::Count;
+                entry.stage = Stage::Queued(pending);
+                return Turn::Taken;
+            }
+            Decision::Forced => {
+                pending.admitted = false;
                 entry.stage = Stage::Queued(pending);
                 return Turn::Taken;
             }
@@ -170,10 +177,10 @@ fn parked(
     let hold = Disposition::Hold { place: of_key.next_place(), due: Duration::ZERO };
     let has_room = guarded.has_room(key, policy.order.held.per_key);
     let fate = match lane {
-        Lane::Tier(_) if !has_room => full(policy, now).unwrap_or(hold),
+        Lane::Replay | Lane::Tier(_) if !has_room => full(policy, now).unwrap_or(hold),
         // Where there is no room the source is read no further, but what has been read of it is held: if it stayed, so would
         // everything behind it, and what its key waits for might follow one of those.
-        Lane::Source | Lane::Control | Lane::Held | Lane::Tier(_) => hold,
+        Lane::Source | Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => hold,
     };
     Some(ends(fate))
 }
@@ -194,10 +201,17 @@ fn dead(reason: Reason, detail: String) -> Decision {
     Decision::Ends(Disposition::DeadLetter(Verdict { class: Class::Permanent, reason }), detail)
 }
 
+fn is_forced(pending: &Pending) -> bool {
+    pending.envelope.life.replay.as_ref().is_some_and(|replay| replay.is_forced)
+}
+
 fn by_latest(rules: &Latest, newest: Option<Entry>, pending: &Pending) -> Decision {
     let envelope = &pending.envelope;
     match judge::latest(rules, newest, envelope.version, envelope.value.as_deref()) {
         Judgement::Admitted { version } => Decision::Goes(Some(version)),
+        Judgement::Duplicate | Judgement::Stale | Judgement::Conflict { .. } if is_forced(pending) => {
+            Decision::Forced
+        }
         Judgement::Duplicate => ends(Disposition::Drop(Dropped::Duplicate)),
         Judgement::Stale => ends(Disposition::Drop(Dropped::Stale)),
         Judgement::Conflict { version } => {
@@ -225,6 +239,7 @@ fn by_count(
     let Some(version) = envelope.version else { return Decision::Goes(None) };
     match judge::contiguous(rules.first, newest, version) {
         Counted::Admitted => Decision::Goes(Some(version)),
+        Counted::Duplicate | Counted::Stale if is_forced(pending) => Decision::Forced,
         Counted::Duplicate => ends(Disposition::Drop(Dropped::Duplicate)),
         Counted::Stale => ends(Disposition::Drop(Dropped::Stale)),
         Counted::NoVersion => {

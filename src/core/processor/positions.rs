@@ -52,6 +52,7 @@ impl Processor {
             founding: task.founding,
             topic: task.topics.get(Lane::Source.index()).copied().flatten(),
             paused: is_paused_after(task, counts),
+            withdraws: !task.casework.withdrawn.is_empty() || task.casework.has_unread_tier,
             lost: lost_after(task, counts),
             custody: self.custody_after(task, counts),
             going: match (&task.stale, accepts) {

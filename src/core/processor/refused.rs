@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use super::Processor;
+use super::gate::floods;
 use super::look::note_failure;
 use super::write::size_for;
 use crate::core::class::{Class, Reason};
@@ -55,7 +56,10 @@ impl Processor {
                 note_failure(envelope, &verdict, detail, &lane, now.wall);
                 settled.fate = Disposition::DeadLetter(verdict);
                 settled.form = Form::Whole;
-                self.gate.breaker.dead_letter(now.mono);
+                if floods(&settled.envelope, &settled.fate) {
+                    self.gate.breaker.dead_letter(now.mono);
+                }
+                self.await_cases(id.partition, now);
                 self.dies(id, held);
                 if let Some(key) = key
                     && (effect.is_some() || self.policy.order.holds())
@@ -100,6 +104,7 @@ impl Processor {
                 format!("`{}`", self.policy.word(lane))
             }
             Target::StaleOutput => "the topic of stale records".to_owned(),
+            Target::Replay => "the replay topic".to_owned(),
             Target::DeadLetter => "the dead letter topic".to_owned(),
             Target::State => "the state topic".to_owned(),
             Target::Cases => "the topic of cases".to_owned(),
@@ -113,7 +118,7 @@ fn way(settled: &Settled, target: Target) -> Way {
         Target::Output | Target::Named(_) | Target::StaleOutput | Target::Tier(_) | Target::DeadLetter => {}
         Target::State if matches!(settled.fate, Disposition::Hold { .. }) => {}
         // Written beside a record, not for it: bounded by how they are made, and never left out.
-        Target::State | Target::Cases | Target::Audit => return Way::None,
+        Target::State | Target::Cases | Target::Audit | Target::Replay => return Way::None,
     }
     let life = &settled.envelope.life;
     let last = life.last_failure.as_ref();

@@ -18,7 +18,9 @@ impl Processor {
         let Some(task) = self.tasks.get_mut(&partition) else { return };
         let Some(guarded) = task.guarded.as_deref_mut() else { return };
         guarded.roll_call_timed = false;
-        if !guarded.has_unread_tier && guarded.held.call_the_roll() {
+        // The copy of a record that is being withdrawn may be written behind the ends that are found now.
+        let withdraws = task.casework.withdrawn.values().any(|(_, request)| request.is_some());
+        if !guarded.has_unread_tier && !withdraws && guarded.held.call_the_roll() {
             let there = tiers(task).filter(|(_, state)| state.presence == Presence::There);
             self.actions.extend(there.map(|(lane, _)| Action::FindEnd {
                 partition,
@@ -65,6 +67,7 @@ pub(super) fn corrections(task: &Task) -> usize {
     guarded.map_or(0, |guarded| guarded.held.outdated().len())
 }
 
+/// The lanes in which a retry may be: one that was expedited is on the replay lane.
 fn tiers(task: &Task) -> impl Iterator<Item = (Lane, &LaneState)> {
-    task.lanes().filter(|(lane, _)| matches!(lane, Lane::Tier(_)))
+    task.lanes().filter(|(lane, _)| matches!(lane, Lane::Replay | Lane::Tier(_)))
 }

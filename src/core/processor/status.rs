@@ -38,6 +38,11 @@ impl Processor {
             completed: task.completed,
             dead_letters: task.dead_letters,
             heads: topics.filter_map(|(lane, state)| Some((lane, self.head(lane, state, now)?))).collect(),
+            cases: task
+                .casework
+                .docket
+                .as_ref()
+                .map(|docket| docket.tally(now.wall.minus(self.policy.dead_letters.retention), now.wall)),
             keys: task.guarded.as_deref().map(|guarded| KeyStatus {
                 versions: guarded.applied.len(),
                 held: guarded.held.count(),

@@ -4,6 +4,7 @@
 use bytes::Bytes;
 
 use super::*;
+use crate::core::case::Docket;
 use crate::core::class::{Class, Reason};
 use crate::core::event::{
     AbortCause, Delivery, Flaw, Generation, Part, Slot, Suspects, Target, Transaction, TransactionResult,
@@ -20,7 +21,9 @@ use crate::core::time::Timestamp;
 
 mod absent;
 mod breaker;
+mod cases;
 mod commit;
+mod copies;
 mod count;
 mod decoded;
 mod deliver;
@@ -47,6 +50,7 @@ mod stale;
 mod status;
 mod suspect;
 mod verify;
+mod withdraw;
 
 const P: Partition = Partition(0);
 const WALL: i64 = 1_000_000;
@@ -62,6 +66,8 @@ struct Worker {
     notes: Vec<(String, Offset, Standing)>,
     /// What becomes of transactions that hold nothing else.
     notes_by_themselves: Answers,
+    /// The cases that it finds at once; `None` where the test tells them.
+    docket: Option<Docket>,
     others: Vec<Action>,
 }
 
@@ -76,14 +82,20 @@ impl Worker {
             transactions: Vec::new(),
             notes: Vec::new(),
             notes_by_themselves: Answers::ByTheTest,
+            docket: Some(Docket::default()),
             others: Vec::new(),
         }
     }
 
     /// A worker that has task 0, with everything committed up to 0.
     fn running(policy: Policy) -> Self {
+        Self::finding(policy, Some(Docket::default()))
+    }
+
+    /// The same, with these cases.
+    fn finding(policy: Policy, docket: Option<Docket>) -> Self {
         let lanes = policy.lanes().map(|_| LaneStart::Committed(Offset(0))).collect();
-        let mut worker = Self::new(policy);
+        let mut worker = Self { docket, ..Self::new(policy) };
         worker.tell(Event::Assigned(vec![P]));
         let epoch = worker.epoch();
         worker.tell(Event::Restored {
@@ -126,6 +138,10 @@ impl Worker {
                     } else {
                         self.transactions.push(*transaction);
                     }
+                }
+                Action::ReadCases { partition, epoch } if self.docket.is_some() => {
+                    let docket = Box::new(self.docket.clone().unwrap());
+                    self.core.handle(Event::Cases { partition, epoch, docket }, self.now());
                 }
                 other => self.others.push(other),
             }

@@ -16,7 +16,7 @@ enum Stands<'a> {
 }
 
 /// The version of a record: the first that exists counts, whether it can be used or not.
-pub(super) fn version_of(
+pub(crate) fn version_of(
     sources: &[Source],
     envelope: &Envelope,
     decoded: Option<&Decoded>,

@@ -20,9 +20,9 @@ pub(super) fn in_order(taken: Vec<&Settled>) -> Vec<&Settled> {
     numbered.into_iter().map(|(_, settled)| settled).collect()
 }
 
-/// Adds what a settled record writes. Formed anew for every try, so that the copies carry the time of writing.
+/// Adds what a settled record writes; a dead letter is the `case`-th of its origin. Formed anew for every try, so that the copies carry the time of writing.
 pub(super) fn write_of(
-    settled: &Settled,
+    (settled, case): (&Settled, u32),
     policy: &Policy,
     now: Timestamp,
     packer: &mut Packer,
@@ -62,7 +62,7 @@ pub(super) fn write_of(
             });
         }
         Disposition::DeadLetter(verdict) => {
-            let headers = packer.of_dead_letter(envelope, verdict, payload_of(verdict, settled.form));
+            let headers = packer.of_dead_letter(envelope, verdict, case, payload_of(verdict, settled));
             writes.push(copy(settled, Target::DeadLetter, now, headers));
         }
         Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
@@ -77,7 +77,7 @@ pub(super) fn write_of(
                 headers,
             });
         }
-        Disposition::Drop(Dropped::Stale | Dropped::Duplicate) => {}
+        Disposition::Drop(Dropped::Stale | Dropped::Duplicate | Dropped::Withdrawn) => {}
         Disposition::Obeyed(reply) => super::obey::writes_of(reply, partition, policy, now, writes),
     }
 }
@@ -116,7 +116,7 @@ pub(super) fn weight_of(settled: &Settled) -> usize {
         | Disposition::Hold { .. }
         | Disposition::DeadLetter(_)
         | Disposition::Drop(Dropped::Stale) => size(settled.envelope.key.as_ref()) + size(value_of(settled)),
-        Disposition::Drop(Dropped::Duplicate) => return 0,
+        Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) => return 0,
         Disposition::Obeyed(reply) => reply.weight(),
     };
     payload + HEADERS
@@ -137,7 +137,7 @@ pub(super) fn size_for(settled: &Settled, target: Target, policy: &Policy) -> us
         | Disposition::Hold { .. }
         | Disposition::DeadLetter(_)
         | Disposition::Drop(Dropped::Stale) => size(settled.envelope.key.as_ref()) + size(value_of(settled)),
-        Disposition::Drop(Dropped::Duplicate) | Disposition::Obeyed(_) => 0,
+        Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) | Disposition::Obeyed(_) => 0,
     }
 }
 
@@ -169,8 +169,11 @@ fn lane_due(policy: &Policy, tier: TierIndex, now: Timestamp) -> Timestamp {
     now.plus(policy.ladder.delay(tier).unwrap_or_default())
 }
 
-fn payload_of(verdict: &Verdict, form: Form) -> Payload {
-    if form == Form::Reference || verdict.reason == Reason::BadHeaderName {
+pub(super) fn payload_of(verdict: &Verdict, settled: &Settled) -> Payload {
+    if settled.form == Form::Reference
+        || settled.envelope.life.is_by_reference
+        || verdict.reason == Reason::BadHeaderName
+    {
         Payload::AtOrigin
     } else {
         Payload::Carried

@@ -30,6 +30,7 @@ const ATTEMPT: HeaderName = HeaderName::from_static("redrive-attempt");
 const EXECUTION: HeaderName = HeaderName::from_static("redrive-execution");
 const VERSION: HeaderName = HeaderName::from_static("redrive-version");
 const DUE: HeaderName = HeaderName::from_static("redrive-due");
+const REPLAY_ID: HeaderName = HeaderName::from_static("redrive-replay-id");
 const TOMBSTONE: HeaderName = HeaderName::from_static("redrive-tombstone");
 const TRACEPARENT: HeaderName = HeaderName::from_static(trace::TRACEPARENT);
 const TRACESTATE: HeaderName = HeaderName::from_static(trace::TRACESTATE);
@@ -135,6 +136,11 @@ impl Form {
         }
         if let Some(version) = envelope.version {
             headers.insert(VERSION, HeaderValue::from(version.0));
+        }
+        if let Some(Ok(id)) =
+            envelope.life.replay.as_ref().map(|replay| HeaderValue::from_str(replay.id.as_str()))
+        {
+            headers.insert(REPLAY_ID, id);
         }
         for (kafka, http) in &self.forward {
             let found = envelope.foreign.iter().filter(|header| header.name == *kafka);

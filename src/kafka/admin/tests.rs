@@ -35,7 +35,7 @@ fn what_plan_lists_apply_does_and_then_nothing_is_left() {
 
     let second = plan(&topology).unwrap();
     assert_eq!(second.verdict(), Verdict::Nothing, "{:?}", steps(&second));
-    let (own, shared) = second.steps()[2..].split_last_chunk::<2>().unwrap();
+    let (own, shared) = second.steps()[2..].split_last_chunk::<3>().unwrap();
     assert!(own.iter().all(|step| step.change == Change::Keep { partitions: 4 }));
     assert!(shared.iter().all(|step| step.change == Change::Keep { partitions: 1 }));
     assert_eq!(second.warnings().len(), second.steps().len(), "one node has one replica of everything");
@@ -90,7 +90,7 @@ fn topics_follow_a_source_that_grew() {
 
     let grown = until_changed(&topology);
     assert!(grown.open().all(|step| step.change == Change::Grow { from: 4, to: 6 }), "{:?}", steps(&grown));
-    assert_eq!(grown.open().count(), 6);
+    assert_eq!(grown.open().count(), 7);
     apply(&topology, &grown).unwrap();
 
     assert_eq!(verify(&topology).unwrap().pipelines[&topology.pipelines[0].name].partitions, 6);
@@ -101,7 +101,7 @@ fn until_changed(topology: &Topology) -> Plan {
     let clock = Stopwatch::start();
     loop {
         let plan = plan(topology).unwrap();
-        if plan.verdict() == Verdict::Changes && plan.open().count() == 6 {
+        if plan.verdict() == Verdict::Changes && plan.open().count() == 7 {
             return plan;
         }
         assert!(clock.elapsed() < PATIENCE, "{:?}", steps(&plan));

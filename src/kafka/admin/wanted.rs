@@ -18,7 +18,7 @@ pub(super) struct Wanted {
     pub(super) topic: TopicName,
     /// The pipeline.
     pub(super) pipeline: String,
-    /// What it is to the pipeline: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`, `cases`, `audit`, `bulletins`.
+    /// What it is to the pipeline: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`, `cases`, `replay`, `audit`, `bulletins`, `jobs`.
     pub(super) role: String,
     /// Who makes it, and how.
     pub(super) kind: Kind,
@@ -68,8 +68,11 @@ impl Shape {
 /// All topics of a topology, by pipeline, with the tiers that are only drained; a topic may come more than once.
 pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<Wanted> {
     let settings = topology.pipelines.first().map(|pipeline| pipeline.topics);
-    let shared =
-        [(&topology.audit, "audit", Shape::Single), (&topology.bulletins, "bulletins", Shape::Fleeting)];
+    let shared = [
+        (&topology.audit, "audit", Shape::Single),
+        (&topology.bulletins, "bulletins", Shape::Fleeting),
+        (&topology.jobs, "jobs", Shape::Single),
+    ];
     let shared = shared.into_iter().filter_map(|(topic, role, shape)| {
         Some(Wanted {
             topic: topic.name.clone(),
@@ -124,5 +127,6 @@ fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<Wanted> {
     all.push(own(&pipeline.state, "state", Shape::AsSource));
     all.push(own(&pipeline.control, "control", Shape::Small));
     all.push(own(&pipeline.cases, "cases", Shape::Small));
+    all.push(own(&pipeline.replay, "replay", Shape::AsSource));
     all
 }

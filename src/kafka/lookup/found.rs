@@ -1,6 +1,6 @@
 //! What the threads beside a worker's loop have found out for it.
 
-use crate::core::event::Restored;
+use crate::core::event::{Event, Restored};
 use crate::core::position::{Epoch, Lane, Offset, Partition};
 use crate::core::record::Record;
 use crate::core::sweep::Swept;
@@ -58,6 +58,8 @@ pub(crate) enum Found {
         /// Up to the first that is not there.
         entries: Vec<Record>,
     },
+    /// Answer of the [`crate::kafka::archivist::Archivist`], for the core as it is.
+    Read(Event),
     /// The source has grown, and topics of redrive's own have not followed: the task cannot begin. Told once, while the
     /// question stays open.
     TooFewPartitions {

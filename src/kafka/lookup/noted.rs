@@ -9,7 +9,7 @@ use crate::core::growth::Gate;
 use crate::core::guard::KeyHasher;
 use crate::core::policy::OrderPolicy;
 use crate::core::position::Offset;
-use crate::core::state::{BadStateEntry, Keys, LanePosition, Pause, StateEntry};
+use crate::core::state::{BadStateEntry, Keys, LanePosition, Pause, StateEntry, Withdrawn};
 use crate::kafka::admin::plan::HOLD_HINT;
 use crate::kafka::convert::Converter;
 use crate::kafka::error::ClientError;
@@ -25,6 +25,7 @@ pub(super) struct State {
     pub(super) keys: Option<Box<Keys>>,
     pub(super) gate: Gate,
     pub(super) pause: Option<Pause>,
+    pub(super) withdrawn: Withdrawn,
 }
 
 /// Why the positions are not known yet.
@@ -56,6 +57,7 @@ pub(super) struct Entries {
     keys: Box<Keys>,
     gate: Gate,
     pause: Option<Pause>,
+    withdrawn: Withdrawn,
 }
 
 impl Entries {
@@ -66,6 +68,7 @@ impl Entries {
             keys: Box::new(Keys::new(*hasher, order)),
             gate: Gate::default(),
             pause: None,
+            withdrawn: Withdrawn::default(),
         }
     }
 
@@ -92,6 +95,7 @@ impl Entries {
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
         let (key, value) = (found.key(), found.payload());
         self.gate.take(key, value);
+        self.withdrawn.take(key, value);
         let entry =
             self.keys.take(Offset(found.offset()), key, value, || Converter::default().record(found).headers);
         match entry {
@@ -119,6 +123,7 @@ impl Entries {
             keys: order.keeps_state().then_some(self.keys),
             gate: self.gate,
             pause: self.pause,
+            withdrawn: self.withdrawn,
         }
     }
 }

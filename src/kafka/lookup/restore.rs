@@ -69,15 +69,18 @@ impl Asker {
             }
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
-        let State { positions: notes, mut keys, gate, pause } = if self.pipeline.policy.order.keeps_state()
-            || mark.is_none_or(|mark| mark.paused || matches!(mark.going, Going::Holding(_)))
-            || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
-        {
-            let clients = (&self.kafka, &self.pipeline);
-            self.states.borrow_mut().ask(clients, self.hasher, (partition, epoch))?
-        } else {
-            State::default()
-        };
+        let State { positions: notes, mut keys, gate, pause, withdrawn } =
+            if self.pipeline.policy.order.keeps_state()
+                || mark.is_none_or(|mark| {
+                    mark.paused || mark.withdraws || matches!(mark.going, Going::Holding(_))
+                })
+                || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
+            {
+                let clients = (&self.kafka, &self.pipeline);
+                self.states.borrow_mut().ask(clients, self.hasher, (partition, epoch))?
+            } else {
+                State::default()
+            };
         if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
             keys.has_unread_tier = self.has_unread_tier(&notes)?;
         }
@@ -109,6 +112,7 @@ impl Asker {
             topics: ids.clone(),
             keys,
             pause,
+            withdrawn,
             mark_is_gone,
             ..Restored::default()
         };
@@ -129,7 +133,7 @@ impl Asker {
                     Lane::Source => {
                         self.resolver(founding).resolve(partition, log).map_err(NotRead::Never)?
                     }
-                    Lane::Control | Lane::Held | Lane::Tier(_) => log.start,
+                    Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => log.start,
                 };
                 losses.extend(loss(at, start, log));
                 task.lanes.push(LaneStart::Fresh(start.max(log.start)));
@@ -180,7 +184,7 @@ impl Asker {
                     committed.mark = found.metadata().parse().ok();
                     committed.mark.and_then(|mark| mark.topic)
                 }
-                Lane::Control | Lane::Held | Lane::Tier(_) => {
+                Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
                     found.metadata().parse().ok().map(|LaneMark(id)| id)
                 }
             };

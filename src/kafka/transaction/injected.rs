@@ -179,6 +179,7 @@ impl Rig {
 fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
     let offset = Offset(i64::try_from(number).unwrap());
     let mark = CommitMark {
+        withdraws: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
         founding: Founding::default(),

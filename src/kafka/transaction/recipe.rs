@@ -252,7 +252,7 @@ impl Work {
                 let id = task.topics.get(lane.index()).copied().flatten();
                 match lane {
                     Lane::Source => element.set_metadata(task.mark.to_string()),
-                    Lane::Control | Lane::Held | Lane::Tier(_) => {
+                    Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
                         element.set_metadata(id.map(|id| LaneMark(id).to_string()).unwrap_or_default());
                     }
                 }
@@ -364,6 +364,7 @@ impl Work {
             }
             Target::StaleOutput => pipeline.policy.order.stale_output(),
             Target::Tier(tier) => pipeline.tiers.get(tier.index()).map(|tier| &tier.topic.name),
+            Target::Replay => Some(&pipeline.replay.name),
             Target::DeadLetter => Some(&pipeline.dead_letter.name),
             Target::State => Some(&pipeline.state.name),
             Target::Cases => Some(&pipeline.cases.name),
@@ -377,7 +378,9 @@ impl Work {
 fn explicit_partition(write: &Write) -> Option<Partition> {
     match write.target {
         Target::Output | Target::Named(_) | Target::StaleOutput => None,
-        Target::Tier(_) | Target::DeadLetter | Target::State | Target::Cases => Some(write.partition),
+        Target::Tier(_) | Target::Replay | Target::DeadLetter | Target::State | Target::Cases => {
+            Some(write.partition)
+        }
         // It has one.
         Target::Audit => Some(Partition(0)),
     }

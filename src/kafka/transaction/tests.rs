@@ -98,6 +98,7 @@ impl Rig {
             Target::State => self.pipeline.state.name.as_str(),
             Target::Cases => self.pipeline.cases.name.as_str(),
             Target::Audit => "t.audit",
+            Target::Replay => self.pipeline.replay.name.as_str(),
         }
     }
 
@@ -184,6 +185,7 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
 
 fn mark(number: u64) -> CommitMark {
     CommitMark {
+        withdraws: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
         founding: Founding(1),

@@ -1,8 +1,10 @@
 //! What the core wants done, done.
 
+use crate::core::envelope::DeliveryId;
 use crate::core::event::{AbortCause, Action, Transaction, TransactionResult};
 use crate::core::position::{Epoch, Lane, Offset, Partition};
 use crate::fail_point::fail_point;
+use crate::kafka::archivist::Wanted;
 use crate::kafka::reader::LaneId;
 use crate::runtime::demands::Demand;
 use crate::runtime::worker::{Step, UnderWay, Worker, WorkerError};
@@ -39,6 +41,10 @@ impl Worker {
                 if let Some(recaller) = &self.recaller {
                     recaller.recall(partition, epoch, offsets);
                 }
+            }
+            Action::ReadCases { partition, epoch } => self.archivist.read(Wanted::Cases(partition, epoch)),
+            Action::Seek { partition, epoch, lane, offset } => {
+                self.archivist.read(Wanted::Record(DeliveryId { partition, epoch, lane, offset }))
             }
             Action::BeginAnew { partition, epoch, missing } => {
                 if self.epochs.is_current(partition, epoch) {

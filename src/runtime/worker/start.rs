@@ -9,6 +9,7 @@ use crate::core::guard::KeyHasher;
 use crate::core::processor::Processor;
 use crate::fail_point::fail_point;
 use crate::handler::AnyHandler;
+use crate::kafka::archivist::Archivist;
 use crate::kafka::epochs::{Epochs, Owned};
 use crate::kafka::lanes::Lanes;
 use crate::kafka::lookup::Lookup;
@@ -91,6 +92,7 @@ impl Worker {
             }
         };
         let lookup = Lookup::start(kafka, pipeline, KeyHasher::new(settings.seed), looked())?;
+        let archivist = Archivist::start(kafka, pipeline, Arc::clone(&epochs), looked())?;
         let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), looked());
         let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
         let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), looked());
@@ -115,6 +117,7 @@ impl Worker {
             deliveries: Deliveries::new(handler, tracer, runtime, notes, account.telemetry(), clock),
             seat: Seat::new(settings.writer),
             lookup,
+            archivist,
             recaller,
             sweeper,
             transactor,

@@ -42,6 +42,8 @@ impl Happening for ExecutionEnded<'_> {
         let Outcome::Failed(failure) = self.outcome else {
             return;
         };
+        let envelope = &self.delivery.envelope;
+        let scrubbed = |text| t.mask.secrets(envelope.value.as_deref(), &envelope.foreign).scrub_cut(text);
         let context = || TraceContext::of(&self.delivery.envelope.foreign);
         debug!(
             pipeline = t.pipeline,
@@ -52,8 +54,8 @@ impl Happening for ExecutionEnded<'_> {
             attempt = self.delivery.attempt,
             execution = self.delivery.execution,
             took = ?self.took,
-            cause = ?failure.cause,
-            detail = failure.detail,
+            cause = scrubbed(format!("{:?}", failure.cause)),
+            detail = scrubbed(failure.detail.clone()),
             "execution failed"
         );
     }

@@ -1,4 +1,7 @@
-//! How the process stands with the world: its readiness, its clock, its bulletins.
+//! How the process stands with the world: its readiness, its listener for operations, its clock, its bulletins.
+
+use std::io;
+use std::net::SocketAddr;
 
 use tracing::{info, warn};
 
@@ -17,6 +20,46 @@ impl Probed {
     /// Counts it.
     pub fn tell(self, metrics: &Metrics) {
         metrics.families().ready.with_label_values::<&str>(&[]).set(i64::from(self.ready));
+    }
+}
+
+/// What happens at the listener for operations. What people do there is in the audit.
+#[derive(Clone, Copy, Debug)]
+pub enum Operated<'a> {
+    /// It listens.
+    Listening(SocketAddr),
+    /// It does not: nobody has named an address, and the usual one cannot be had.
+    Yielded(SocketAddr, &'a io::Error),
+    /// A replay that was begun there has not ended, and runs no more.
+    Interrupted {
+        /// Whose.
+        pipeline: &'a str,
+        /// Its id.
+        replay: &'a str,
+        /// Why.
+        detail: &'a str,
+    },
+}
+
+impl Operated<'_> {
+    /// Logs it.
+    pub fn tell(self) {
+        match self {
+            Self::Listening(address) => info!(%address, "operations on dead letters are served"),
+            Self::Yielded(address, detail) => info!(
+                %address,
+                %detail,
+                hint = "name `http.admin-listen`",
+                "this process serves no operations on dead letters: the usual address cannot be had"
+            ),
+            Self::Interrupted { pipeline, replay, detail } => warn!(
+                pipeline,
+                replay,
+                detail,
+                hint = "go on with it on the page, or with `redrive dlq replay --replay-id`",
+                "a replay is interrupted"
+            ),
+        }
     }
 }
 

@@ -144,6 +144,9 @@ impl Happening for Reported<'_> {
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "no suspect is left: the task goes on");
             }
             Report::Answered { partition, reply } => answered(t, *partition, reply),
+            Report::Replayed(result, count) => {
+                t.metrics.families().replays.with_label_values(&[&t.pipeline, result.as_str()]).inc_by(*count)
+            }
             Report::Settled(fates) => {
                 for fate in fates {
                     settled(t, fate, self.now);
@@ -165,6 +168,7 @@ fn target_word(t: &Telemetry, target: Target) -> &str {
         Target::Output | Target::Named(_) => "output",
         Target::Tier(tier) => t.lane_label(Lane::Tier(tier)),
         Target::StaleOutput => "stale-output",
+        Target::Replay => "replay",
         Target::DeadLetter => "dlq",
         Target::State => "state",
         Target::Cases => "cases",
@@ -287,6 +291,7 @@ fn was_attempted(reason: &Reason) -> bool {
     match reason {
         Reason::NoOperationId
         | Reason::Expired
+        | Reason::Cancelled
         | Reason::Lethal
         | Reason::Pending
         | Reason::NoKey

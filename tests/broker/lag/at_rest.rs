@@ -51,6 +51,8 @@ fn transactions_compaction_retention_and_empty_lanes_are_told_as_they_were_writt
     for sample in [&served, &once] {
         book.assert_true(sample, source, Some(3_600.0));
         book.assert_true(sample, it.pipeline.control.name.as_str(), None);
+        book.assert_true(sample, it.pipeline.replay.name.as_str(), None);
+        assert!(sample.0["cases"].is_null(), "only workers count cases");
     }
     assert!(once.is("LOST") && once.finds("STOPPED"), "{}", once.0["findings"]);
     assert_eq!(once.0["exit_code"], 1);
@@ -107,10 +109,12 @@ fn the_rights_to_describe_and_to_read_are_enough_for_all_but_retention() {
     let mut book = Book::of(&it);
     book.write((it.source(), 0), "key", 10..15);
     book.write((it.tier(0), 0), "key", 20..23);
-    book.commit(&[((it.source(), 0), 1), ((it.tier(0), 0), 0)]);
+    let replay = it.pipeline.replay.name.as_str();
+    book.write((replay, 0), "key", 40..44);
+    book.commit(&[((it.source(), 0), 1), ((it.tier(0), 0), 0), ((replay, 0), 1)]);
     leave_only(kafka, Right::JoinGroup, &it.pipeline.group);
     let own = [&it.pipeline.control, &it.pipeline.state, &it.pipeline.cases, &it.pipeline.dead_letter];
-    for topic in own.map(|topic| topic.name.as_str()).into_iter().chain([it.source(), it.tier(0)]) {
+    for topic in own.map(|topic| topic.name.as_str()).into_iter().chain([it.source(), it.tier(0), replay]) {
         leave_only(kafka, Right::ReadTopic, topic);
     }
     // The broker learns of rules and topics in their order.
@@ -120,5 +124,6 @@ fn the_rights_to_describe_and_to_read_are_enough_for_all_but_retention() {
     let sample = page.latest();
     book.assert_true(&sample, it.source(), None);
     book.assert_true(&sample, it.tier(0), None);
+    book.assert_true(&sample, replay, None);
     assert!(sample.is("STOPPED") && page.probes.are_good() && page.probes.says("/", 200, "<html"));
 }

@@ -66,7 +66,7 @@ fn stub_host() -> Writer {
 
 /// The broker is the client library's stub, and at full size a real one; only there the limits have no room for a busy machine.
 #[test]
-fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
+fn two_thousand_partitions_of_five_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
     let host = stub_host();
     let stub = host.client().mock_cluster().unwrap();
     let real = size::is_full().then(|| {
@@ -93,7 +93,8 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         eventually("the broker has made the logs", || {
             writer.client().fetch_watermarks(topic, PARTITIONS - 1, PATIENCE).is_ok()
         });
-        let is_behind = |partition: &i32| partition % 10 == 0 && topic != pipeline.control.name.as_str();
+        let is_idle = [&pipeline.control, &pipeline.replay].iter().any(|idle| idle.name.as_str() == topic);
+        let is_behind = |partition: &i32| partition % 10 == 0 && !is_idle;
         for partition in (0..PARTITIONS).filter(is_behind) {
             for _ in 0..RECORDS {
                 writer
@@ -114,7 +115,10 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
             sample.total("due") + sample.total("waiting"),
             3 * i64::from(PARTITIONS / 10) * (RECORDS - 1)
         );
-        assert_eq!(page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(), 8_000);
+        assert_eq!(
+            page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(),
+            10_000
+        );
         took.push(sample.took());
         memory = memory.max(page.process.allocated());
     }

@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
 use std::net::TcpStream;
 
-use serde_json::Value;
+use redrive::core::case::State;
+use serde_json::{Value, json};
 
 use super::observed::{Sample, list};
 use crate::binary::Binary;
@@ -109,6 +110,13 @@ impl Served {
         }
         for held in list(&sample.0["held"]) {
             agree(&HELD, &[pipeline, ("partition", &held["partition"])], held);
+        }
+        let cases = &sample.0["cases"];
+        agree(&[("redrive_case_evidence_expires_seconds", "evidence_expires_seconds")], &[pipeline], cases);
+        for state in State::ALL.map(State::as_str) {
+            let labels = [pipeline, ("state", &json!(state))];
+            agree(&[("redrive_cases", state)], &labels, &cases["states"]);
+            agree(&[("redrive_case_oldest_seconds", state)], &labels, &cases["oldest_seconds"]);
         }
         let states = |name: &str| -> Vec<&str> {
             let set = scraped.iter().filter(|series| series.name == name && series.value == 1.0);

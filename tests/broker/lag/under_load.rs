@@ -96,5 +96,5 @@ fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybo
         drained.0["total"]["next_due_seconds"].is_null()
             && drained.0["total"]["expires_in_seconds"].is_null()
     );
-    assert_eq!(it.assert_kafka_agrees(&drained), 3 * PARTITIONS as usize);
+    assert_eq!(it.assert_kafka_agrees(&drained), 4 * PARTITIONS as usize);
 }

@@ -66,6 +66,30 @@ fn what_waits_or_is_held_is_not_late_and_what_a_pause_or_a_stop_leaves_lying_is(
     assert_true(&book, &it.until("it is stopped", |sample| sample.is("STOPPED")), 1);
 }
 
+#[test]
+fn cases_are_added_up_over_tasks_and_outlive_their_worker() {
+    let kafka = Kafka::shared();
+    let draft = Draft::new(kafka, 2).fail("bad", None, "permanent");
+    let it = Observed::on(kafka, draft.key("dead-letter.retention", "\"1h\""));
+    let (began, mut book) = (now(), Book::of(&it));
+    book.write((it.source(), 0), "bad", 900..902);
+    book.write((it.source(), 1), "bad", 900..901);
+    let are_open = |sample: &Sample| sample.0["cases"]["states"]["open"] == 3;
+    let worker = it.run(0);
+    let sample = worker.until("three cases are open", are_open);
+    let cases = &sample.0["cases"];
+    // From the dead letter, whose time is cut to seconds, and not from the record.
+    let age = cases["oldest_seconds"]["open"].as_f64().unwrap();
+    assert!(age <= sample.since(began) + 1.0, "{cases}");
+    assert_seconds(cases, "evidence_expires_seconds", Some(3_600.0 - age));
+    worker.assert_metrics_agree();
+
+    worker.end();
+    assert!(it.until("it is stopped", |sample| sample.is("STOPPED")).0["cases"].is_null());
+    let _worker = it.run(0);
+    it.until("the next worker has read them", are_open);
+}
+
 /// The minute that two of the states need is waited for at full size only.
 #[test]
 fn behind_a_handler_that_hangs_and_a_transaction_that_stays_open_lag_grows_with_the_clock() {
@@ -161,5 +185,5 @@ fn the_series_of_a_partition_that_left_are_gone_at_the_next_scrape() {
     });
     assert_eq!(&exported(&first) & &taken, BTreeSet::new());
     eventually("the first exports the other", || exported(&first).len() == 2);
-    assert_eq!(first.latest().partitions().count(), 4 * 3, "its page still shows all");
+    assert_eq!(first.latest().partitions().count(), 4 * 4, "its page still shows all");
 }

@@ -1,7 +1,7 @@
 //! Unit tests of the alerts, by `promtool`.
 //!
-//! Every case is the scrape of a real worker whose records only wait, held still, with some series changed. So no alert
-//! passes by a series or a label that no process has. All other alerts must be silent at every minute of a case.
+//! Every case is the scrape of a real worker with one record that waits and one young case, held still, with some series changed.
+//! So no alert passes by a series or a label that no process has. All other alerts must be silent at every minute of a case.
 
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
@@ -29,6 +29,11 @@ const FIRING: &[(&str, u32, Changes)] = &[
     ("BreakerOpen", 3, &["breaker_state{state=failing} 1x20", "pipeline_condition{state=PAUSED} 1x20"]),
     ("BreakerOpen", 3, &["breaker_state{state=dead-letter-flood} 1x20", "pipeline_condition{state=PAUSED} 1x20"]),
     ("InvariantBroken", 0, &["invariant_violations_total{id=R1} 1 stale"]),
+    ("EvidenceExpires", 3, &["case_evidence_expires_seconds 172920-60x20"]),
+    ("EvidenceExpires", 0, &["case_evidence_expires_seconds -60-60x20"]),
+    ("EvidenceLost", 3, &["cases{state=evidence-lost} 0x2 1x20"]),
+    ("CaseTooOld", 3, &["case_oldest_seconds{state=open} 259080+60x20"]),
+    ("DueLagHigh", 5, &["due_lag_seconds{lane=replay} 121x20"]),
     ("DueLagHigh", 5, &["due_lag_seconds{lane=source} 121x20"]),
     ("LatenessHigh", 11, &[
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+98x20",
@@ -62,10 +67,24 @@ const SILENT: &[(&str, Changes)] = &[
         "pipeline_condition{state=PAUSED} 1x20",
     ]),
     ("few dead letters", &["records_total{fate=emit} 0+995x20", "records_total{fate=dead-letter} 0+5x20"]),
+    ("many young cases", &["cases{state=open|claimed|replaying} 1000+1000x20", "case_oldest_seconds 258000+60x20"]),
+    ("evidence that lasts", &["case_evidence_expires_seconds 174000-60x20"]),
+    ("finished cases", &[
+        "cases{state=recovered|failed|compensated|duplicate|stale|wont-fix|cancelled} 0+100x20", "cases{state=open} 1 0x20",
+        "case_oldest_seconds 259200 stale", "case_evidence_expires_seconds 172800 stale",
+    ]),
     ("few late retries", &[
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=30} 0+995x20",
         "delivery_lateness_seconds_bucket{lane=retry.30m,le=300|3600|36000|+Inf} 0+1000x20",
     ]),
+];
+
+/// Alerts that fire from the start, through a rebalance in the minutes 3 to 7, and end once the case is closed in minute 9.
+#[rustfmt::skip]
+const BRIDGED: &[(&str, Changes)] = &[
+    ("EvidenceExpires", &["case_evidence_expires_seconds 9000x2 stale _x4 9000 stale"]),
+    ("EvidenceLost", &["cases{state=evidence-lost} 1x2 stale _x4 1 0x20"]),
+    ("CaseTooOld", &["case_oldest_seconds 300000x2 stale _x4 300000 stale"]),
 ];
 
 const A_DAY_OF_WAITING: Changes = &[
@@ -78,7 +97,7 @@ const A_DAY_OF_WAITING: Changes = &[
 
 #[test]
 fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
-    let (scrape, rules) = (only_waiting(), read(RULES));
+    let (scrape, rules) = (at_peace(), read(RULES));
     let mut cases = vec![case(&scrape, "a day of waiting", 24 * 60, A_DAY_OF_WAITING)];
     cases.extend(SILENT.iter().map(|(name, changes)| case(&scrape, name, MINUTES, changes)));
     for (name, rule) in alerts_of(&rules) {
@@ -97,20 +116,31 @@ fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
     }
     assert_eq!(cases.len(), 1 + SILENT.len() + FIRING.len(), "a case names no alert");
 
+    for (name, changes) in BRIDGED {
+        let mut case = case(&scrape, &format!("Redrive{name}"), MINUTES, changes);
+        let (checks, fires) =
+            (case["promql_expr_test"].as_array_mut().unwrap(), "count(ALERTS{alertstate='firing'})");
+        checks.extend((0..9).map(|minute| check(fires, minute, &[json!({ "labels": "{}", "value": 1 })])));
+        checks.push(check(fires, MINUTES, &[]));
+        cases.push(case);
+    }
+
     let file = NamedTempFile::new().unwrap();
     std::fs::write(&file, json!({ "rule_files": [path(RULES)], "tests": cases }).to_string()).unwrap();
     promtool(&["check", "rules", "--lint-fatal", path(RULES).to_str().unwrap()], "");
     promtool(&["test", "rules", file.path().to_str().unwrap()], "");
 }
 
-fn only_waiting() -> String {
+fn at_peace() -> String {
     let run = Run::new();
-    run.send([("down", "1", "waits")]);
+    run.send([("down", "1", "waits"), ("bad", "1", "is a dead letter")]);
     let _worker = run.work();
     run.scrape_with(&[
         "pipeline_state{state=WAITING}",
         "next_due_seconds{lane=retry.30m}",
         "expires_in_seconds{lane=retry.30m}",
+        "case_oldest_seconds{state=open}",
+        "case_evidence_expires_seconds",
         "tasks{state=running}",
         "breaker_state",
         "ready",

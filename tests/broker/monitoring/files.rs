@@ -44,7 +44,7 @@ fn the_shipped_files_are_made_from_their_sources() {
 #[test]
 fn every_panel_explains_itself_and_follows_the_variables() {
     let dashboards = DASHBOARDS.map(dashboard);
-    assert!(dashboards.iter().flat_map(panels).count() >= 25);
+    assert!(dashboards.iter().flat_map(panels).count() >= 35);
     for panel in dashboards.iter().flat_map(panels) {
         for text in [&panel["title"], &panel["description"], &panel["fieldConfig"]["defaults"]["unit"]] {
             assert!(text.as_str().is_some_and(|text| !text.is_empty()), "{panel}");
@@ -69,6 +69,7 @@ fn every_alert_has_a_runbook_whose_commands_exist() {
         commands.extend(whole_lines.chain(between(&page, "`redrive ", "`")).map(str::to_owned));
     }
     assert_eq!(path("docs/runbooks").read_dir().unwrap().count(), alerts_of(&rules).count() + 1);
+    assert!(alerts_of(&rules).count() >= 12);
     for command in commands {
         // What stands before `--help` is parsed, and nothing is done.
         let mut redrive = Command::new(env!("CARGO_BIN_EXE_redrive"));

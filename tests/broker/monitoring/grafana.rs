@@ -7,7 +7,7 @@ use serde_json::{Value, json};
 
 use super::read;
 
-pub(super) const DASHBOARDS: [&str; 2] = ["overview", "pipeline"];
+pub(super) const DASHBOARDS: [&str; 3] = ["overview", "pipeline", "dead-letters"];
 
 /// Each narrows the choice of those behind it.
 pub(super) const VARIABLES: [&str; 4] = ["job", "namespace", "app", "pipeline"];

@@ -7,6 +7,7 @@ use tempfile::NamedTempFile;
 
 use super::prometheus::sum;
 use crate::binary::Binary;
+use crate::control::redrive;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::support::Kafka;
@@ -54,6 +55,18 @@ impl Run {
         self.start(&["run", "--log-level", "warn"])
     }
 
+    /// Starts a worker with a defect: it gives up keys that begin with `mended`, in place of `bad`.
+    pub(super) fn work_badly(&self) -> Binary {
+        Binary::run(&self.text().replace("key-prefix = \"bad\"", "key-prefix = \"mended\""), 0)
+    }
+
+    /// Replays all open cases, which must have these results.
+    pub(super) fn replay(&self, expect: &str) {
+        let arguments = ["dlq", "replay", "--all", "--ticket", "OPS-1", "--expect", expect, "--yes"];
+        let (code, stdout, stderr) = redrive(&self.text(), &arguments);
+        assert_eq!(code, Some(0), "{stdout}{stderr}");
+    }
+
     /// Writes records: key, version, value.
     pub(super) fn send<'a>(&self, records: impl IntoIterator<Item = (&'a str, &'a str, &'a str)>) {
         let records = records.into_iter().map(|(key, version, value)| {
@@ -76,5 +89,9 @@ impl Run {
             selectors.iter().all(|selector| sum(&scrape, selector) > 0.0)
         });
         scrape
+    }
+
+    fn text(&self) -> String {
+        std::fs::read_to_string(self.file.path()).unwrap()
     }
 }

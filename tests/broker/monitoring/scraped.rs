@@ -42,13 +42,19 @@ fn every_query_has_data_and_every_family_is_documented() {
     let (run, page) = (Run::new(), Probes::somewhere());
     let _page = run.start(&["page", "--listen", page.address()]);
     let prometheus = Prometheus::start(&[run.probes.address(), page.address()]);
-    lose_a_record(&run);
+    give_up_a_record_and_lose_one(&run);
     run.send([("down", "1", "waits"), ("gap", "3", "is held"), ("bad", "1", "is a dead letter")]);
     // For minutes at its rate: a backlog that drains, however slow the machine is.
     let keys: Vec<_> =
         (0..20_000).map(|n| format!("{}-{n}", if n % 10 == 0 { "once" } else { "fine" })).collect();
     run.send(keys.iter().map(|key| (key.as_str(), "1", "a")));
     let _worker = run.work();
+    let is = |expr: &str, count| prometheus.query(expr).first().is_some_and(|(_, value)| *value == count);
+    // A rate needs a sample from before.
+    eventually("both processes tell of two open cases", || {
+        is("count(redrive_cases{state='open'} == 2)", 2.0)
+    });
+    run.replay("recovered=1,failed=1");
 
     let mut open = queries();
     until_none("queries without data, or without the labels of their legend", || {
@@ -58,11 +64,17 @@ fn every_query_has_data_and_every_family_is_documented() {
         });
         open.iter().map(|(expr, _)| expr.clone()).collect()
     });
-    let (held, _) = queries().into_iter().find(|(_, legend)| legend == "held").unwrap();
+    let panel = |name: &str| queries().into_iter().find(|(_, legend)| legend == name).unwrap().0;
     eventually("what both processes tell is counted once", || {
-        let is = |expr, count| prometheus.query(expr).first().is_some_and(|(_, value)| *value == count);
-        is("sum(redrive_held_records)", 2.0) && is(&held, 1.0)
+        is("sum(redrive_held_records)", 2.0) && is(&panel("held"), 1.0)
     });
+    eventually("one case is recovered, and one has failed and is open anew", || {
+        let of_both = |state| is(&format!("sum(redrive_cases{{state='{state}'}})"), 2.0);
+        ["recovered", "failed", "open"].into_iter().all(of_both) && is(&panel("open"), 1.0)
+    });
+    let results =
+        ["{result=recovered}", "{result=failed}", ""].map(|result| format!("replay_records_total{result}"));
+    assert_eq!(results.map(|selector| sum(&run.scrape(), &selector)), [1.0, 1.0, 2.0]);
 
     let mut scrape = String::new();
     until_none("families that only one of /metrics and docs/metrics.md has", || {
@@ -75,13 +87,13 @@ fn every_query_has_data_and_every_family_is_documented() {
     promtool(&["check", "metrics"], &of_page);
 }
 
-fn lose_a_record(run: &Run) {
-    run.send([("first", "1", "is handled")]);
-    let worker = run.work();
-    run.scrape_with(&["records_total{fate=emit}"]);
+fn give_up_a_record_and_lose_one(run: &Run) {
+    run.send([("first", "1", "is handled"), ("mended", "1", "is recovered by the replay")]);
+    let worker = run.work_badly();
+    run.scrape_with(&["records_total{fate=emit}", "records_total{fate=dead-letter}"]);
     worker.end();
     run.send([("second", "1", "is lost")]);
-    delete_before(Kafka::shared(), &run.source, 0, 2);
+    delete_before(Kafka::shared(), &run.source, 0, 3);
 }
 
 /// Waits until nothing is left, and prints what is whenever that changes.

@@ -44,6 +44,7 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         state: topic("shop.payments.state"),
         control: topic("shop.payments.control"),
         cases: topic("shop.payments.cases"),
+        replay: topic("shop.payments.replay"),
         topics: TopicSettings { replication: None, min_isr: None },
         workers: Workers { threads: 1, session_timeout: LONG, membership: Membership::Dynamic },
     }
@@ -54,6 +55,8 @@ fn policy() -> Policy {
         name: "payments".to_owned(),
         source: TopicName::new("payments.in"),
         control: TopicName::new("shop.payments.control"),
+        replay: TopicName::new("shop.payments.replay"),
+        dead_letters: Default::default(),
         draining: Vec::new(),
         tiers: Vec::new(),
         outputs: Outputs::default(),

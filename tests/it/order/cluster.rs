@@ -17,7 +17,7 @@ use redrive::core::guard::KeyHasher;
 use redrive::core::headers::name;
 use redrive::core::outcome::Outcome;
 use redrive::core::policy::Policy;
-use redrive::core::position::{CommitMark, Epoch, Founding, Lane, Offset, Partition, TierIndex, WriterId};
+use redrive::core::position::{CommitMark, Epoch, Founding, Lane, Offset, Partition, WriterId};
 use redrive::core::processor::Processor;
 use redrive::core::record::{Header, HeaderName, Record};
 use redrive::core::state::{Keys, StateEntry};
@@ -133,7 +133,7 @@ impl Cluster {
         self.pump();
     }
 
-    /// Something that arrived before is put into the pipeline again, as a replay of its dead letter is: identity, origin and
+    /// Something that arrived before is put into the pipeline again, as a resend does: identity, origin and
     /// version stay, attempts begin anew.
     pub(crate) fn replay(&mut self, which: usize) {
         let sources: Vec<(Partition, usize)> = (0..self.partitions)
@@ -158,12 +158,11 @@ impl Cluster {
             (name::ORIGIN_OFFSET, place.to_string()),
             (name::ORIGIN_TIMESTAMP, original.timestamp.as_millis().to_string()),
             (name::VERSION, told.version.to_string()),
-            (name::ATTEMPT, "0".to_owned()),
-            (name::EXECUTIONS, "0".to_owned()),
-            (name::DUE, original.timestamp.as_millis().to_string()),
+            (name::REPLAY_ID, "again".to_owned()),
+            (name::REPLAYS, "1".to_owned()),
         ];
         headers.extend(own.map(|(name, value)| Header { name, value: Some(Bytes::from(value)) }));
-        self.append(partition, Lane::Tier(TierIndex(0)), original.key, original.value, headers);
+        self.append(partition, Lane::Replay, original.key, original.value, headers);
         self.history.arrived.push(told);
         self.pump();
     }
@@ -304,7 +303,12 @@ impl Cluster {
                 let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
                 self.processor.handle(Event::End { partition, epoch, lane, end }, self.time());
             }
-            Action::Sweep(_) | Action::Verify(_) => unreachable!("no pipeline here forgets keys or verifies"),
+            Action::ReadCases { partition, epoch } => {
+                self.processor.handle(Event::Cases { partition, epoch, docket: Box::default() }, self.time());
+            }
+            Action::Sweep(_) | Action::Verify(_) | Action::Seek { .. } => {
+                unreachable!("no pipeline here needs it")
+            }
             Action::Recall { partition, epoch, offsets } => {
                 let entries = self
                     .entries(partition)
@@ -397,7 +401,7 @@ impl Cluster {
             consumed.extend(self.held.remove(&(write.partition, write.key.clone().unwrap())));
         }
         let mut silent = consumed;
-        for write in &transaction.writes {
+        for write in transaction.writes.iter().filter(|write| write.target != Target::Cases) {
             if write.target == Target::State {
                 let key = (write.partition, write.key.clone().unwrap());
                 if let Some(told) = held_by(write) {
@@ -425,7 +429,9 @@ impl Cluster {
                     let Write { partition, key, value, headers, .. } = write.clone();
                     self.append(partition, Lane::Tier(tier), key, value, headers.to_vec());
                 }
-                Target::Named(_) | Target::State | Target::Cases | Target::Audit => panic!("{write:?}"),
+                Target::Named(_) | Target::State | Target::Cases | Target::Audit | Target::Replay => {
+                    panic!("{write:?}")
+                }
             }
         }
         let outputs = self.history.outputs.len();
@@ -437,7 +443,7 @@ impl Cluster {
         let Record { key, value, headers, .. } = &self.logs[&(partition, lane)][place];
         let event = match lane {
             Lane::Source => Some(format!("{}/{partition}/{place}", self.policy.source.as_str())),
-            Lane::Control | Lane::Held | Lane::Tier(_) => None,
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => None,
         };
         told_of(key.as_ref(), value.as_ref(), headers, event)
     }

@@ -50,8 +50,13 @@ pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
 
 /// A request that can be read.
 pub(crate) fn asked(id: &str, command: Command, at: Duration) -> Record {
+    asked_by("ada", id, command, at)
+}
+
+/// The same, of this person.
+pub(crate) fn asked_by(by: &str, id: &str, command: Command, at: Duration) -> Record {
     let at = Slot::new(0).wall(at);
-    let request = Request { id: id.parse().unwrap(), by: "ada".to_owned(), at, ticket: None, command };
+    let request = Request { id: id.parse().unwrap(), by: by.to_owned(), at, ticket: None, command };
     record(Some(request.key()), Some(request.value()), at)
 }
 

@@ -59,6 +59,7 @@ pub(crate) fn topic_name(topic: Topic) -> String {
         Topic::Source => SOURCE_TOPIC.to_owned(),
         Topic::Tier(tier) => format!("{TIER_TOPIC}{}", tier.0),
         Topic::Control => CONTROL_TOPIC.to_owned(),
+        Topic::Replay => "replay".to_owned(),
         Topic::State => "state".to_owned(),
         Topic::Cases => "cases".to_owned(),
         Topic::Audit => "audit".to_owned(),

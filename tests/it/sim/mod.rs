@@ -26,6 +26,7 @@ mod limited;
 mod lineage;
 mod machine;
 mod membership;
+mod operating;
 mod plan;
 mod planted;
 mod random;
@@ -49,7 +50,8 @@ use self::run::{Kind, run, run_many};
 
 /// Every seed has at least so many faults that struck.
 const FAULTS: u64 = 20;
-/// Seeds of an ordinary test run: three of five have a guard. A third as many run with a failure policy.
+/// Seeds of an ordinary test run: three of five have a guard. A third as many run with a failure policy, and
+/// as many with operators.
 const SEEDS: u64 = 900;
 
 #[expect(clippy::disallowed_methods, reason = "the test's own switches")]
@@ -112,6 +114,21 @@ fn a_failure_policy_holds_under_every_seed() {
     }
     let missing: Vec<_> = reached::expected_under_limits().difference(&reached).copied().collect();
     assert!(seeds < SEEDS / 3 || missing.is_empty(), "no seed leads to {missing:?}");
+}
+
+#[test]
+fn cases_agree_with_the_topics_whatever_operators_do() {
+    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 6;
+    let from = operating::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
+    let mut missing = reached::expected_with_operators();
+    for first in [from, from + limited::FIRST - 1] {
+        let (totals, failure) = run_many(first, seeds, None);
+        if let Some(failure) = failure {
+            panic!("{failure}");
+        }
+        missing.retain(|situation| !totals.reached.contains(situation));
+    }
+    assert!(seeds < SEEDS / 6 || missing.is_empty(), "no seed leads to {missing:?}");
 }
 
 #[test]

@@ -241,6 +241,7 @@ impl Plan {
         }
         faults.extend(super::asking::faults(seed, faults_end));
         faults.extend(super::versions::faults(seed, &policy.order, faults_end));
+        faults.extend(super::operating::faults(seed, faults_end));
         faults.sort_by_key(|(at, _)| *at);
         super::limited::add(Self {
             seed,
@@ -321,6 +322,8 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         name: "orders".to_owned(),
         source: TopicName::new(&topic_name(Topic::Source)),
         control: TopicName::new(&topic_name(Topic::Control)),
+        replay: TopicName::new(&topic_name(Topic::Replay)),
+        dead_letters: Default::default(),
         draining: Vec::new(),
         tiers: (0..tiers).map(|tier| TopicName::new(&topic_name(Topic::Tier(TierIndex::at(tier))))).collect(),
         outputs: Outputs { main: Some(TopicName::new(&topic_name(Topic::Output))), named: Vec::new() },

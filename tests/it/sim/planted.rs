@@ -1,8 +1,9 @@
 //! Bugs that a run can be told to have, so that a test can tell whether the checks see them.
 
-use redrive::core::event::Target;
+use redrive::core::control::Answer;
+use redrive::core::event::{Target, Write};
 use redrive::core::invariant::InvariantId::{
-    self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14,
+    self, R1, R2, R3, R4, R5, R6, R7, R8, R9, R10, R11, R12, R13, R14, R15,
 };
 
 /// One planted bug.
@@ -114,11 +115,17 @@ pub(crate) enum Bug {
     PauseForgotten,
     /// A suspect is condemned by the first owner that leaves it behind.
     CondemnedAtOnce,
+    /// The case of a dead letter whose transaction was aborted is not written again.
+    CaseLostOnAbort,
+    /// A new owner finds every case as it was opened.
+    ChangesForgotten,
+    /// A new owner does not know what was taken out of its tiers.
+    WithdrawnForgotten,
 }
 
 impl Bug {
     /// Each with the invariants of which one must be named; none where only a standstill shows it.
-    pub(crate) const ALL: [(Self, &'static [InvariantId]); 52] = [
+    pub(crate) const ALL: [(Self, &'static [InvariantId]); 55] = [
         (Self::LaneMetadata, &[R2]),
         (Self::MetadataRefreshed, &[R2]),
         (Self::CommitBeforeProduce, &[R1]),
@@ -171,6 +178,9 @@ impl Bug {
         (Self::RateNotSplit, &[R12]),
         (Self::PauseForgotten, &[R13]),
         (Self::CondemnedAtOnce, &[R14]),
+        (Self::CaseLostOnAbort, &[R15]),
+        (Self::ChangesForgotten, &[R15]),
+        (Self::WithdrawnForgotten, &[R1]),
     ];
 
     /// Where the seeds begin that can show it.
@@ -179,17 +189,23 @@ impl Bug {
             Self::DoubtForgotten | Self::RateNotSplit | Self::PauseForgotten | Self::CondemnedAtOnce => {
                 super::limited::FIRST
             }
+            Self::ChangesForgotten | Self::WithdrawnForgotten => super::operating::FIRST,
             _ => 1,
         }
     }
 
     /// Whether a write goes out beside the transaction.
-    pub(crate) fn puts_outside(self, target: Target) -> bool {
-        let outside = match self {
-            Self::OutputOutside => Some(Target::Output),
-            Self::AnswerOutside => Some(Target::Cases),
-            _ => None,
-        };
-        outside == Some(target)
+    pub(crate) fn puts_outside(self, write: &Write) -> bool {
+        match self {
+            Self::OutputOutside => write.target == Target::Output,
+            Self::AnswerOutside => is_answer(write),
+            _ => false,
+        }
     }
+}
+
+/// Whether a write is the answer to a request.
+pub(crate) fn is_answer(write: &Write) -> bool {
+    let key = write.key.as_ref().filter(|_| write.target == Target::Cases);
+    key.is_some_and(|key| Answer::read(key, write.value.as_deref()).is_some())
 }

@@ -3,8 +3,10 @@
 use std::collections::BTreeSet;
 
 use redrive::core::class::Reason;
+use redrive::core::control::{Compliance, Reply};
 use redrive::core::event::{AbortCause, Dropped, FateKind, Part, Report, Suspects, TransactionResult};
 use redrive::core::invariant::Breach;
+use redrive::core::replay::ReplayResult;
 
 use super::plan::{LostVerdict, Micro, Strike};
 use super::world::World;
@@ -33,7 +35,13 @@ pub(crate) enum Situation {
     Dead(&'static str),
     Dropped(Dropped),
     GivenBackWhileRunning,
+    Replayed(ReplayResult),
+    Obeyed(&'static str),
+    Declined(&'static str),
 }
+
+/// What operators ask of cases and of waiting records.
+const COMMANDS: [&str; 6] = ["claim", "release", "close", "reopen", "expedite", "cancel"];
 
 /// All that were reached.
 pub(crate) type Reached = BTreeSet<Situation>;
@@ -62,7 +70,8 @@ fn of_report(report: &Report) -> Vec<Situation> {
         Report::Unblocked { part: Part::Records, .. } => vec![Situation::Unblocked],
         Report::Blocked { part: Part::Requests, .. } => vec![Situation::Unanswered],
         Report::Unblocked { part: Part::Requests, .. } => vec![Situation::Answering],
-        Report::Answered { .. } => vec![Situation::Answered],
+        Report::Answered { reply, .. } => of_reply(reply).into_iter().chain([Situation::Answered]).collect(),
+        Report::Replayed(result, _) => vec![Situation::Replayed(*result)],
         Report::Settled(fates) => fates
             .iter()
             .filter_map(|fate| match &fate.kind {
@@ -87,6 +96,7 @@ fn of_report(report: &Report) -> Vec<Situation> {
                     Reason::BadHeaderName => "bad-header-name",
                     Reason::TooLarge => "too-large",
                     Reason::Refused => "refused",
+                    Reason::Cancelled => "cancelled",
                     Reason::Pending | Reason::Connect | Reason::Cut | Reason::Timeout => "unknown",
                     Reason::Http(_) | Reason::Named(_) => "permanent",
                 })),
@@ -105,6 +115,15 @@ fn of_report(report: &Report) -> Vec<Situation> {
         | Report::RepeatsAccepted { .. }
         | Report::Broken(_) => Vec::new(),
     }
+}
+
+fn of_reply(reply: &Reply) -> Option<Situation> {
+    let command = reply.head.command.as_deref()?;
+    let word = COMMANDS.into_iter().find(|word| command.starts_with(word))?;
+    Some(match reply.answer.compliance {
+        Compliance::Obeyed => Situation::Obeyed(word),
+        Compliance::Refused => Situation::Declined(word),
+    })
 }
 
 /// How a transaction ended.
@@ -175,6 +194,16 @@ pub(crate) fn expected_under_limits() -> Reached {
         Reached::from([Situation::Paused, Situation::Dead("lethal"), Situation::Dead("expired")]);
     expected.extend(["failing", "dead-letter-flood", "closing", "closed"].map(Situation::Breaker));
     expected.extend(["applied", "not applied", "pending", "no answer"].map(Situation::Found));
+    expected
+}
+
+/// And after one with operators, who import nothing.
+pub(crate) fn expected_with_operators() -> Reached {
+    let results = ReplayResult::ALL.into_iter().filter(|result| *result != ReplayResult::Imported);
+    let mut expected: Reached = results.map(Situation::Replayed).collect();
+    expected.extend(COMMANDS.map(Situation::Obeyed));
+    expected.extend(COMMANDS.map(Situation::Declined));
+    expected.extend([Situation::Dead("cancelled"), Situation::Dropped(Dropped::Withdrawn)]);
     expected
 }
 

@@ -1,10 +1,14 @@
 //! How a simulated shell takes over a task and reads its lanes.
 
+use std::time::Duration;
+
+use redrive::core::case::{Docket, Step};
+use redrive::core::envelope::DeliveryId;
 use redrive::core::event::{Event, LaneStart, Restored};
 use redrive::core::position::{Epoch, Founding, Lane, Offset, Partition};
 
-use super::cluster::Place;
 use super::cluster::log::Isolation;
+use super::cluster::{Place, Topic};
 use super::plan::Micro;
 use super::planted::Bug;
 use super::slot::Reader;
@@ -22,9 +26,10 @@ impl World {
         let Some(lanes) = self.lanes_of(slot) else { return };
         let places: Vec<Place> = lanes.into_iter().map(|lane| Place::lane(lane, partition)).collect();
         let is_pending = places.iter().any(|place| self.cluster.has_pending_offsets(*place));
-        let reads_keys = self.plan.policy.order.keeps_state();
+        let mark = self.mark(partition);
+        let reads_state = self.plan.policy.order.keeps_state() || mark.is_some_and(|mark| mark.withdraws);
         let waits = is_pending && self.bug != Some(Bug::UnstableRestore)
-            || reads_keys && !self.state_is_stable(partition);
+            || reads_state && !self.state_is_stable(partition);
         if waits || self.stalled_until > self.now {
             let wait = self.latency() + self.random.millis(5, 50);
             return self.worker_after(slot, wait, WorkerStep::Restore(partition, epoch));
@@ -37,8 +42,14 @@ impl World {
             })
             .collect();
         let founding = Founding(self.plan.partitions as u32);
-        let (mark, keys) = (self.mark(partition), self.keys(slot, partition));
+        let keys = self.keys(slot, partition);
         let mut found = Restored { mark, founding, lanes, topics: Vec::new(), keys, ..Restored::default() };
+        if reads_state && self.bug != Some(Bug::WithdrawnForgotten) {
+            let log = self.cluster.log(Place { topic: Topic::State, partition });
+            for (_, stored) in log.data(0, log.end()).filter(|(_, stored)| self.cluster.counts(stored.by)) {
+                found.withdrawn.take(stored.record.key.as_deref(), stored.record.value.as_deref());
+            }
+        }
         if self.plan.is_limited() {
             self.taken_over(slot, (partition, epoch), &places, &mut found);
         }
@@ -47,6 +58,44 @@ impl World {
         let wait = self.latency();
         let event = Event::Restored { partition, epoch, found: Box::new(found) };
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
+    }
+
+    pub(crate) fn ask_cases(&mut self, slot: usize, partition: Partition, epoch: Epoch) {
+        let wait = self.reading_time();
+        self.worker_after(slot, wait, WorkerStep::ReadCases(partition, epoch));
+    }
+
+    /// Reads the cases of a task, once no transaction is open on them.
+    pub(crate) fn read_cases(&mut self, slot: usize, partition: Partition, epoch: Epoch) {
+        let place = Place { topic: Topic::Cases, partition: partition.0 };
+        if self.cluster.log(place).last_stable() < self.cluster.log(place).end() {
+            let wait = self.random.millis(5, 50);
+            return self.worker_after(slot, wait, WorkerStep::ReadCases(partition, epoch));
+        }
+        let mut docket = Box::<Docket>::default();
+        for record in self.cluster.read(place, 0, usize::MAX, Isolation::Committed) {
+            if let Some(step) = record.key.and_then(|key| Step::read(&key, record.value.as_ref()))
+                && (step.case.version == 1 || self.bug != Some(Bug::ChangesForgotten))
+            {
+                docket.set(&step.id, &step.case);
+            }
+        }
+        let (wait, event) = (self.latency(), Event::Cases { partition, epoch, docket });
+        self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
+    }
+
+    /// Reads one record out of its turn.
+    pub(crate) fn seek(&mut self, slot: usize, at: DeliveryId) {
+        let place = Place::lane(at.lane, at.partition.0);
+        let mut found = self.cluster.read(place, at.offset.0, 1, Isolation::Committed);
+        let record = found.pop().filter(|record| record.offset == at.offset).map(Box::new);
+        let wait = self.reading_time();
+        self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(Event::Sought { at, record })));
+    }
+
+    /// How long it takes to read something beside the lanes: at times long.
+    fn reading_time(&mut self) -> Duration {
+        if self.random.chance(20) { self.random.millis(100, 3_000) } else { self.random.millis(0, 20) }
     }
 
     pub(crate) fn open_task(

@@ -125,7 +125,9 @@ pub(crate) fn answer(
     let tries = (attempt - 1) * 2 + delivery.execution;
     let transient = Cause::status(500);
     let longest = plan.policy.ladder.delays.last().copied().unwrap_or_default();
-    let nature = temper(plan.seed, source, 2);
+    // Something was mended before a replay, or not.
+    let replays = delivery.envelope.life.replay.as_ref().map_or(0, |replay| replay.count);
+    let nature = temper(plan.seed, source, 2 + 16 * u64::from(replays));
     let bad_tries = (nature >> 32) as u32 % 5 + 1;
     let outcome = match nature % 100 {
         0..=54 => done(plan.seed, source, delivery),

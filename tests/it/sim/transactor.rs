@@ -182,7 +182,7 @@ impl World {
             }
             return self.next_stage(slot, Stage::Abort(cause));
         }
-        if self.bug.is_some_and(|bug| bug.puts_outside(write.target)) {
+        if self.bug.is_some_and(|bug| bug.puts_outside(&write)) {
             self.cluster.append_plain(place, record);
             return self.next_stage(slot, Stage::Produce(index + 1));
         }
@@ -205,7 +205,9 @@ impl World {
                 let hash = word.fold(0, |hash, byte| mix(hash ^ u64::from(*byte)));
                 (hash % self.plan.partitions as u64) as i32
             }
-            Target::Tier(_) | Target::DeadLetter | Target::State | Target::Cases => write.partition.0,
+            Target::Tier(_) | Target::DeadLetter | Target::State | Target::Cases | Target::Replay => {
+                write.partition.0
+            }
             Target::Audit => 0,
         };
         let mut headers: Vec<Header> = write.headers.to_vec();
@@ -380,6 +382,7 @@ impl World {
                 let by = Author { now: self.now, process: commit.process, tasks, skew, policy };
                 let checked = self.checker.committed(&self.cluster, serial, &by);
                 self.check(checked);
+                self.notice_letters(serial);
                 if reply == Reply::Heard {
                     let step = WorkerStep::Verdict(Some(serial));
                     self.after(back, Step::Worker { slot, life, step });

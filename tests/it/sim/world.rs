@@ -19,6 +19,7 @@ use super::cluster::{Cluster, Place};
 use super::dependency::Dependency;
 use super::holding::Counters;
 use super::machine::describe;
+use super::operating::Aim;
 use super::plan::{Fault, Identities, Micro, Plan};
 use super::planted::Bug;
 use super::random::{Random, mix};
@@ -39,6 +40,7 @@ pub(crate) enum Step {
     Mood,
     SourceRecord(Place, Box<Record>),
     Request(Place, Box<Record>),
+    Operate(Aim),
     ForeignEnds(Serial, Ending),
     Marker(Serial, Place),
     SettleOffsets(Serial),
@@ -71,6 +73,7 @@ pub(crate) enum WorkerStep {
     ReadBack(Doubt),
     ReadMarks(Doubt),
     Restore(i32, Epoch),
+    ReadCases(Partition, Epoch),
     FetchReady(i32, Epoch, Lane),
     Watch(i32, Epoch, Lane),
     HandlerEnds(DeliveryId, Box<Outcome>),
@@ -159,6 +162,7 @@ impl World {
             world.slots.iter_mut().for_each(|slot| slot.identity = 0);
         }
         world.open_agenda();
+        world.call_operators();
         world
     }
 
@@ -248,6 +252,7 @@ impl World {
             }
             Step::SourceRecord(place, record) => self.write_source(place, *record),
             Step::Request(place, record) => self.write_request(place, *record),
+            Step::Operate(aim) => self.operate(aim),
             Step::ForeignEnds(serial, ending) => self.cluster.end_foreign(serial, ending),
             Step::Marker(serial, place) => self.cluster.write_marker(serial, place),
             Step::SettleOffsets(serial) => self.cluster.settle_offsets(serial),
@@ -294,6 +299,7 @@ impl World {
             WorkerStep::ReadBack(doubt) => self.read_back(slot, doubt),
             WorkerStep::ReadMarks(doubt) => self.read_marks(slot, doubt),
             WorkerStep::Restore(partition, epoch) => self.restore(slot, partition, epoch),
+            WorkerStep::ReadCases(partition, epoch) => self.read_cases(slot, partition, epoch),
             WorkerStep::FetchReady(partition, epoch, lane) => {
                 self.fetch_ready(slot, Partition(partition), epoch, lane);
             }
@@ -376,6 +382,10 @@ impl World {
             Action::Sweep(_) => unreachable!("no order here forgets keys"),
             Action::Verify(delivery) => self.verify(slot, &delivery),
             Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
+            Action::ReadCases { partition, epoch } => self.ask_cases(slot, partition, epoch),
+            Action::Seek { partition, epoch, lane, offset } => {
+                self.seek(slot, DeliveryId { partition, epoch, lane, offset });
+            }
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, delivery),
             Action::Transact(transaction) => self.begin_job(slot, transaction),

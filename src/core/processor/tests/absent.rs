@@ -23,11 +23,11 @@ fn recommit(worker: &mut Worker) -> Transaction {
 #[test]
 fn the_offset_of_a_lane_is_kept_from_expiring_while_its_topic_is_there_only() {
     let mut worker = Worker::running(soon_idle());
-    assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source, Lane::Control, TIER]);
+    assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source, Lane::Control, Lane::Replay, TIER]);
     worker.tell(Event::Absent { lane: TIER });
-    assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source, Lane::Control]);
+    assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source, Lane::Control, Lane::Replay]);
     worker.tell(Event::Present { lane: TIER });
-    assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source, Lane::Control, TIER]);
+    assert_eq!(lanes(&recommit(&mut worker)), [Lane::Source, Lane::Control, Lane::Replay, TIER]);
     assert!(worker.breaches().is_empty());
 }
 
@@ -60,12 +60,12 @@ fn a_task_taken_over_without_the_topic_of_a_lane_begins_at_once_and_reads_the_ot
     worker.tell(Event::Assigned(vec![P]));
     let epoch = worker.epoch();
     let committed = LaneStart::Committed(Offset(0));
-    let lanes_found = vec![committed, LaneStart::Absent, LaneStart::Absent];
+    let lanes_found = vec![committed, LaneStart::Absent, LaneStart::Absent, LaneStart::Absent];
     let found = Restored {
         mark: None,
         founding: Founding(1),
         lanes: lanes_found,
-        topics: vec![None; 3],
+        topics: vec![None; 4],
         keys: None,
         ..Restored::default()
     };

@@ -142,13 +142,14 @@ fn a_blocked_task_commits_its_offsets_again_and_stays_blocked() {
     let again = worker.end(TransactionResult::Committed);
     assert_eq!((again.writes.len(), again.records, again.probe), (0, 0, None));
     let tier = Lane::Tier(TierIndex(0));
-    let start = [(Lane::Source, Offset(0)), (Lane::Control, Offset(0)), (tier, Offset(0))];
+    let start =
+        [(Lane::Source, Offset(0)), (Lane::Control, Offset(0)), (Lane::Replay, Offset(0)), (tier, Offset(0))];
     assert_eq!(again.tasks[0].offsets, start);
     assert!(worker.core.blocked.contains(&P) && worker.core.tasks[&P].block.is_some());
 
     worker.wait(100);
     let settled = worker.end(TransactionResult::Committed);
-    assert_eq!((settled.probe, settled.writes.len(), source_offset(&settled)), (Some(target), 1, Offset(1)));
+    assert_eq!((settled.probe, settled.writes.len(), source_offset(&settled)), (Some(target), 2, Offset(1)));
     assert!(worker.core.blocked.is_empty());
     assert!(worker.breaches().is_empty());
 }
@@ -273,6 +274,7 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
             topic: None,
             going: Going::On,
             paused: false,
+            withdraws: false,
             lost: None,
             custody: Default::default(),
         })
@@ -296,7 +298,7 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
 fn a_first_start_is_committed_before_anything_is_read() {
     let mut worker = Worker::new(policy(&[5]));
     worker.tell(Event::Assigned(vec![P]));
-    let lanes = [17, 0, 0].map(|offset| LaneStart::Fresh(Offset(offset))).to_vec();
+    let lanes = [17, 0, 0, 0].map(|offset| LaneStart::Fresh(Offset(offset))).to_vec();
     let epoch = worker.epoch();
     worker.tell(Event::Restored {
         partition: P,
@@ -314,7 +316,12 @@ fn a_first_start_is_committed_before_anything_is_read() {
     assert!(!worker.others.iter().any(open));
     let start = worker.end(TransactionResult::Committed);
     let tier = Lane::Tier(TierIndex(0));
-    let offsets = vec![(Lane::Source, Offset(17)), (Lane::Control, Offset(0)), (tier, Offset(0))];
+    let offsets = vec![
+        (Lane::Source, Offset(17)),
+        (Lane::Control, Offset(0)),
+        (Lane::Replay, Offset(0)),
+        (tier, Offset(0)),
+    ];
     assert_eq!((start.records, &start.tasks[0].offsets), (0, &offsets));
     assert!(worker.others.iter().any(open));
 }
@@ -430,7 +437,7 @@ fn offsets_of_idle_lanes_are_committed_again() {
     let mut worker = Worker::running(policy(&[5]));
     worker.wait(3_600_000);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!((transaction.records, transaction.tasks[0].offsets.len()), (0, 3));
+    assert_eq!((transaction.records, transaction.tasks[0].offsets.len()), (0, 4));
     worker.wait(3_600_000);
     assert_eq!(worker.transactions.len(), 1);
 }

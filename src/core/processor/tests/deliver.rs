@@ -194,7 +194,7 @@ fn an_output_goes_to_the_topic_of_its_name_and_one_to_nowhere_makes_a_dead_lette
     let writes = worker.end(TransactionResult::Committed).writes;
     assert_eq!(
         writes.iter().map(|write| write.target).collect::<Vec<_>>(),
-        [Target::Named(0), Target::DeadLetter]
+        [Target::Named(0), Target::DeadLetter, Target::Cases]
     );
     assert_eq!(header(&writes[1].headers, "redrive-reason").unwrap(), "no-such-output");
 }

@@ -6,6 +6,7 @@ use crate::core::control::{Command, Request};
 use crate::core::floor::Floor;
 use crate::core::limits::Spread;
 use crate::core::outcome::Finding;
+use crate::core::state::Withdrawn;
 use crate::core::status::TaskStatus;
 
 /// One call of the handler.
@@ -72,6 +73,14 @@ impl Deployment {
         let all = self.tasks.unsigned_abs();
         self.worker.tell(Event::Spread(Spread { pipeline: all, group: all }));
         for partition in (0..self.tasks).map(Partition) {
+            let own = || self.written.iter().filter(|write| write.partition == partition);
+            let (mut docket, mut withdrawn) = (Docket::default(), Withdrawn::default());
+            cases::steps(own()).iter().for_each(|step| docket.set(&step.id, &step.case));
+            if self.marks.get(&partition).is_some_and(|mark| mark.withdraws) {
+                let state = own().filter(|write| write.target == Target::State);
+                state.for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
+            }
+            self.worker.docket = Some(docket);
             self.worker.tell(Event::Assigned(vec![partition]));
             let start =
                 |lane| LaneStart::Committed(*self.offsets.get(&(partition, lane)).unwrap_or(&Offset(0)));
@@ -80,6 +89,7 @@ impl Deployment {
                 mark: self.marks.get(&partition).map(|mark| mark.to_string().parse().unwrap()),
                 lanes: self.policy.lanes().map(start).collect(),
                 ends: self.policy.lanes().map(|lane| self.end(partition, lane)).collect(),
+                withdrawn,
                 ..Restored::default()
             });
             self.worker.tell(Event::Restored { partition, epoch: self.worker.core.last_epoch, found });
@@ -184,6 +194,12 @@ impl Deployment {
                         .push_back((at + self.takes, Event::Verified { delivery: delivery.id, finding }));
                     self.calls.push(Call { at, asks: true, delivery });
                 }
+                Action::Seek { partition, epoch, lane, offset } => {
+                    let mut log = self.logs.get(&(partition, lane)).into_iter().flatten();
+                    let record = log.find(|record| record.offset == offset).cloned().map(Box::new);
+                    let sought = Event::Sought { at: DeliveryId { partition, epoch, lane, offset }, record };
+                    self.answers.push_back((at + self.takes, sought));
+                }
                 Action::Report(Report::Broken(_)) => self.worker.others.push(action),
                 _ => {}
             }
@@ -207,9 +223,12 @@ impl Deployment {
             self.offsets.extend(task.offsets.iter().map(|(lane, offset)| ((task.partition, *lane), *offset)));
         }
         for write in &writes {
-            if let Target::Tier(tier) = write.target {
-                self.append(write.partition, Lane::Tier(tier), guarding::as_record(write, 0));
-            }
+            let lane = match write.target {
+                Target::Tier(tier) => Lane::Tier(tier),
+                Target::Replay => Lane::Replay,
+                _ => continue,
+            };
+            self.append(write.partition, lane, guarding::as_record(write, 0));
         }
         self.written.extend(writes);
         Some(Event::Transacted { transaction: id, result: TransactionResult::Committed })

@@ -156,7 +156,7 @@ fn a_task_whose_every_part_is_blocked_tries_each_part_alone() {
     let mut probes = [first.probe, second.probe];
     probes.sort();
     assert_eq!(probes, [Some(Target::DeadLetter), Some(Target::Audit)]);
-    assert_eq!((first.writes.len(), second.writes.len()), (1, 2));
+    assert_eq!((first.writes.len(), second.writes.len()), (2, 2));
     assert!(worker.core.blocked.is_empty() && worker.breaches().is_empty());
 }
 

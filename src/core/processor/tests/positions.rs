@@ -10,6 +10,10 @@ fn control(offset: i64) -> (String, Offset, Standing) {
     ("control".to_owned(), Offset(offset), Standing::Exact)
 }
 
+fn replay(offset: i64) -> (String, Offset, Standing) {
+    ("replay".to_owned(), Offset(offset), Standing::Exact)
+}
+
 /// One record is read, handled and committed.
 fn move_on(worker: &mut Worker, offset: i64) -> Transaction {
     worker.fetch(Lane::Source, vec![record(offset, "a")]);
@@ -43,7 +47,7 @@ fn a_minute_later_a_resting_lane_is_noted_exactly_and_its_next_record_takes_that
     move_on(&mut worker, 1);
     noted(&mut worker);
     worker.wait(60_000);
-    assert_eq!(noted(&mut worker), [source(2, Standing::Exact), control(0)]);
+    assert_eq!(noted(&mut worker), [source(2, Standing::Exact), control(0), replay(0)]);
     worker.wait(600_000);
     assert_eq!(noted(&mut worker), [], "nothing has changed");
     move_on(&mut worker, 2);
@@ -59,7 +63,7 @@ fn a_lane_with_records_in_flight_is_noted_where_it_is_at_least() {
     worker.fetch(Lane::Source, vec![record(2, "a")]);
     noted(&mut worker);
     worker.wait(60_000);
-    assert_eq!(noted(&mut worker), [source(2, Standing::AtLeast), control(0)]);
+    assert_eq!(noted(&mut worker), [source(2, Standing::AtLeast), control(0), replay(0)]);
 }
 
 #[test]
@@ -68,7 +72,7 @@ fn a_task_that_goes_back_notes_exactly_where_it_stands_with_the_last_that_it_com
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.tell(Event::Drain);
     worker.answer(done());
-    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0)]);
+    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0), replay(0)]);
     worker.end(TransactionResult::Committed);
     assert_eq!(worker.others.last(), Some(&Action::Stop(StopReason::Drained)));
 }
@@ -79,7 +83,7 @@ fn a_task_without_anything_to_commit_notes_where_it_stands_before_it_goes_back()
     worker.tell(Event::Revoked(vec![P]));
     let given =
         |worker: &Worker| worker.others.iter().any(|action| matches!(action, Action::GiveBack { .. }));
-    assert_eq!(noted(&mut worker), [source(0, Standing::Exact), control(0)]);
+    assert_eq!(noted(&mut worker), [source(0, Standing::Exact), control(0), replay(0)]);
     worker.end(passing());
     assert!(!given(&worker), "it is tried again");
     worker.wait(20);
@@ -107,7 +111,7 @@ fn a_task_whose_output_cannot_be_written_notes_what_is_committed() {
     worker.end(TransactionResult::Aborted(AbortCause::Unwritable { target: Target::Output, detail }));
     noted(&mut worker);
     worker.tell(Event::Drain);
-    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0)]);
+    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0), replay(0)]);
     assert!(matches!(worker.others.last(), Some(Action::Stop(_))));
 }
 
@@ -121,7 +125,7 @@ fn an_unwritable_state_topic_blocks_its_tasks_and_a_probe_notes_again() {
     noted(&mut worker);
     worker.wait(1_000);
     assert_eq!(worker.transactions[0].probe, Some(Target::State));
-    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0)]);
+    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0), replay(0)]);
     worker.end(TransactionResult::Committed);
     let partitions = vec![P];
     let unblocked =

@@ -107,7 +107,7 @@ fn what_stands_before_a_record_that_stops_its_task_is_written() {
         target: Target::DeadLetter,
         partition: P,
         flaw: Flaw::TooLarge,
-        suspects: Suspects::Each(vec![1]),
+        suspects: Suspects::Each(vec![2]),
         detail: "no".to_owned(),
     };
     worker.end(TransactionResult::Aborted(cause));

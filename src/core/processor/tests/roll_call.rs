@@ -14,6 +14,7 @@ fn roll_is_called(guarding: &mut Guarding) {
     let epoch = guarding.worker.epoch();
     assert!(guarding.worker.others.contains(&Action::FindEnd { partition: P, epoch, lane: TIER }));
     guarding.worker.tell(Event::End { partition: P, epoch, lane: TIER, end: Offset(1) });
+    guarding.worker.tell(Event::End { partition: P, epoch, lane: Lane::Replay, end: Offset(0) });
 }
 
 fn copy_is_deleted(guarding: &mut Guarding) {

@@ -2,7 +2,7 @@
 
 use super::guarding::{Guarding, KEY, contiguous, echo, guarded, latest, word};
 use super::*;
-use crate::core::control::{Answer, Command, Compliance, Request};
+use crate::core::control::{Command, Compliance, Request};
 use crate::core::guard::Version;
 use crate::core::state::Blockers;
 
@@ -25,17 +25,14 @@ fn ask(guarding: &mut Guarding, to: i64) {
 
 /// The answer in a transaction.
 fn answer(transaction: &Transaction) -> (Compliance, String) {
-    let case = transaction.writes.iter().find(|write| write.target == Target::Cases).expect("an answer");
-    let (_, answer) = Answer::read(case.key.as_ref().unwrap(), case.value.as_deref()).unwrap();
-    let Answer { compliance, words, .. } = answer.unwrap();
-    (compliance, words)
+    cases::answers(&transaction.writes).into_iter().next().expect("an answer")
 }
 
 /// Commits until a request is answered: the clock may be noted before.
 fn answered(guarding: &mut Guarding) -> (Compliance, String) {
     loop {
         let transaction = guarding.commit();
-        if transaction.writes.iter().any(|write| write.target == Target::Cases) {
+        if !cases::answers(&transaction.writes).is_empty() {
             return answer(&transaction);
         }
     }

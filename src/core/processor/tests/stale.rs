@@ -20,6 +20,7 @@ fn stale() -> Worker {
     let lanes = vec![
         LaneStart::Stale { from: Offset(100), to: Offset(200) },
         LaneStart::Committed(Offset(7)),
+        LaneStart::Committed(Offset(0)),
         LaneStart::Stale { from: Offset(3), to: Offset(4) },
     ];
     let epoch = worker.epoch();
@@ -99,7 +100,7 @@ fn an_accepted_task_commits_its_start_and_then_reads_all_lanes() {
     assert!(worker.notes.contains(&standing("source", 100)), "{:?}", worker.notes);
     assert!(worker.notes.contains(&standing("retry.5s", 3)));
     assert!(worker.others.contains(&Action::Report(Report::RepeatsAccepted { partition: P })));
-    assert_eq!(asked(&worker), [Lane::Tier(TierIndex(0)), Lane::Source]);
+    assert_eq!(asked(&worker), [Lane::Replay, Lane::Tier(TierIndex(0)), Lane::Source]);
     assert!(!worker.others.iter().any(|action| matches!(action, Action::Open { .. })), "they are open");
 }
 
@@ -115,7 +116,11 @@ fn a_task_that_nobody_has_accepted_goes_back_without_a_note() {
 fn old_positions_without_anything_behind_them_are_no_question() {
     let mut worker = Worker::new(policy(&[]));
     worker.tell(Event::Assigned(vec![P]));
-    let lanes = vec![LaneStart::Stale { from: Offset(5), to: Offset(5) }, LaneStart::Fresh(Offset(0))];
+    let lanes = vec![
+        LaneStart::Stale { from: Offset(5), to: Offset(5) },
+        LaneStart::Fresh(Offset(0)),
+        LaneStart::Fresh(Offset(0)),
+    ];
     let epoch = worker.epoch();
     let found = Restored {
         mark: None,
@@ -127,5 +132,5 @@ fn old_positions_without_anything_behind_them_are_no_question() {
     };
     worker.tell(Event::Restored { partition: P, epoch, found: Box::new(found) });
     worker.end(TransactionResult::Committed);
-    assert_eq!(asked(&worker), [Lane::Control, Lane::Source]);
+    assert_eq!(asked(&worker), [Lane::Control, Lane::Replay, Lane::Source]);
 }

@@ -3,7 +3,7 @@
 use super::*;
 
 /// Ends every transaction as a broker would that refuses whole batches, one per target, with a write that `is_bad`.
-/// Returns the writes that were committed, and how many transactions were aborted.
+/// Returns the writes that were committed, but for cases, and how many transactions were aborted.
 fn settle_all(worker: &mut Worker, is_bad: fn(&Write) -> bool) -> (Vec<Write>, usize) {
     let (mut committed, mut aborts) = (Vec::new(), 0);
     while let Some(transaction) = worker.transactions.first().cloned() {
@@ -14,7 +14,8 @@ fn settle_all(worker: &mut Worker, is_bad: fn(&Write) -> bool) -> (Vec<Write>, u
                 worker.end(TransactionResult::Aborted(cause));
             }
             None => {
-                committed.extend(transaction.writes);
+                committed
+                    .extend(transaction.writes.into_iter().filter(|write| write.target != Target::Cases));
                 worker.end(TransactionResult::Committed);
             }
         }

@@ -80,7 +80,7 @@ impl Checker {
         let stored = &stored;
         let before = match id.lane {
             Lane::Source | Lane::Control => 0,
-            Lane::Held | Lane::Tier(_) => {
+            Lane::Held | Lane::Replay | Lane::Tier(_) => {
                 lineage::number(&stored.record.headers, "redrive-attempt").unwrap_or(0)
             }
         };
@@ -92,6 +92,7 @@ impl Checker {
         let envelope = &delivery.envelope;
         same_bytes(stored, &envelope.key, &envelope.value, &envelope.foreign)?;
         self.once(holding, process, delivery)?;
+        self.by_one_replay(holding, stored)?;
         self.one_per_key(holding, delivery)
     }
 
@@ -239,6 +240,7 @@ impl Checker {
         let lane = match place.topic {
             Topic::Tier(tier) => Lane::Tier(tier),
             Topic::Control => Lane::Control,
+            Topic::Replay => Lane::Replay,
             Topic::Source
             | Topic::Output
             | Topic::StaleOutput

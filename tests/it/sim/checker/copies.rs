@@ -131,7 +131,9 @@ impl Checker {
         {
             return broken(InvariantId::R3, format!("{source:?} is due before {scheduled:?}"));
         }
-        if scheduled.is_some() || self.is_put_aside(answer, copy) {
+        // A replay may ask for a tier to begin with.
+        let begins = self.tales[&source].is_replayed() && answer.is_none() && attempt == 0;
+        if scheduled.is_some() || begins || self.is_put_aside(answer, copy) {
             let due = lineage::number(headers, "redrive-due").unwrap_or_default();
             self.due_skews.insert((place, offset), skew);
             self.put_aside(source, by.now);
@@ -234,6 +236,7 @@ impl Checker {
             return broken(InvariantId::R7, format!("the dead letter of {source:?} does not say why"));
         }
         self.quarantined(cluster, consumed, reason.unwrap_or_default(), by.now)?;
+        self.tales.entry(source).and_modify(|tale| tale.ends.dead += 1);
         self.finish(source, super::State::Dead);
         Ok(())
     }

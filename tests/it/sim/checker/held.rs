@@ -74,6 +74,13 @@ impl Holds {
         }
     }
 
+    /// A record begins another life.
+    pub(super) fn forget(&mut self, root: Root) {
+        self.since.remove(&root);
+        self.aside.remove(&root);
+        self.calls.retain(|(.., of), _| *of != root);
+    }
+
     fn close(&mut self, partition: i32, now: Duration) {
         if let Some((_, since)) = self.open.remove(&partition) {
             *self.was_open.entry(partition).or_default() += now - since;
@@ -214,7 +221,7 @@ impl Checker {
         }
         let outputs = cluster.written(serial, Topic::Output).filter_map(|(.., stored)| stored.origin);
         for root in outputs.filter(|root| root.place.topic == Topic::Source) {
-            if self.is_scheduled(cluster, root) {
+            if self.is_scheduled(cluster, root) || self.tales[&root].is_replayed() {
                 continue;
             }
             let Some(original) = cluster.log(root.place).at(root.offset) else { continue };
@@ -246,9 +253,11 @@ impl Checker {
             *root != follower
                 && (root.place != follower.place
                     || root.offset < follower.offset
-                    || self.is_scheduled(cluster, follower))
+                    || self.is_scheduled(cluster, follower)
+                    || self.tales[&follower].is_replayed()
+                    || tale.is_replayed())
                 && root.place.partition == follower.place.partition
-                && tale.state == State::Dead
+                && tale.ends.dead > 0
                 && key(*root) == own
         })
     }

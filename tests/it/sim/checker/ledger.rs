@@ -45,10 +45,12 @@ impl Checker {
             let detail = format!("{serial:?} writes {fate:?} for {source:?}, which it does not consume");
             return broken(InvariantId::R1, detail);
         }
+        self.withdrawals(cluster, serial)?;
         self.versions(cluster, serial, &consumed)?;
         self.counts(cluster, serial, &consumed)?;
         self.parked_in_order(cluster, serial)?;
         self.notes(cluster, serial)?;
+        self.filed(cluster, serial, &consumed)?;
         self.cut(cluster)
     }
 
@@ -70,6 +72,7 @@ impl Checker {
             let lane = match place.topic {
                 Topic::Source => Lane::Source,
                 Topic::Tier(tier) => Lane::Tier(tier),
+                Topic::Replay => Lane::Replay,
                 Topic::Control => continue,
                 Topic::Output
                 | Topic::StaleOutput
@@ -90,9 +93,16 @@ impl Checker {
                         return broken(InvariantId::R1, detail);
                     }
                 }
-                let root = match stored.by.filter(|_| lane != Lane::Source) {
-                    Some(_) => stored.origin,
-                    None => Some(Root { place: *place, offset }),
+                // What an operator has written stands in no transaction.
+                let is_sent = lane == Lane::Replay && stored.by.is_none();
+                if self.withdrawn.contains(&(*place, offset))
+                    || is_sent && !self.takes_copy(cluster, serial, *place, stored)?
+                {
+                    continue;
+                }
+                let root = match is_sent || stored.by.is_some() && lane != Lane::Source {
+                    true => stored.origin,
+                    false => Some(Root { place: *place, offset }),
                 };
                 let Some(root) = root.filter(|root| self.tales.contains_key(root)) else {
                     return broken(InvariantId::R7, format!("{place:?} {offset} leads to no source record"));
@@ -151,6 +161,7 @@ impl Checker {
                 Topic::Tier(tier) => self.retried(cluster, consumed, tier, *copy, by),
                 Topic::Source
                 | Topic::Control
+                | Topic::Replay
                 | Topic::Output
                 | Topic::StaleOutput
                 | Topic::DeadLetter
@@ -191,7 +202,7 @@ fn writes(cluster: &Cluster, serial: Serial) -> Result<BTreeMap<Root, Written>, 
         let stored = cluster.log(*place).at(*offset);
         let holds = |stored: &Stored| matches!(held_in(&stored.record), Some((_, _, Some(_))));
         let is_held = place.topic == Topic::State && stored.is_some_and(holds);
-        if !is_held && matches!(place.topic, Topic::State | Topic::Cases | Topic::Audit) {
+        if !is_held && matches!(place.topic, Topic::State | Topic::Cases | Topic::Audit | Topic::Replay) {
             continue;
         }
         let origin = stored.and_then(|stored| stored.origin);
@@ -205,7 +216,7 @@ fn writes(cluster: &Cluster, serial: Serial) -> Result<BTreeMap<Root, Written>, 
             Topic::DeadLetter => fate.dead.push((*place, *offset)),
             Topic::StaleOutput => fate.stale.push((*place, *offset)),
             Topic::State => fate.held.push((*place, *offset)),
-            Topic::Source | Topic::Control | Topic::Cases | Topic::Audit => {
+            Topic::Source | Topic::Control | Topic::Replay | Topic::Cases | Topic::Audit => {
                 return broken(InvariantId::R1, format!("{place:?} was written as the fate of a record"));
             }
         }

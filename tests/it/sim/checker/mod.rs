@@ -4,6 +4,7 @@
 //! calls themselves.
 
 mod calls;
+mod cases;
 mod copies;
 mod cut;
 mod held;
@@ -12,6 +13,7 @@ mod lesser;
 mod notes;
 mod requests;
 mod versions;
+mod withdrawn;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -26,6 +28,7 @@ use redrive::core::position::{CommitMark, Epoch, Lane, Offset, Partition};
 use redrive::core::state::LanePosition;
 
 use self::calls::{Call, CallKey};
+use self::cases::Cases;
 use self::held::Holds;
 use self::lesser::Refused;
 use self::requests::Asked;
@@ -46,6 +49,23 @@ struct Tale {
     due: i64,
     /// How many output records its handler makes.
     outputs: usize,
+    /// All that was written at the ends of its lives.
+    ends: Ends,
+    /// What of that was before a replay began this life.
+    earlier: Ends,
+}
+
+/// How many dead letters and stale copies a record has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+struct Ends {
+    dead: usize,
+    stale: usize,
+}
+
+impl Tale {
+    fn is_replayed(&self) -> bool {
+        self.earlier.dead > 0
+    }
 }
 
 /// Where a record is.
@@ -108,6 +128,9 @@ pub(crate) struct Checker {
     /// What is applied of each key.
     versions: Versions,
     holds: Holds,
+    cases: Cases,
+    /// Where records stand that were taken out of their tiers.
+    withdrawn: BTreeSet<(Place, i64)>,
     /// Owners that have executed a record.
     calling: BTreeSet<Holding>,
     /// The marks with a suspect that each owner has formed.
@@ -146,6 +169,8 @@ impl Checker {
             suspects: BTreeMap::new(),
             calling: BTreeSet::new(),
             holds: Holds::default(),
+            cases: Cases::default(),
+            withdrawn: BTreeSet::new(),
             widest_skew: plan.clock_jumps().map(i64::abs).sum(),
         }
     }
@@ -159,6 +184,8 @@ impl Checker {
             deadline_at: None,
             due: 0,
             outputs: outputs_of(plan.seed, root),
+            ends: Ends::default(),
+            earlier: Ends::default(),
         };
         self.tales.insert(root, tale);
         self.unfinished += 1;

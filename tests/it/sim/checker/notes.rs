@@ -24,7 +24,7 @@ impl Checker {
                         | StateEntry::Clock(Some(_))
                 )
             };
-            if read.as_ref().is_ok_and(of_keys) {
+            if read.as_ref().is_ok_and(of_keys) || self.noted_place(place, record).is_some() {
                 continue;
             }
             let Ok(StateEntry::Position { lane, position: Some(position) }) = read else {

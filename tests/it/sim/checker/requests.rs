@@ -9,6 +9,7 @@ use redrive::core::invariant::{Breach, InvariantId};
 use super::super::cluster::transactions::Serial;
 use super::super::cluster::{Cluster, Place, Topic};
 use super::super::lineage::Root;
+use super::cases::is_filed;
 use super::{Checker, broken};
 
 /// One record of the control lane.
@@ -33,10 +34,8 @@ impl Checker {
     /// R1: a transaction answers what it consumes of the control lane, in order, and nothing else.
     pub(super) fn obeyed(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
         let transaction = cluster.transactions.of(serial);
-        let mut unexplained = 0;
-        for (place, _) in &transaction.writes {
-            unexplained += usize::from(matches!(place.topic, Topic::Cases | Topic::Audit));
-        }
+        let mut unexplained = cluster.written(serial, Topic::Audit).count();
+        unexplained += cluster.written(serial, Topic::Cases).filter(|(.., stored)| !is_filed(stored)).count();
         for (place, new, _) in &transaction.offsets {
             if place.topic != Topic::Control {
                 continue;
@@ -52,7 +51,8 @@ impl Checker {
                 .filter(|root| root.place == *place)
                 .collect();
             let answered: Vec<Option<Bytes>> = written(cluster, serial, Topic::Cases, place.partition)
-                .map(|(place, at)| cluster.log(place).at(at)?.record.key.clone())
+                .filter_map(|(place, at)| cluster.log(place).at(at).filter(|stored| !is_filed(stored)))
+                .map(|stored| stored.record.key.clone())
                 .collect();
             let expected: Vec<Option<Bytes>> = consumed
                 .iter()
@@ -66,6 +66,7 @@ impl Checker {
                 return broken(InvariantId::R1, detail);
             }
             unexplained -= audited.len() + answered.len();
+            self.cases.requests.extend(&consumed);
             for root in consumed {
                 if let Some(asked) = self.requests.get_mut(&root) {
                     asked.is_answered = true;
@@ -90,6 +91,7 @@ impl Checker {
                 for (_, stored) in log.data(0, log.end()).filter(|(_, stored)| cluster.counts(stored.by)) {
                     match (topic, stored.origin, &stored.record.key) {
                         (Topic::Audit, Some(root), _) => *audits.entry(root).or_default() += 1,
+                        (Topic::Cases, ..) if is_filed(stored) => {}
                         (_, _, Some(key)) => *answers.entry((partition, key.clone())).or_default() += 1,
                         (_, _, None) => {
                             return broken(InvariantId::R10, format!("{stored:?} answers nothing"));

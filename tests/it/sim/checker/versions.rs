@@ -13,6 +13,7 @@ use super::super::holding::{self, count};
 use super::super::lineage::{self, Root};
 use super::super::versions::{applied_in, order_key, rules, version_of_copy};
 use super::copies::{Consumed, same_bytes};
+use super::withdrawn::is_cancelled;
 use super::{Checker, State, broken};
 
 /// A key of a task.
@@ -251,6 +252,7 @@ impl Checker {
     ) -> Result<(), Breach> {
         let source = record.source;
         self.versions.aside.insert(source);
+        self.tales.entry(source).and_modify(|tale| tale.ends.stale += 1);
         let copy = cluster.log(place).at(offset);
         let (Some(original), Some(copy)) = (cluster.log(source.place).at(source.offset), copy) else {
             return broken(InvariantId::R7, format!("{source:?} is no source record"));
@@ -280,6 +282,7 @@ impl Checker {
             "no-key" => policy.order.keeps_state() && order_key(&policy.order, &stored.record).is_none(),
             "no-version" if count(&policy.order).is_some() => version.is_none(),
             "version-conflict" if count(&policy.order).is_some() => version.is_some(),
+            "cancelled" => is_cancelled(&stored),
             "version-gap" => {
                 count(&policy.order).is_some_and(|rules| self.gap_is_over(cluster, record, rules, now))
             }
@@ -298,7 +301,7 @@ impl Checker {
             }
             _ => true,
         };
-        if holds {
+        if holds && (reason == "cancelled" || !is_cancelled(&stored)) {
             return Ok(());
         }
         let of = lineage::text(&stored.record.headers, "redrive-event-id");

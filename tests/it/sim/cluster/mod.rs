@@ -22,6 +22,7 @@ use self::transactions::{Ending, Serial, Transactions};
 pub(crate) enum Topic {
     Source,
     Control,
+    Replay,
     Tier(TierIndex),
     Output,
     StaleOutput,
@@ -36,6 +37,7 @@ impl From<Lane> for Topic {
         match lane {
             Lane::Source => Self::Source,
             Lane::Control => Self::Control,
+            Lane::Replay => Self::Replay,
             Lane::Tier(tier) => Self::Tier(tier),
             Lane::Held => panic!("what was held is read from no topic"),
         }
@@ -52,6 +54,7 @@ impl From<Target> for Topic {
             Target::State => Self::State,
             Target::Cases => Self::Cases,
             Target::Audit => Self::Audit,
+            Target::Replay => Self::Replay,
         }
     }
 }
@@ -121,6 +124,7 @@ impl Cluster {
         let topic = match place.topic {
             Topic::Source => Lane::Source.index(),
             Topic::Control => Lane::Control.index(),
+            Topic::Replay => Lane::Replay.index(),
             Topic::Tier(tier) => Lane::Tier(tier).index(),
             Topic::Output => self.lanes,
             Topic::DeadLetter => self.lanes + 1,

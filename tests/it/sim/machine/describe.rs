@@ -29,6 +29,7 @@ fn lane(lane: Lane) -> String {
     match lane {
         Lane::Source => "source".to_owned(),
         Lane::Control => "control".to_owned(),
+        Lane::Replay => "replay".to_owned(),
         Lane::Held => "held".to_owned(),
         Lane::Tier(tier) => format!("tier{}", tier.0),
     }
@@ -57,6 +58,10 @@ fn write_event(f: &mut Formatter<'_>, event: &Event) -> fmt::Result {
         Event::Recalled { partition, epoch, entries } => {
             write!(f, "Recalled p{partition} e{}: {}", epoch.0, entries.len())
         }
+        Event::Cases { partition, epoch, docket } => {
+            write!(f, "Cases p{partition} e{}: {}", epoch.0, docket.cases().count())
+        }
+        Event::Sought { at, record } => write!(f, "Sought {}: {}", delivery(at), record.is_some()),
         Event::Assigned(_)
         | Event::Swept { .. }
         | Event::Restored { .. }
@@ -91,6 +96,8 @@ fn write_action(f: &mut Formatter<'_>, action: &Action) -> fmt::Result {
         | Action::FindEnd { .. }
         | Action::Sweep(_)
         | Action::Recall { .. }
+        | Action::ReadCases { .. }
+        | Action::Seek { .. }
         | Action::BeginAnew { .. }
         | Action::Fetch { .. }
         | Action::ReadBack { .. }

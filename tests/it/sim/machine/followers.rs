@@ -143,8 +143,7 @@ impl Followers {
     /// A lane of which a record is followed by one of another lane, where all its writes are known and nobody refuses them.
     fn followed(&self, task: &TaskCommit, writes: &[Write]) -> Option<Lane> {
         let own: Vec<&Write> = writes.iter().filter(|write| write.partition == task.partition).collect();
-        let fates = own.iter().filter(|write| !matches!(write.target, Target::Cases | Target::Audit));
-        let lanes: Option<Vec<Lane>> = fates.map(|write| self.lane_of(task, write)).collect();
+        let lanes: Option<Vec<Lane>> = own.iter().map(|write| self.lane_of(task, write)).collect();
         let outputs: Vec<(&Write, Lane)> =
             own.iter().copied().zip(lanes?).filter(|(write, _)| write.target == Target::Output).collect();
         let (_, lane) = outputs.iter().enumerate().find_map(|(place, (first, lane))| {

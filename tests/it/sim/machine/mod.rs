@@ -27,7 +27,7 @@ use redrive::core::time::{Now, Timestamp};
 use self::deaf::Deaf;
 use self::followers::Followers;
 use super::lineage::{self, Root};
-use super::planted::Bug;
+use super::planted::{Bug, is_answer};
 use refused::{accuse, forgets, leave_behind};
 
 /// The number of a transaction that no core has begun.
@@ -179,7 +179,7 @@ impl Machine {
                     }
                     TransactionResult::Aborted(_) if bug == Bug::AnsweredTwice => {
                         let writes = open.into_iter().flat_map(|open| open.writes);
-                        self.answers.extend(writes.filter(|write| write.target == Target::Cases));
+                        self.answers.extend(writes.filter(is_answer));
                     }
                     TransactionResult::Aborted(cause) if forgets(bug, cause) => {
                         if let Some(delivery) = open.and_then(|open| self.delivered_in(&open)) {
@@ -200,6 +200,8 @@ impl Machine {
             | Event::End { .. }
             | Event::Swept { .. }
             | Event::Recalled { .. }
+            | Event::Cases { .. }
+            | Event::Sought { .. }
             | Event::Stored { .. }
             | Event::Handled { .. }
             | Event::ReadBack { .. }
@@ -263,6 +265,8 @@ impl Machine {
             | Action::Sweep(_)
             | Action::Verify(_)
             | Action::Recall { .. }
+            | Action::ReadCases { .. }
+            | Action::Seek { .. }
             | Action::BeginAnew { .. }
             | Action::Fetch { .. }
             | Action::ReadBack { .. }
@@ -309,6 +313,9 @@ impl Machine {
             Bug::WriteDoubled => {
                 let first = transaction.writes.first().cloned();
                 transaction.writes.extend(first);
+            }
+            Bug::CaseLostOnAbort if self.aborted => {
+                transaction.writes.retain(|write| write.target != Target::Cases || is_answer(write));
             }
             Bug::AnsweredTwice => transaction.writes.append(&mut self.answers),
             Bug::SequenceNotRaised => {

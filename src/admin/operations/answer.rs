@@ -1,0 +1,76 @@
+//! What is answered: always JSON, and where nothing was done, why.
+
+use axum::http::{HeaderValue, StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use serde::Serialize;
+use serde_json::json;
+
+use crate::dlq::DlqError;
+
+/// An answer that is ready to be sent.
+#[derive(Debug)]
+pub(super) struct Answer(StatusCode, Vec<u8>);
+
+/// Why nothing was done.
+#[derive(Debug)]
+pub(super) struct Problem {
+    pub(super) status: StatusCode,
+    /// With `hint: …` on a line of its own where there is a next step.
+    pub(super) words: String,
+}
+
+impl Answer {
+    pub(super) fn new(status: StatusCode, body: &impl Serialize) -> Self {
+        // All keys are texts, and a vector takes whatever is written.
+        let mut text = serde_json::to_vec(body).unwrap_or_default();
+        text.push(b'\n');
+        Self(status, text)
+    }
+
+    pub(super) fn ok(body: &impl Serialize) -> Self {
+        Self::new(StatusCode::OK, body)
+    }
+}
+
+impl Problem {
+    pub(super) fn new(status: StatusCode, words: impl Into<String>) -> Self {
+        Self { status, words: words.into() }
+    }
+
+    /// What was asked cannot be understood.
+    pub(super) fn input(words: impl Into<String>) -> Self {
+        Self::new(StatusCode::BAD_REQUEST, words)
+    }
+}
+
+impl From<DlqError> for Problem {
+    fn from(error: DlqError) -> Self {
+        let status = match error {
+            DlqError::Input(_) => StatusCode::BAD_REQUEST,
+            DlqError::Refused(_) => StatusCode::CONFLICT,
+            DlqError::NotFound(_) => StatusCode::NOT_FOUND,
+            DlqError::Kafka(_) => StatusCode::BAD_GATEWAY,
+        };
+        Self::new(status, error.to_string())
+    }
+}
+
+impl IntoResponse for Answer {
+    fn into_response(self) -> Response {
+        (self.0, [(header::CONTENT_TYPE, "application/json")], self.1).into_response()
+    }
+}
+
+impl IntoResponse for Problem {
+    fn into_response(self) -> Response {
+        let (hints, error): (Vec<&str>, Vec<&str>) =
+            self.words.lines().partition(|line| line.starts_with("hint: "));
+        let hint = hints.first().and_then(|line| line.strip_prefix("hint: "));
+        let mut response =
+            Answer::new(self.status, &json!({ "error": error.join("; "), "hint": hint })).into_response();
+        if self.status == StatusCode::UNAUTHORIZED {
+            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+        }
+        response
+    }
+}

@@ -1,0 +1,52 @@
+use super::*;
+
+const TOKEN: &str = "s3cret-s3cret-s3cret";
+/// As `sha256sum` has it.
+const ITS_SHA256: &str = "4a3057fd3371720d01f5d351fecab0d7948fd22e15a5c2c2b92b0b2696d3eeca";
+
+#[test]
+fn a_token_names_its_person_whether_the_file_has_it_or_its_hash() {
+    for secret in [format!("token = '{TOKEN}'"), format!("sha256 = '{ITS_SHA256}'")] {
+        let text = format!(
+            "['ada@shop.example']\nrole = 'admin'\n{secret}\n[bob]\nrole = 'viewer'\ntoken = '{TOKEN}2'"
+        );
+        let tokens = Tokens::read(&text).unwrap();
+        assert_eq!(
+            tokens.holder(TOKEN),
+            Some(&Person { name: "ada@shop.example".to_owned(), role: Role::Admin })
+        );
+        assert_eq!(tokens.holder(&format!("{TOKEN}2")).unwrap().role, Role::Viewer);
+        for wrong in ["", &TOKEN[..19], &TOKEN.to_uppercase(), ITS_SHA256] {
+            assert_eq!(tokens.holder(wrong), None, "{wrong}");
+        }
+    }
+}
+
+#[test]
+fn a_mistake_is_told_with_its_line_and_a_hint_and_never_with_a_token() {
+    let mistakes = [
+        ("", "line 1: it names nobody"),
+        ("[ada]\nrole = 'admin'\ntoken = TOKEN", "line 3: no TOML"),
+        ("TOKEN = 'admin'", "line 1: this is no table"),
+        ("[ada]\nrole = 'TOKEN'", "line 2: `ada` has an unknown `role`"),
+        ("[ada]\nTOKEN = 'admin'", "line 2: `ada` has an unknown key"),
+        ("[ada]\nrole = 'admin'\ntoken = 's3cret'", "line 3: `ada` has a `token` that is not 16 to"),
+        ("[ada]\nrole = 'admin'\ntoken = 'TOKEN; Path=/'", "line 3: `ada` has a `token`"),
+        ("[ada]\nrole = 'admin'\nsha256 = 'TOKEN'", "line 3: `ada` has a `sha256`"),
+        ("\n[ada]\ntoken = 'TOKEN'", "line 2: `ada` needs a `role`"),
+        ("['']\nrole = 'admin'\ntoken = 'TOKEN'", "line 1: a name has"),
+        (
+            "a = { role = 'admin', token = 'TOKEN' }\nb = { role = 'viewer', token = 'TOKEN' }",
+            "line 2: `b` has the token of `a`",
+        ),
+    ];
+    for (text, expected) in mistakes {
+        let told = Tokens::read(&text.replace("TOKEN", TOKEN)).unwrap_err();
+        assert!(told.contains(expected) && told.contains("\nhint: ") && !told.contains("s3cret"), "{told}");
+    }
+}
+
+#[test]
+fn the_mistakes_of_all_people_are_told_at_once() {
+    assert_eq!(Tokens::read("[b]\n[a]").unwrap_err().matches("\nline ").count(), 2);
+}

@@ -1,0 +1,226 @@
+//! `redrive dlq ls`, `groups` and `export`.
+
+use std::io::{BufWriter, Write};
+use std::ops::ControlFlow;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use serde_json::{Value, json};
+
+use crate::cli::asker::Who;
+use crate::cli::counter::{Counter, json_line};
+use crate::cli::table::{self, cut, row};
+use crate::cli::talk;
+use crate::core::case::State;
+use crate::core::mask::Mask;
+use crate::core::position::TopicName;
+use crate::dlq::audit::Action;
+use crate::dlq::filter::{AWAITING, Terms};
+use crate::dlq::foreign::System;
+use crate::dlq::group::{Group, KINDS};
+use crate::dlq::select::{Page, Shelf};
+use crate::dlq::view::{Line, Shown, Sight};
+
+/// Where dead letters are looked for.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Another system")]
+pub(in crate::cli) struct ShelfArgs {
+    /// Read this topic of another system in place of the pipeline's own
+    #[arg(long)]
+    topic: Option<String>,
+    /// spring, connect, streams, share-group, karafka or wolverine. Default: what the headers of each record show
+    #[arg(long = "as", value_name = "SYSTEM", requires = "topic")]
+    system: Option<System>,
+}
+
+/// How much of a record is shown.
+#[derive(Debug, clap::Args)]
+#[command(next_help_heading = "Values")]
+pub(in crate::cli) struct SightArgs {
+    /// Show values and headers, but for what `dead-letter.mask` names
+    #[arg(long)]
+    show_values: bool,
+    /// Show that too. It is noted in the audit
+    #[arg(long)]
+    unmask: bool,
+    #[command(flatten)]
+    who: Who,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct FindArgs {
+    #[command(flatten)]
+    terms: Terms,
+    #[command(flatten)]
+    shelf: ShelfArgs,
+    #[command(flatten)]
+    sight: SightArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ListArgs {
+    /// So many rows
+    #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=10_000))]
+    limit: u16,
+    #[command(flatten)]
+    find: FindArgs,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct GroupsArgs {
+    /// So many groups of each kind
+    #[arg(long, value_name = "N", default_value_t = 10)]
+    limit: usize,
+    #[command(flatten)]
+    terms: Terms,
+    #[command(flatten)]
+    shelf: ShelfArgs,
+}
+
+impl ShelfArgs {
+    pub(super) fn shelf(&self) -> Shelf {
+        self.topic.as_deref().map_or(Shelf::Own, |topic| Shelf::Foreign(TopicName::new(topic), self.system))
+    }
+
+    /// A case with these flags, as the words of a command.
+    fn with(&self, case: &str) -> Vec<String> {
+        let topic = self.topic.iter().map(|topic| format!("--topic={topic}"));
+        let system = self.system.map(|system| format!("--as={}", system.as_str()));
+        [case.to_owned()].into_iter().chain(topic).chain(system).collect()
+    }
+
+    /// The topic, where it is that of another system.
+    pub(super) fn foreign(&self) -> Option<&str> {
+        self.topic.as_deref()
+    }
+}
+
+impl SightArgs {
+    /// What may be seen of the records that these words name.
+    pub(in crate::cli) fn sight(&self, counter: &Counter, filter: Vec<String>) -> Result<Sight> {
+        if !self.unmask {
+            return Ok(if self.show_values { Sight::Masked } else { Sight::Hidden });
+        }
+        let action = Action { actor: &self.who.asking()?.0, what: "unmask".to_owned(), filter };
+        counter.office.audit(&action, "", Value::Null)?;
+        Ok(Sight::Plain)
+    }
+}
+
+pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let (FindArgs { terms, shelf, sight }, office) = (&args.find, &counter.office);
+    let is_usual = terms.is_empty() && shelf.topic.is_none();
+    let since = if is_usual { Some("24h".to_owned()) } else { terms.since.clone() };
+    let filter = Terms { since, ..terms.clone() }.read(&[State::Open], office.now())?;
+    let (sight, rows) = (sight.sight(counter, terms.words())?, usize::from(args.limit));
+    let Page { letters, mut more, unread } = office.newest(&shelf.shelf(), &filter, rows)?;
+    let mut lines: Vec<Line> = letters.iter().map(|letter| office.line(letter, sight)).collect();
+    if shelf.topic.is_none() && lines.len() < rows {
+        let lost = office.lost_lines(&filter)?;
+        more += u64::try_from(lost.len().saturating_sub(rows - lines.len())).unwrap_or(u64::MAX);
+        lines.extend(lost.into_iter().take(rows - lines.len()));
+    }
+    if lines.is_empty() && !is_usual {
+        return Err(counter.no_case(terms, "is open"));
+    }
+    if counter.is_json() {
+        lines.iter().try_for_each(|line| json_line(out, line))?;
+    } else if lines.is_empty() {
+        writeln!(out, "no case of the last 24 hours is open")?;
+    } else {
+        let last = if sight == Sight::Hidden { "DETAIL" } else { "VALUE" };
+        let head = row(&["CASE", "AGE", "STATE", "CLASS", "REASON", "KEY", last]);
+        table::print(out, [head].into_iter().chain(lines.iter().map(|line| listed(line, sight, counter))))?;
+    }
+    let rest = match (more, unread) {
+        (0, 0) => None,
+        (more, 0) => Some(format!("{more} more")),
+        (more, unread) => Some(format!("{more} more, and up to {unread} older ones that were not read")),
+    };
+    match rest {
+        Some(rest) if counter.is_json() => talk(format_args!("{rest}: `redrive dlq export` prints all")),
+        Some(rest) => writeln!(out, "{rest}: `redrive dlq groups` counts all")?,
+        None => {}
+    }
+    match lines.first() {
+        Some(line) => counter.next(out, "dlq show", &shelf.with(&line.case))?,
+        None => counter.next(out, "dlq groups", &[])?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn listed(line: &Line, sight: Sight, counter: &Counter) -> Vec<String> {
+    let owner = line.owner.as_ref().map(|owner| format!(" ({owner})")).unwrap_or_default();
+    let last =
+        if sight == Sight::Hidden { line.detail.clone() } else { Shown::in_words(line.value.as_ref()) };
+    vec![
+        line.case.clone(),
+        counter.age(line.at),
+        format!("{}{owner}", line.state),
+        line.class.clone(),
+        line.reason.clone(),
+        cut(&Shown::in_words(line.key.as_ref()), 36),
+        cut(&last, 80),
+    ]
+}
+
+pub(super) fn groups(args: &GroupsArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let GroupsArgs { limit, terms, shelf } = args;
+    let groups = counter.office.groups(&shelf.shelf(), &terms.read(AWAITING, counter.office.now())?)?;
+    if groups.total == 0 && !terms.is_empty() {
+        return Err(counter.no_case(terms, "awaits a person"));
+    }
+    if counter.is_json() {
+        json_line(out, &json!(groups))?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let which = if terms.is_empty() { "await a person" } else { "match" };
+    writeln!(out, "{} dead letters {which}", groups.total)?;
+    let listed = |Group { name, count, first, last, example }: &Group| {
+        vec![count.to_string(), counter.age(*first), counter.age(*last), example.clone(), name.clone()]
+    };
+    for (kind, all) in
+        KINDS.iter().filter_map(|kind| Some((kind, groups.by.get(kind).filter(|all| !all.is_empty())?)))
+    {
+        let head = row(&["COUNT", "OLDEST", "NEWEST", "EXAMPLE", &kind.to_uppercase()]);
+        writeln!(out)?;
+        table::print(out, [head].into_iter().chain(all.iter().take(*limit).map(listed)))?;
+        if all.len() > *limit {
+            writeln!(out, "{} smaller groups", all.len() - limit)?;
+        }
+    }
+    match groups.by.get("detail").and_then(|all| all.first()) {
+        Some(largest) => counter.next(out, "dlq show", &shelf.with(&largest.example))?,
+        None => counter.next(out, "dlq groups --state any", &[])?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+pub(super) fn export(args: &FindArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let (office, mut out) = (&counter.office, BufWriter::new(out));
+    let filter = args.terms.read(AWAITING, office.now())?;
+    let sight = args.sight.sight(counter, args.terms.words())?;
+    let (mut written, mut all, mut partial) = (Ok(()), 0_u64, 0_u64);
+    office.scan(&args.shelf.shelf(), &filter, |letter| {
+        let line = office.line(&letter, sight);
+        (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
+        written = json_line(&mut out, &line);
+        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+    })?;
+    written.and_then(|()| out.flush())?;
+    if all == 0 {
+        return Err(counter.no_case(&args.terms, "awaits a person"));
+    }
+    talk(format_args!("{all} dead letters"));
+    if partial > 0 {
+        let flag = if office.pipeline().policy.dead_letters.mask == Mask::default() {
+            "--show-values"
+        } else {
+            "--unmask"
+        };
+        talk(format_args!(
+            "warning: parts of {partial} are not shown, so `import` does not take them\nhint: {flag}"
+        ));
+    }
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,115 @@
+//! `redrive dlq import` and `import-from`.
+
+use std::fs::File;
+use std::io::{self, BufRead, BufReader, Cursor, Write};
+use std::path::PathBuf;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use bytes::Bytes;
+
+use crate::cli::asker::Asker;
+use crate::cli::counter::{Counter, counts, json_line};
+use crate::cli::dlq::show::facts;
+use crate::cli::talk;
+use crate::core::position::TopicName;
+use crate::dlq::DlqError;
+use crate::dlq::audit::Action;
+use crate::dlq::filter::{AWAITING, Terms};
+use crate::dlq::foreign::System;
+use crate::dlq::import::Source;
+use crate::dlq::replay::plan::why_in_words;
+use crate::dlq::select::Shelf;
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ImportArgs {
+    /// What `export --show-values` has printed; `-` is standard input
+    #[arg(value_name = "NDJSON")]
+    lines: PathBuf,
+    #[command(flatten)]
+    asker: Asker,
+}
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ImportFromArgs {
+    /// The dead letter topic of the other system. It is only read
+    topic: String,
+    /// spring, connect, streams, share-group, karafka or wolverine. Default: what the headers of each record show
+    #[arg(long = "as", value_name = "SYSTEM")]
+    system: Option<System>,
+    #[command(flatten)]
+    asker: Asker,
+    #[command(flatten)]
+    terms: Terms,
+}
+
+pub(super) fn from_file(args: &ImportArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let path = &args.lines;
+    let unreadable = |error| DlqError::Input(format!("`{}` cannot be read: {error}", path.display()));
+    // It is read twice, and a pipe only once.
+    let kept = match path.to_str() {
+        Some("-") => Some(whole(&mut io::stdin().lock()).map_err(unreadable)?),
+        _ if path.is_file() => None,
+        _ => Some(File::open(path).and_then(|mut file| whole(&mut file)).map_err(unreadable)?),
+    };
+    let open = || -> io::Result<Box<dyn BufRead>> {
+        Ok(match &kept {
+            Some(bytes) => Box::new(Cursor::new(bytes.clone())),
+            None => Box::new(BufReader::new(File::open(path)?)),
+        })
+    };
+    import(
+        &Source::File(&open),
+        (format!("import {}", path.display()), Vec::new()),
+        &args.asker,
+        counter,
+        out,
+    )
+}
+
+fn whole(reader: &mut dyn io::Read) -> io::Result<Bytes> {
+    let mut bytes = Vec::new();
+    reader.read_to_end(&mut bytes).map(|_| bytes.into())
+}
+
+pub(super) fn from_topic(args: &ImportFromArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let filter = args.terms.read(AWAITING, counter.office.now())?;
+    let source = Source::Topic(Shelf::Foreign(TopicName::new(&args.topic), args.system), Box::new(filter));
+    let what = format!("import-from {}", args.topic);
+    import(&source, (what, args.terms.words()), &args.asker, counter, out)
+}
+
+fn import(
+    source: &Source<'_>,
+    (what, filter): (String, Vec<String>),
+    asker: &Asker,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let (office, action) = (&counter.office, Action { actor: &asker.asking()?.0, what, filter });
+    let done = if asker.yes() { office.import(source, &action)? } else { office.preview_import(source)? };
+    if done.read == 0 {
+        return Err(DlqError::NotFound("nothing matches: no dead letter was read".to_owned()).into());
+    }
+    if counter.is_json() {
+        json_line(out, &done)?;
+    } else {
+        let sent = if asker.yes() { "sent" } else { "to send" };
+        let mut all = vec![("read", Some(done.read.to_string())), (sent, Some(done.sent.to_string()))];
+        all.extend(
+            done.left_out
+                .iter()
+                .map(|(why, count)| ("left out", Some(format!("{count}: {}", why_in_words(why))))),
+        );
+        all.push(("results", asker.yes().then(|| counts(&done.results))));
+        facts(out, all)?;
+    }
+    if !asker.yes() {
+        return counter.until_yes(out, "--yes");
+    }
+    if done.results.contains_key("queued") {
+        talk(format_args!("queued: no worker is running; one that starts makes them dead letters"));
+    }
+    counter.next(out, "dlq groups", &[])?;
+    Ok(ExitCode::from(u8::from(done.results.contains_key("queued") || done.results.contains_key("failed"))))
+}

@@ -1,0 +1,109 @@
+//! `redrive dlq show`: one case with the whole way of its record.
+
+use std::io::{self, Write};
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use crate::cli::counter::{Counter, json_line, time};
+use crate::cli::dlq::find::{ShelfArgs, SightArgs};
+use crate::cli::table;
+use crate::core::headers::PREFIX;
+use crate::dlq::dossier::{Dossier, Moment};
+use crate::dlq::view::{Line, Shown, Sight};
+
+#[derive(Debug, clap::Args)]
+pub(super) struct ShowArgs {
+    /// The case, like 'orders/3/17#1'
+    case: String,
+    #[command(flatten)]
+    shelf: ShelfArgs,
+    #[command(flatten)]
+    sight: SightArgs,
+}
+
+/// A name, and what is known under it.
+pub(in crate::cli) type Fact = (&'static str, Option<String>);
+
+pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let sight = args.sight.sight(counter, vec![args.case.clone()])?;
+    let dossier = counter.office.dossier(&args.shelf.shelf(), &args.case, sight)?;
+    if counter.is_json() {
+        json_line(out, &dossier)?;
+        return Ok(ExitCode::SUCCESS);
+    }
+    let Dossier { case, state, claim_version, letter, applied_version, team, runbook, timeline } = dossier;
+    let mut all = vec![
+        ("case", Some(case.clone())),
+        ("state", Some(format!("{state}; claim-version {claim_version}"))),
+        ("owner", team),
+        ("runbook", runbook),
+    ];
+    all.extend(letter.iter().flat_map(|line| of_record(line, applied_version)));
+    let is_hidden = letter.as_ref().is_some_and(|line| matches!(line.value, Some(Shown::Hidden { .. })));
+    let hint = if sight == Sight::Hidden {
+        "--show-values shows the value"
+    } else {
+        "the value is no JSON, so its masked fields cannot be found; --unmask shows it"
+    };
+    all.push(("hint", is_hidden.then(|| hint.to_owned())));
+    facts(out, all)?;
+    writeln!(out)?;
+    moments(out, &timeline)?;
+    let (topic, letter) = (args.shelf.foreign(), letter.as_ref());
+    match (topic, letter.map(|line| (line.state.as_str(), &line.replay_id))) {
+        (Some(topic), _) => counter.next(out, "dlq import-from", &[topic.to_owned()])?,
+        (None, Some(("open" | "claimed", _))) => counter.next(out, "dlq replay", &[case])?,
+        (None, Some(("failed", Some(_)))) => {
+            let origin = case.rsplit_once('#').map(|(origin, _)| format!("--origin={origin}"));
+            counter.next(out, "dlq ls --state any", origin.as_slice())?
+        }
+        (None, Some((_, Some(replay)))) => {
+            counter.next(out, "dlq jobs show", std::slice::from_ref(replay))?
+        }
+        (None, None) if state == "evidence-lost" => {
+            counter.next(out, "dlq close --as failed --note NOTE", &[case])?
+        }
+        (None, _) => counter.next(out, "dlq groups", &[])?,
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// What a record says of itself; `applied` is the version that its key has now.
+pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> {
+    let applied = applied.map(|version| format!("; {version} is applied now")).unwrap_or_default();
+    let mut facts = vec![
+        ("class", Some(line.class.clone())),
+        ("reason", Some(line.reason.clone())),
+        ("detail", Some(line.detail.clone()).filter(|detail| !detail.is_empty())),
+        ("attempts", Some(line.attempts.to_string())),
+        ("replays", (line.replays > 0).then(|| line.replays.to_string())),
+        ("event id", line.event_id.clone()),
+        ("operation id", line.operation_id.clone()),
+        ("version", line.version.map(|version| format!("{version}{applied}"))),
+        ("schema id", line.schema_id.map(|id| id.to_string())),
+        ("stands at", Some(format!("{}, since {}", line.place, time(line.at)))),
+        ("key", Some(Shown::in_words(line.key.as_ref()))),
+        match &line.payload_ref {
+            Some(source) => ("value", Some(format!("only in the source, at {source}"))),
+            None => ("value", Some(Shown::in_words(line.value.as_ref()))),
+        },
+    ];
+    let foreign = line.headers.iter().filter(|(name, _)| !name.starts_with(PREFIX));
+    facts.extend(
+        foreign.map(|(name, value)| ("header", Some(format!("{name}: {}", Shown::in_words(value.as_ref()))))),
+    );
+    facts
+}
+
+/// Prints those that are known.
+pub(in crate::cli) fn facts(out: &mut dyn Write, facts: impl IntoIterator<Item = Fact>) -> io::Result<()> {
+    table::print(out, facts.into_iter().filter_map(|(name, what)| Some(vec![name.to_owned(), what?])))
+}
+
+pub(in crate::cli) fn moments(out: &mut dyn Write, moments: &[Moment]) -> io::Result<()> {
+    table::print(
+        out,
+        moments.iter().map(|Moment { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
+    )
+}

@@ -1,0 +1,244 @@
+//! `redrive pending`: records that wait in tiers.
+
+use std::collections::BTreeMap;
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::Result;
+use clap::Subcommand;
+use serde_json::{Value, json};
+
+use crate::cli::asker::Asker;
+use crate::cli::counter::{Common, Counter, json_line};
+use crate::cli::dlq::change::{ask, needs_filter};
+use crate::cli::dlq::find::SightArgs;
+use crate::cli::dlq::show::{facts, of_record};
+use crate::cli::file_flag::FileFlag;
+use crate::cli::table::{self, cut, row};
+use crate::cli::talk;
+use crate::core::policy::Guard;
+use crate::core::time::lasting;
+use crate::dlq::DlqError;
+use crate::dlq::audit::Action;
+use crate::dlq::filter::Terms;
+use crate::dlq::pending::{Intent, Pending};
+use crate::dlq::view::{Shown, Sight};
+use crate::topology::model::Topology;
+
+/// Show records that wait in tiers, and have them handled now or never
+#[derive(Debug, clap::Args)]
+pub(crate) struct PendingArgs {
+    #[command(flatten)]
+    common: Common,
+    #[command(subcommand)]
+    command: Box<PendingCommand>,
+}
+
+#[derive(Debug, Subcommand)]
+enum PendingCommand {
+    /// List them, the first that is due first
+    Ls {
+        /// So many rows
+        #[arg(long, value_name = "N", default_value_t = 50)]
+        limit: usize,
+        #[command(flatten)]
+        which: Which,
+        #[command(flatten)]
+        sight: SightArgs,
+    },
+    /// Show one
+    Show {
+        /// Like retry.10m/3/17
+        record: String,
+        #[command(flatten)]
+        sight: SightArgs,
+    },
+    /// Have them handled now. Needs --yes
+    Expedite(WithdrawArgs),
+    /// End them as dead letters `cancelled`, with closed cases. Needs --yes
+    Cancel(WithdrawArgs),
+}
+
+#[derive(Debug, clap::Args)]
+struct WithdrawArgs {
+    /// All of them: needed where there is no filter
+    #[arg(long)]
+    all: bool,
+    #[command(flatten)]
+    asker: Asker,
+    #[command(flatten)]
+    which: Which,
+}
+
+/// Which waiting records are meant: the filter of dead letters, as far as it says anything of them.
+#[derive(Debug, clap::Args)]
+#[command(
+    mut_arg("cases", |names| names.value_name("RECORD").help("These, like retry.10m/3/17")),
+    mut_arg("state", |flag| flag.hide(true)),
+    mut_arg("owner", |flag| flag.hide(true)),
+    mut_arg("replayed_by", |flag| flag.hide(true))
+)]
+struct Which {
+    #[command(flatten)]
+    terms: Terms,
+    /// Only in this tier, like retry.10m
+    #[arg(long, value_name = "TIER")]
+    lane: Option<String>,
+}
+
+/// Does what the arguments ask for.
+pub(crate) fn run(
+    args: &PendingArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let counter = &Counter::open(topology, (args.common.pipeline.as_deref(), args.common.output), file)?;
+    match &*args.command {
+        PendingCommand::Ls { limit, which, sight } => {
+            list(which, *limit, sight.sight(counter, which.words())?, counter, out)
+        }
+        PendingCommand::Show { record, sight } => {
+            show(record, sight.sight(counter, vec![record.clone()])?, counter, out)
+        }
+        PendingCommand::Expedite(args) => withdraw((Intent::Expedite, "expedite"), args, counter, out),
+        PendingCommand::Cancel(args) => withdraw((Intent::Cancel, "cancel"), args, counter, out),
+    }
+}
+
+impl Which {
+    fn words(&self) -> Vec<String> {
+        self.terms.words().into_iter().chain(self.lane.iter().map(|lane| format!("--lane={lane}"))).collect()
+    }
+
+    fn each(&self, counter: &Counter, each: impl FnMut(Pending)) -> Result<(), DlqError> {
+        let Terms { cases: names, state, owner, replayed_by, .. } = &self.terms;
+        if state.is_some() || owner.is_some() || replayed_by.is_some() {
+            return Err(DlqError::Input(
+                "a waiting record has no case\nhint: leave out --state, --owner and --replayed-by".to_owned(),
+            ));
+        }
+        let filter = Terms { cases: Vec::new(), ..self.terms.clone() }.read(&[], counter.office.now())?;
+        counter.office.pending(names, self.lane.as_deref(), &filter, each)
+    }
+}
+
+fn list(
+    which: &Which,
+    limit: usize,
+    sight: Sight,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let (mut first, mut all) = (BTreeMap::new(), 0_usize);
+    which.each(counter, |pending| {
+        all += 1;
+        first.insert((pending.due, all), pending);
+        if first.len() > limit {
+            first.pop_last();
+        }
+    })?;
+    if all == 0 && !which.words().is_empty() {
+        return Err(counter.nothing("waiting record", "pending ls"));
+    }
+    let listed = |pending: &Pending| {
+        let line = counter.office.line(&pending.letter, sight);
+        let last = if sight == Sight::Hidden { line.detail } else { Shown::in_words(line.value.as_ref()) };
+        let key = cut(&Shown::in_words(line.key.as_ref()), 36);
+        vec![
+            pending.to_string(),
+            due(pending, counter),
+            line.attempts.to_string(),
+            line.class,
+            line.reason,
+            key,
+            cut(&last, 80),
+        ]
+    };
+    if counter.is_json() {
+        first.values().try_for_each(|pending| json_line(out, &in_json(pending, sight, counter)))?;
+    } else if let Some(soonest) = first.values().next() {
+        let last = if sight == Sight::Hidden { "DETAIL" } else { "VALUE" };
+        let head = row(&["RECORD", "DUE", "ATTEMPTS", "CLASS", "REASON", "KEY", last]);
+        table::print(out, [head].into_iter().chain(first.values().map(listed)))?;
+        if all > limit {
+            writeln!(out, "{} more", all - limit)?;
+        }
+        counter.next(out, "pending show", &[soonest.to_string()])?;
+    } else {
+        writeln!(out, "{all} records wait in tiers")?;
+        counter.next(out, "dlq groups", &[])?;
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+fn show(name: &str, sight: Sight, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    let (terms, mut found) = (Terms { cases: vec![name.to_owned()], ..Terms::default() }, None);
+    Which { terms, lane: None }.each(counter, |pending| found = Some(pending))?;
+    let pending = found.ok_or_else(|| counter.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
+    if counter.is_json() {
+        json_line(out, &in_json(&pending, sight, counter))?;
+    } else {
+        let head = [
+            ("record", Some(pending.to_string())),
+            ("due", Some(format!("{}, {}", pending.due.to_rfc3339(), due(&pending, counter)))),
+            ("origin", Some(pending.letter.id.origin.to_string())),
+        ];
+        facts(out, head.into_iter().chain(of_record(&counter.office.line(&pending.letter, sight), None)))?;
+    }
+    counter.next(out, "pending expedite", &[pending.to_string()])?;
+    Ok(ExitCode::SUCCESS)
+}
+
+fn withdraw(
+    (intent, word): (Intent, &str),
+    args: &WithdrawArgs,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let (which, actor, mut wishes) = (&args.which, &args.asker.asking()?.0, Vec::new());
+    needs_filter(which.words().is_empty() && !args.all)?;
+    which.each(counter, |pending| wishes.extend(intent.wish(&pending.to_string())))?;
+    if args.asker.yes() && which.words() == which.terms.cases {
+        // Of one that is named and waits no more, its owner says that it is too late.
+        let gone: Vec<&String> = which
+            .terms
+            .cases
+            .iter()
+            .filter(|name| wishes.iter().all(|wish| wish.subject != **name))
+            .collect();
+        wishes.extend(gone.into_iter().filter_map(|name| intent.wish(name)));
+    }
+    if intent == Intent::Cancel
+        && matches!(counter.office.pipeline().policy.order.guard, Guard::Contiguous(_))
+    {
+        talk(format_args!(
+            "warning: later versions of their keys go on waiting\nhint: `redrive versions skip KEY --to N` lets them go"
+        ));
+    }
+    let action = Action { actor, what: word.to_owned(), filter: which.words() };
+    ask(&action, &wishes, args.asker.yes(), "pending ls", counter, out)
+}
+
+fn due(pending: &Pending, counter: &Counter) -> String {
+    let now = counter.office.now();
+    if pending.due > now {
+        format!("in {}", lasting(pending.due.since(now)))
+    } else {
+        format!("{} ago", lasting(now.since(pending.due)))
+    }
+}
+
+/// As a dead letter, with what a waiting record has in place of a case.
+fn in_json(pending: &Pending, sight: Sight, counter: &Counter) -> Value {
+    let mut line = json!(counter.office.line(&pending.letter, sight));
+    if let Some(members) = line.as_object_mut() {
+        members.retain(|name, _| {
+            !["case", "state", "claim_version", "owner", "lease_until", "replay_id"].contains(&name.as_str())
+        });
+        members.insert("record".to_owned(), pending.to_string().into());
+        members.insert("origin".to_owned(), pending.letter.id.origin.to_string().into());
+        members.insert("due".to_owned(), pending.due.as_millis().into());
+    }
+    line
+}

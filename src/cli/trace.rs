@@ -1,0 +1,59 @@
+//! `redrive trace`: one event through source, tiers, output, dead letters and cases.
+
+use std::io::Write;
+use std::process::ExitCode;
+
+use anyhow::Result;
+
+use crate::cli::counter::{Common, Counter, json_line};
+use crate::cli::dlq::show::moments;
+use crate::cli::file_flag::FileFlag;
+use crate::core::case::CaseId;
+use crate::dlq::DlqError;
+use crate::dlq::filter::time_of;
+use crate::topology::model::Topology;
+
+/// Follow one event through source, tiers, output, dead letters and cases
+#[derive(Debug, clap::Args)]
+pub(crate) struct TraceArgs {
+    /// Its id; without `event-id` in the topology that is its origin, like orders/3/17
+    event_id: String,
+    /// Read the topics only from then on: so long ago, like 2h, or RFC 3339
+    #[arg(long, value_name = "TIME")]
+    since: Option<String>,
+    #[command(flatten)]
+    common: Common,
+}
+
+/// Exit code 1 where nothing is known of the event.
+pub(crate) fn run(
+    args: &TraceArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let counter = Counter::open(topology, (args.common.pipeline.as_deref(), args.common.output), file)?;
+    let since = args.since.as_deref().map(|text| time_of("since", text, counter.office.now())).transpose()?;
+    let way = counter.office.trace(&args.event_id, since)?;
+    if way.is_empty() {
+        if args.event_id.parse::<CaseId>().is_ok() {
+            let show = counter.command("dlq show", std::slice::from_ref(&args.event_id));
+            return Err(DlqError::NotFound(format!(
+                "nothing matches: that is a case, no event\nhint: {show}"
+            ))
+            .into());
+        }
+        return Err(
+            counter.nothing(&format!("record has the event id `{}`", args.event_id), "dlq ls --state any")
+        );
+    }
+    if counter.is_json() {
+        way.iter().try_for_each(|moment| json_line(out, moment))?;
+    } else {
+        moments(out, &way)?;
+    }
+    let is_dead = way.iter().any(|moment| moment.place.starts_with("case #"));
+    let next = if is_dead { "dlq ls --state any" } else { "pending ls" };
+    counter.next(out, next, &[format!("--event-id={}", args.event_id)])?;
+    Ok(ExitCode::SUCCESS)
+}

@@ -1,0 +1,302 @@
+//! Which dead letters are meant: the same terms on the command line, over HTTP, and in a job.
+
+use std::collections::BTreeSet;
+use std::ops::{Range, RangeInclusive};
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use regex_lite::Regex;
+use serde::{Deserialize, Serialize};
+
+use crate::core::case::{Case, CaseId, State};
+use crate::core::class::Class;
+use crate::core::headers::name;
+use crate::core::mask::Mask;
+use crate::core::position::{Offset, OffsetRange, Origin, Partition};
+use crate::core::record::HeaderName;
+use crate::core::time::Timestamp;
+use crate::dlq::DlqError;
+use crate::dlq::letter::Letter;
+use crate::topology::duration;
+
+/// A filter as it is typed. All that is given must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[command(next_help_heading = "Filter")]
+pub(crate) struct Terms {
+    /// These cases, like 'orders/3/17#1', in whatever state
+    #[arg(value_name = "CASE")]
+    pub(crate) cases: Vec<String>,
+    /// With commas: permanent, transient, throttled, unknown, poison
+    #[arg(long)]
+    pub(crate) class: Option<String>,
+    /// Like exhausted or http-422
+    #[arg(long)]
+    pub(crate) reason: Option<String>,
+    /// The key of the record; a binary one as base64:AP8B
+    #[arg(long)]
+    pub(crate) key: Option<String>,
+    /// The event id
+    #[arg(long, value_name = "ID")]
+    pub(crate) event_id: Option<String>,
+    /// The operation id
+    #[arg(long, value_name = "ID")]
+    pub(crate) operation_id: Option<String>,
+    /// The source record: TOPIC, TOPIC/PARTITION, TOPIC/PARTITION/OFFSET, or TOPIC/PARTITION/FROM-TO without TO itself
+    #[arg(long)]
+    pub(crate) origin: Option<String>,
+    /// Written then or later: so long ago, like 2h, or RFC 3339
+    #[arg(long, value_name = "TIME")]
+    pub(crate) since: Option<String>,
+    /// Written before then
+    #[arg(long, value_name = "TIME")]
+    pub(crate) until: Option<String>,
+    /// So many attempts: N, or FROM-TO with both; either may be left out
+    #[arg(long, value_name = "N", allow_hyphen_values = true)]
+    pub(crate) attempts: Option<String>,
+    /// A header with this value; may be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub(crate) header: Vec<String>,
+    /// The detail holds this regular expression
+    #[arg(long, value_name = "REGEX")]
+    pub(crate) detail_matches: Option<String>,
+    /// The version of the record
+    #[arg(long, value_name = "N", allow_hyphen_values = true)]
+    pub(crate) version: Option<i64>,
+    /// The id of the schema of the value
+    #[arg(long, value_name = "N")]
+    pub(crate) schema_id: Option<u32>,
+    /// States, with commas: open, claimed, replaying, recovered, failed, compensated, duplicate, stale, wont-fix, cancelled,
+    /// evidence-lost; or awaiting, closed, any
+    #[arg(long)]
+    pub(crate) state: Option<String>,
+    /// Claimed by this person
+    #[arg(long, value_name = "WHO")]
+    pub(crate) owner: Option<String>,
+    /// Taken by this replay, in whatever state
+    #[arg(long, value_name = "ID")]
+    pub(crate) replayed_by: Option<String>,
+}
+
+/// The states of cases that await a person.
+pub(crate) const AWAITING: &[State] = &[State::Open, State::Claimed, State::Replaying, State::EvidenceLost];
+
+/// Terms that are understood.
+#[derive(Clone, Debug)]
+pub(crate) struct Filter {
+    pub(super) cases: BTreeSet<CaseId>,
+    pub(super) states: Vec<State>,
+    pub(super) since: Option<Timestamp>,
+    pub(super) until: Option<Timestamp>,
+    pub(super) origin: Option<Origins>,
+    key: Option<Vec<u8>>,
+    attempts: Option<RangeInclusive<u32>>,
+    headers: Vec<(String, String)>,
+    detail: Option<Regex>,
+    terms: Terms,
+    now: Timestamp,
+}
+
+/// Records of one source topic.
+#[derive(Clone, Debug)]
+pub(super) struct Origins {
+    pub(super) topic: String,
+    pub(super) partition: Option<Partition>,
+    pub(super) offsets: Option<Range<Offset>>,
+}
+
+impl Terms {
+    /// Whether nothing is given.
+    pub(crate) fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// As the words of a command line, unquoted.
+    pub(crate) fn words(&self) -> Vec<String> {
+        let (all, mut words) = (serde_json::to_value(self).unwrap_or_default(), self.cases.clone());
+        for (name, value) in all.as_object().into_iter().flatten().filter(|(name, _)| *name != "cases") {
+            let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
+            let text =
+                |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+            words.extend(
+                values
+                    .iter()
+                    .filter(|value| !value.is_null())
+                    .map(|value| format!("--{name}={}", text(value))),
+            );
+        }
+        words
+    }
+
+    /// Reads them as of `now`; where they say nothing of states, those are meant that are `usual`.
+    pub(crate) fn read(&self, usual: &[State], now: Timestamp) -> Result<Filter, DlqError> {
+        let bad = |flag: &str, text: &str, wanted: &str| {
+            DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
+        };
+        let time =
+            |flag, text: &Option<String>| text.as_deref().map(|text| time_of(flag, text, now)).transpose();
+        self.class
+            .iter()
+            .flat_map(|words| words.split(','))
+            .try_for_each(|word| Class::from_str(word).map(drop))
+            .map_err(|error| {
+                DlqError::Input(format!("{error}\nhint: permanent, transient, throttled, unknown or poison"))
+            })?;
+        let states = match &self.state {
+            Some(words) => words.split(',').map(states).collect::<Result<Vec<_>, _>>()?.concat(),
+            None if self.owner.is_some() => vec![State::Claimed],
+            None if !self.cases.is_empty() || self.replayed_by.is_some() => State::ALL.to_vec(),
+            None => usual.to_vec(),
+        };
+        let key = |text: &String| match text.strip_prefix("base64:") {
+            Some(coded) => STANDARD.decode(coded).map_err(|_| bad("key", text, "base64")),
+            None => Ok(text.clone().into_bytes()),
+        };
+        let header = |text: &String| {
+            let (name, value) = text.split_once('=').ok_or_else(|| bad("header", text, "NAME=VALUE"))?;
+            Ok::<_, DlqError>((name.to_owned(), value.to_owned()))
+        };
+        let origin = |text: &String| {
+            origins(text).ok_or_else(|| bad("origin", text, "TOPIC[/PARTITION[/OFFSET[-TO]]]"))
+        };
+        let attempts = |text: &String| attempts(text).ok_or_else(|| bad("attempts", text, "N or FROM-TO"));
+        let detail = |text: &String| {
+            Regex::new(text)
+                .map_err(|error| bad("detail-matches", text, &format!("a regular expression: {error}")))
+        };
+        Ok(Filter {
+            cases: self
+                .cases
+                .iter()
+                .map(|id| id.parse())
+                .collect::<Result<_, _>>()
+                .map_err(|error| DlqError::Input(format!("{error}")))?,
+            states,
+            since: time("since", &self.since)?,
+            until: time("until", &self.until)?,
+            origin: self.origin.as_ref().map(origin).transpose()?,
+            key: self.key.as_ref().map(key).transpose()?,
+            attempts: self.attempts.as_ref().map(attempts).transpose()?,
+            headers: self.header.iter().map(header).collect::<Result<_, _>>()?,
+            detail: self.detail_matches.as_ref().map(detail).transpose()?,
+            terms: self.clone(),
+            now,
+        })
+    }
+}
+
+impl Filter {
+    /// Whether a dead letter is meant, but for its case. Its detail is matched as it is shown: or a pattern could spell out
+    /// what is masked.
+    pub(super) fn takes_evidence(&self, letter: &Letter, mask: &Mask) -> bool {
+        let (Terms { class, reason, event_id, operation_id, version, schema_id, .. }, record) =
+            (&self.terms, &letter.record);
+        let is = |wanted: &Option<String>, name: &HeaderName| {
+            wanted.as_deref().is_none_or(|wanted| letter.text(name) == Some(wanted))
+        };
+        let has = |(name, value): &(String, String)| {
+            record.headers.iter().any(|header| {
+                header.name.as_str() == name && header.value.as_deref() == Some(value.as_bytes())
+            })
+        };
+        self.takes_place(&letter.id, record.timestamp)
+            && class.as_ref().is_none_or(|words| words.split(',').any(|word| word == letter.class()))
+            && is(reason, &name::REASON)
+            && is(event_id, &name::EVENT_ID)
+            && is(operation_id, &name::OPERATION_ID)
+            && self.key.as_deref().is_none_or(|key| record.key.as_deref() == Some(key))
+            && self
+                .attempts
+                .as_ref()
+                .is_none_or(|range| range.contains(&letter.parsed(&name::ATTEMPT).unwrap_or(0)))
+            && version.is_none_or(|version| letter.parsed(&name::VERSION) == Some(version))
+            && schema_id.is_none_or(|id| letter.schema_id() == Some(id))
+            && self.headers.iter().all(has)
+            && self.detail.as_ref().is_none_or(|detail| detail.is_match(&letter.detail(mask)))
+    }
+
+    /// Whether a case is meant by its name and its time.
+    pub(super) fn takes_place(&self, id: &CaseId, written: Timestamp) -> bool {
+        (self.cases.is_empty() || self.cases.contains(id))
+            && self.since.is_none_or(|since| written >= since)
+            && self.until.is_none_or(|until| written < until)
+            && self.origin.as_ref().is_none_or(|origins| origins.holds(&id.origin))
+    }
+
+    /// Whether a case is meant by what has happened to it.
+    pub(super) fn takes_case(&self, case: &Case) -> bool {
+        self.states.contains(&case.state_at(self.now))
+            && self.terms.owner.as_deref().is_none_or(|owner| case.owner(self.now) == Some(owner))
+            && self.terms.replayed_by.as_deref().is_none_or(|replay| case.replay() == Some(replay))
+    }
+
+    /// Whether it asks for anything that only a dead letter itself can tell.
+    pub(super) fn needs_evidence(&self) -> bool {
+        let Terms { cases, origin, since, until, state, owner, replayed_by, .. } = self.terms.clone();
+        self.terms != Terms { cases, origin, since, until, state, owner, replayed_by, ..Terms::default() }
+    }
+}
+
+impl Origins {
+    fn holds(&self, origin: &Origin) -> bool {
+        origin.topic.as_str() == self.topic
+            && self.partition.is_none_or(|partition| partition == origin.partition)
+            && self.offsets.as_ref().is_none_or(|offsets| offsets.contains(&origin.offset))
+    }
+}
+
+/// The time that a flag names: so long before `now`, or RFC 3339.
+pub(crate) fn time_of(flag: &str, text: &str, now: Timestamp) -> Result<Timestamp, DlqError> {
+    let time = duration::parse(text)
+        .ok()
+        .map(|ago| now.minus(ago))
+        .or_else(|| Timestamp::from_rfc3339(text.as_bytes()));
+    time.ok_or_else(|| {
+        DlqError::Input(format!(
+            "`--{flag}`: `{text}` is not a time\nhint: like `90m`, `2d` or `2026-05-01T03:00:00Z`"
+        ))
+    })
+}
+
+fn states(word: &str) -> Result<Vec<State>, DlqError> {
+    match word {
+        "any" => Ok(State::ALL.to_vec()),
+        "awaiting" => Ok(AWAITING.to_vec()),
+        "closed" => Ok(State::ALL.into_iter().filter(|state| state.is_closed()).collect()),
+        _ => word.parse().map(|state| vec![state]).map_err(|error| {
+            DlqError::Input(format!(
+                "{error}\nhint: {}; or awaiting, closed, any",
+                State::ALL.map(State::as_str).join(", ")
+            ))
+        }),
+    }
+}
+
+fn origins(text: &str) -> Option<Origins> {
+    let range = text.parse().ok().or_else(|| {
+        let Origin { topic, partition, offset } = Origin::read(text)?;
+        Some(OffsetRange { topic, partition, from: offset, to: offset.next() })
+    });
+    if let Some(OffsetRange { topic, partition, from, to }) = range {
+        return Some(Origins {
+            topic: topic.to_string(),
+            partition: Some(partition),
+            offsets: Some(from..to),
+        });
+    }
+    let (topic, partition) = match text.split_once('/') {
+        Some((topic, partition)) => (topic, Some(Partition(partition.parse().ok()?))),
+        None => (text, None),
+    };
+    (!topic.is_empty()).then(|| Origins { topic: topic.to_owned(), partition, offsets: None })
+}
+
+fn attempts(text: &str) -> Option<RangeInclusive<u32>> {
+    let (from, to) = text.split_once('-').unwrap_or((text, text));
+    let bound = |text: &str, open| if text.is_empty() { Some(open) } else { text.parse().ok() };
+    Some(bound(from, 0)?..=bound(to, u32::MAX)?).filter(|range| !range.is_empty() && !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests;

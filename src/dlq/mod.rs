@@ -1,0 +1,84 @@
+//! What operators do with dead letters: find them, understand them, claim, replay and close them. One library for the command
+//! line, HTTP and the page.
+//!
+//! Needs nothing but Kafka. It reads what it likes, and writes only requests, copies on the replay lane, its jobs and the audit:
+//! a case is changed by the owner of its task alone ([`crate::core::case`]).
+
+use std::fmt;
+use std::sync::Arc;
+
+use crate::core::time::{Now, Timestamp};
+use crate::kafka::desk::DeskError;
+use crate::kafka::gauge::Isolation;
+use crate::kafka::logs::Logs;
+use crate::topology::model::{Pipeline, Topology};
+
+pub(crate) mod audit;
+pub(crate) mod change;
+pub(crate) mod dossier;
+pub(crate) mod filter;
+pub(crate) mod foreign;
+pub(crate) mod group;
+pub(crate) mod import;
+pub(crate) mod letter;
+pub(crate) mod pending;
+pub(crate) mod replay;
+pub(crate) mod select;
+pub(crate) mod trace;
+mod versions;
+pub(crate) mod view;
+
+/// Reads both clocks.
+pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
+
+/// The dead letters of one pipeline. Every call blocks; one that is kept has its connections at once.
+pub(crate) struct Office {
+    topology: Topology,
+    pipeline: Pipeline,
+    logs: Logs,
+    clocks: Clocks,
+}
+
+/// Why nothing was done, or not all.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum DlqError {
+    /// What was asked cannot be understood: ask in another way.
+    #[error("{0}")]
+    Input(String),
+    /// It was understood, and may not be done.
+    #[error("{0}")]
+    Refused(String),
+    /// What it is about is not there.
+    #[error("{0}")]
+    NotFound(String),
+    /// Kafka could not be read or written.
+    #[error(transparent)]
+    Kafka(#[from] DeskError),
+}
+
+impl Office {
+    /// Makes a client; nothing is asked of the brokers yet.
+    pub(crate) fn open(topology: &Topology, pipeline: &Pipeline, clocks: Clocks) -> Result<Self, DlqError> {
+        let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
+        Ok(Self { topology: topology.clone(), pipeline: pipeline.clone(), logs, clocks })
+    }
+
+    pub(crate) const fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    pub(crate) fn now(&self) -> Timestamp {
+        (self.clocks)().wall
+    }
+
+    /// A further reader, for what is followed while this one reads.
+    fn reader(&self, isolation: Isolation) -> Result<Logs, DeskError> {
+        Logs::open(&self.topology.kafka, &self.pipeline, isolation)
+    }
+}
+
+impl fmt::Debug for Office {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Office").field("pipeline", &self.pipeline.name).finish_non_exhaustive()
+    }
+}

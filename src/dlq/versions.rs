@@ -1,0 +1,130 @@
+//! What the guard of a pipeline has applied, as its state topic tells an outsider.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use bytes::Bytes;
+
+use crate::codec::Codec;
+use crate::core::decoded::Decoded;
+use crate::core::envelope::Envelope;
+use crate::core::guard::judge::{self, Counted, Judgement};
+use crate::core::guard::{Entry, KeyHasher, Version, fingerprint};
+use crate::core::headers::{self, name};
+use crate::core::policy::Guard;
+use crate::core::position::{Lane, Partition};
+use crate::core::processor::version_of;
+use crate::core::replay::ReplayResult;
+use crate::core::state::Keys;
+use crate::dlq::letter::Letter;
+use crate::dlq::{DlqError, Office};
+use crate::kafka::desk::random;
+use crate::topology::model::Pipeline;
+
+/// The versions of all tasks; none where there is no guard.
+pub(super) struct Versions<'a> {
+    pipeline: &'a Pipeline,
+    codec: Codec,
+    tasks: BTreeMap<Partition, Keys>,
+    hasher: KeyHasher,
+}
+
+impl Office {
+    /// Reads the state topic, where the pipeline has a guard.
+    pub(super) fn versions(&self) -> Result<Versions<'_>, DlqError> {
+        let (order, mut versions) = (&self.pipeline.policy.order, self.no_versions());
+        if order.is_guarded() {
+            self.logs.read(&self.logs.ranges(&self.pipeline.state.name)?, |task, record| {
+                // What is no entry says nothing of a version.
+                let _ = versions.of_task(task).take(
+                    record.offset,
+                    record.key.as_deref(),
+                    record.value.as_deref(),
+                    || record.headers.clone(),
+                );
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(versions)
+    }
+
+    /// For whoever only wants to know keys and identities.
+    pub(super) fn no_versions(&self) -> Versions<'_> {
+        let pipeline = &self.pipeline;
+        Versions {
+            pipeline,
+            codec: Codec::new(pipeline),
+            tasks: BTreeMap::new(),
+            hasher: KeyHasher::new(random()),
+        }
+    }
+}
+
+impl Versions<'_> {
+    /// A record as a worker would see it in the source, with the version that it had where it names one.
+    pub(super) fn envelope(&mut self, letter: &Letter) -> Envelope {
+        let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
+        self.codec.decode(Lane::Source, &mut records);
+        let [mut record] = records;
+        let decoded: Option<Decoded> = record.decoded.take().and_then(|decoded| decoded.ok());
+        let (mut envelope, _) =
+            headers::from_source(record, decoded.as_ref(), letter.id.origin.clone(), &policy.identity);
+        let found = || version_of(policy.order.versions(), &envelope, decoded.as_ref());
+        envelope.version = letter.parsed(&name::VERSION).map(Version).or_else(found);
+        envelope.order_key = decoded.and_then(|decoded| decoded.order_key?.name().cloned());
+        envelope
+    }
+
+    /// The key of its order and its version, where a guard goes by them.
+    pub(super) fn key_of(&mut self, letter: &Letter) -> Option<(Bytes, Option<Version>)> {
+        let order = &self.pipeline.policy.order;
+        let envelope = order.is_guarded().then(|| self.envelope(letter))?;
+        Some((Bytes::copy_from_slice(order.key_of(&envelope)?), envelope.version))
+    }
+
+    /// What is applied of a key, and by which task: by the `likely` one where that knows it.
+    pub(super) fn applied(&self, key: &[u8], likely: Partition) -> Option<(Partition, Entry)> {
+        let hash = self.hasher.hash(key);
+        let known = |(task, keys): (&Partition, &Keys)| Some((*task, keys.versions.get(hash)?));
+        // With `key = "partition"` every task has the same key, and each its own count.
+        let anywhere = !key.is_empty();
+        self.tasks
+            .get_key_value(&likely)
+            .and_then(known)
+            .or_else(|| self.tasks.iter().filter(|_| anywhere).find_map(known))
+    }
+
+    /// What the guard would make of a record: `None` where it lets it through, which counts as applied from now on.
+    pub(super) fn foresee(
+        &mut self,
+        task: Partition,
+        (key, version): (&[u8], Version),
+        value: Option<&[u8]>,
+    ) -> Option<ReplayResult> {
+        let (hash, guard) = (self.hasher.hash(key), &self.pipeline.policy.order.guard);
+        let table = &mut self.of_task(task).versions;
+        let applied = table.get(hash);
+        let tag = match guard {
+            Guard::None => return None,
+            Guard::Latest(rules) => match judge::latest(rules, applied, Some(version), value) {
+                Judgement::Duplicate => return Some(ReplayResult::Duplicate),
+                Judgement::Stale => return Some(ReplayResult::Stale),
+                Judgement::Conflict { .. } | Judgement::NoVersion => return Some(ReplayResult::Failed),
+                Judgement::Admitted { .. } => fingerprint(value),
+            },
+            Guard::Contiguous(rules) => match judge::contiguous(rules.first, applied, version) {
+                Counted::Duplicate => return Some(ReplayResult::Duplicate),
+                Counted::Stale => return Some(ReplayResult::Stale),
+                Counted::NoVersion => return Some(ReplayResult::Failed),
+                Counted::Deferred => return None,
+                Counted::Admitted => applied.map_or(version.as_tag(), |applied| applied.tag),
+            },
+        };
+        table.set(hash, Entry { version, tag });
+        None
+    }
+
+    fn of_task(&mut self, task: Partition) -> &mut Keys {
+        self.tasks.entry(task).or_insert_with(|| Keys::new(self.hasher, &self.pipeline.policy.order))
+    }
+}

@@ -1,0 +1,224 @@
+//! What is shown of a dead letter, and to whom: its line of NDJSON, which an import reads back.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::core::case::{Case, CaseId, State};
+use crate::core::headers::{PREFIX, name};
+use crate::core::mask::{MASKED, Mask, Secrets};
+use crate::core::position::Origin;
+use crate::core::record::{Header, HeaderName, Record};
+use crate::core::time::Timestamp;
+use crate::dlq::filter::Filter;
+use crate::dlq::letter::{Letter, record};
+use crate::dlq::{DlqError, Office};
+
+/// How much of a record somebody may see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sight {
+    /// Neither its value nor those of its foreign headers.
+    Hidden,
+    /// All but what `dead-letter.mask` names.
+    Masked,
+    /// Everything.
+    Plain,
+}
+
+/// Bytes in JSON. Kafka's null is `null` and no `Shown`; the empty ones are `""`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub(crate) enum Shown {
+    /// They are UTF-8.
+    Text(String),
+    /// They are not.
+    Binary { b64: String },
+    /// They are not shown: `<412 bytes json>`.
+    Hidden { hidden: String },
+    /// They are shown in part.
+    Masked { masked: String },
+}
+
+/// One dead letter. An import goes by `state`, `key`, `value` and `headers`; all else is told again for people.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct Line {
+    pub(crate) case: String,
+    pub(crate) state: String,
+    pub(crate) claim_version: u32,
+    pub(crate) owner: Option<String>,
+    pub(crate) lease_until: Option<i64>,
+    /// The replay that has it, or has ended it.
+    pub(crate) replay_id: Option<String>,
+    /// When it was written, in milliseconds since 1970.
+    pub(crate) at: i64,
+    /// Where it stands.
+    pub(crate) place: String,
+    pub(crate) class: String,
+    pub(crate) reason: String,
+    pub(crate) detail: String,
+    pub(crate) event_id: Option<String>,
+    pub(crate) operation_id: Option<String>,
+    pub(crate) attempts: u32,
+    pub(crate) replays: u32,
+    pub(crate) version: Option<i64>,
+    pub(crate) schema_id: Option<u32>,
+    pub(crate) payload_ref: Option<String>,
+    pub(crate) key: Option<Shown>,
+    pub(crate) value: Option<Shown>,
+    /// All of them, in order.
+    pub(crate) headers: Vec<(String, Option<Shown>)>,
+}
+
+impl Office {
+    /// A dead letter as somebody may see it.
+    pub(crate) fn line(&self, letter: &Letter, sight: Sight) -> Line {
+        Line::of(letter, &self.pipeline.policy.dead_letters.mask, sight, self.now())
+    }
+
+    /// The cases that are meant and have no dead letter any more, the newest first; none unless a filter takes `evidence-lost`.
+    pub(crate) fn lost_lines(&self, filter: &Filter) -> Result<Vec<Line>, DlqError> {
+        let lost = if filter.states.contains(&State::EvidenceLost) {
+            self.without_evidence(filter)?
+        } else {
+            Vec::new()
+        };
+        let line = |(_, id, case): (_, CaseId, Case)| Line {
+            case: id.to_string(),
+            state: State::EvidenceLost.as_str().to_owned(),
+            claim_version: case.version,
+            at: case.opened.as_millis(),
+            ..Line::default()
+        };
+        let mut lines: Vec<Line> = lost.into_iter().map(line).collect();
+        lines.sort_by_key(|line| std::cmp::Reverse(line.at));
+        Ok(lines)
+    }
+}
+
+impl Line {
+    fn of(letter: &Letter, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
+        let (Letter { id, case, record, place }, none) = (letter, Mask::default());
+        let mask = if sight == Sight::Plain { &none } else { mask };
+        let secrets = mask.secrets(record.value.as_deref(), &record.headers);
+        let text = |name| letter.text(name).map(|text| secrets.scrub(text.to_owned()));
+        let detail = letter.detail(mask);
+        let header = |Header { name, value }: &Header| {
+            let shown = value.as_deref().map(|value| match sight {
+                _ if mask.hides(name.as_str()) => Shown::Masked { masked: MASKED.to_owned() },
+                _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => Shown::detail(value, &secrets),
+                // Those that redrive makes of nothing but numbers and its own words.
+                _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => Shown::of(value),
+                Sight::Hidden if !name.as_str().starts_with(PREFIX) => Shown::hidden(value),
+                Sight::Hidden | Sight::Masked | Sight::Plain => Shown::scrubbed(value, &secrets),
+            });
+            (name.as_str().to_owned(), shown)
+        };
+        let value =
+            |value: &[u8]| match (sight != Sight::Hidden).then(|| mask.value(value, &secrets)).flatten() {
+                Some(shown) if shown == value => Shown::of(value),
+                Some(shown) => Shown::Masked { masked: String::from_utf8_lossy(&shown).into_owned() },
+                None => Shown::hidden(value),
+            };
+        Self {
+            case: id.to_string(),
+            state: case.state_at(now).as_str().to_owned(),
+            claim_version: case.version,
+            owner: case.owner(now).map(str::to_owned),
+            lease_until: case.owner(now).and(case.lease_end()).map(Timestamp::as_millis),
+            replay_id: case.replay().map(str::to_owned),
+            at: record.timestamp.as_millis(),
+            place: place.to_string(),
+            class: letter.class().to_owned(),
+            reason: letter.reason().to_owned(),
+            detail,
+            event_id: text(&name::EVENT_ID),
+            operation_id: text(&name::OPERATION_ID),
+            attempts: letter.parsed(&name::ATTEMPT).unwrap_or(0),
+            replays: letter.replays(),
+            version: text(&name::VERSION).and_then(|version| version.parse().ok()),
+            schema_id: letter.schema_id(),
+            payload_ref: letter.text(&name::PAYLOAD_REF).map(str::to_owned),
+            key: record.key.as_deref().map(|key| Shown::scrubbed(key, &secrets)),
+            value: record.value.as_deref().map(value),
+            headers: record.headers.iter().map(header).collect(),
+        }
+    }
+
+    /// Whether nothing of it is hidden or masked.
+    pub(crate) fn is_whole(&self) -> bool {
+        let parts = [&self.key, &self.value].into_iter().chain(self.headers.iter().map(|(_, value)| value));
+        parts.flatten().all(|shown| matches!(shown, Shown::Text(_) | Shown::Binary { .. }))
+    }
+
+    /// The dead letter that it shows, or why it is not whole.
+    pub(super) fn letter(self) -> Result<Letter, &'static str> {
+        let bytes = |shown: Option<Shown>| shown.map(Shown::into_bytes).transpose();
+        let header =
+            |(name, value): (String, _)| Ok(Header { name: HeaderName::new(&name), value: bytes(value)? });
+        let headers = self.headers.into_iter().map(header).collect::<Result<_, &str>>()?;
+        let record = record(Timestamp::from_millis(self.at), bytes(self.key)?, bytes(self.value)?, headers);
+        let place = Origin::read(&self.place).ok_or("it names no `place`")?;
+        let mut letter =
+            Letter::new(&place.topic, place.partition, Record { offset: place.offset, ..record });
+        letter.case.state = self.state.parse().map_err(|_| "it names no `state`")?;
+        Ok(letter)
+    }
+}
+
+/// The control headers that may repeat something of the record.
+const FROM_THE_RECORD: [HeaderName; 4] = [name::EVENT_ID, name::OPERATION_ID, name::DETAIL, name::VERSION];
+
+impl Shown {
+    /// On one line.
+    pub(crate) fn in_words(shown: Option<&Self>) -> String {
+        match shown {
+            None => "null".to_owned(),
+            Some(Self::Text(text)) if text.is_empty() => "\"\"".to_owned(),
+            Some(Self::Text(text) | Self::Hidden { hidden: text } | Self::Masked { masked: text }) => {
+                text.clone()
+            }
+            Some(Self::Binary { b64 }) => format!("base64:{b64}"),
+        }
+    }
+
+    fn of(bytes: &[u8]) -> Self {
+        str::from_utf8(bytes)
+            .map_or_else(|_| Self::Binary { b64: STANDARD.encode(bytes) }, |text| Self::Text(text.to_owned()))
+    }
+
+    fn scrubbed(bytes: &[u8], secrets: &Secrets) -> Self {
+        if secrets.are_in(bytes) {
+            Self::Masked { masked: secrets.scrub(String::from_utf8_lossy(bytes).into_owned()) }
+        } else {
+            Self::of(bytes)
+        }
+    }
+
+    fn detail(bytes: &[u8], secrets: &Secrets) -> Self {
+        let masked = secrets.scrub_cut(String::from_utf8_lossy(bytes).into_owned());
+        if masked.as_bytes() == bytes { Self::Text(masked) } else { Self::Masked { masked } }
+    }
+
+    fn hidden(bytes: &[u8]) -> Self {
+        let kind = match (serde_json::from_slice::<serde::de::IgnoredAny>(bytes), str::from_utf8(bytes)) {
+            (Ok(_), Ok(_)) => "json",
+            (Err(_), Ok(_)) => "text",
+            (_, Err(_)) => "binary",
+        };
+        Self::Hidden { hidden: format!("<{} bytes {kind}>", bytes.len()) }
+    }
+
+    fn into_bytes(self) -> Result<Bytes, &'static str> {
+        match self {
+            Self::Text(text) => Ok(text.into()),
+            Self::Binary { b64 } => STANDARD.decode(b64).map(Bytes::from).map_err(|_| "a `b64` is no base64"),
+            Self::Hidden { .. } => Err("its values are hidden\nhint: export it with --show-values"),
+            Self::Masked { .. } => Err("a part of it is masked\nhint: export it with --unmask"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,375 @@
+//! Ranges of any topic, read by whoever wants to know.
+//!
+//! Owns one consumer, which joins no group and commits nothing, and reads one set of ranges at a time.
+
+use std::cell::OnceCell;
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use std::{fmt, thread};
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::message::Message;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::core::position::{CommitMark, Offset, OffsetRange, Partition, TopicName};
+use crate::core::record::Record;
+use crate::core::time::Timestamp;
+use crate::kafka::admin::{AdminError, Refusals, unreachable};
+use crate::kafka::convert::Converter;
+use crate::kafka::desk::DeskError;
+use crate::kafka::gauge::{Isolation, WITHIN};
+use crate::kafka::lookup::ends_reading;
+use crate::kafka::mooring::Moored;
+use crate::kafka::onlooker::found;
+use crate::kafka::raw::{self, Topic};
+use crate::kafka::settings;
+use crate::kafka::state_log::is_refusal;
+use crate::kafka::stopwatch::Stopwatch;
+use crate::topology::model::{Kafka, Pipeline};
+
+/// Between two records, or the last one and the end.
+const RECORD_WITHIN: Duration = Duration::from_secs(30);
+
+/// Longer than a transaction of a killed writer stays open by default.
+const SETTLED_WITHIN: Duration = Duration::from_secs(60);
+
+/// Between two looks at what is waited for.
+const PAUSE: Duration = Duration::from_millis(20);
+
+type Client = Moored<BaseConsumer<Refusals>>;
+
+/// A reader for the topics of a pipeline, and any other of its cluster.
+pub(crate) struct Logs {
+    consumer: Client,
+    /// Asks for ends behind open transactions; made when it is first needed.
+    impatient: OnceCell<Client>,
+    kafka: Kafka,
+    pipeline: Pipeline,
+    /// For one question to the brokers. The first one also connects.
+    patience: Duration,
+    ending: Arc<AtomicBool>,
+}
+
+impl Logs {
+    /// Makes the client; nothing is asked of the brokers yet.
+    pub(crate) fn open(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Self, DeskError> {
+        let (consumer, patience) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
+        let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
+        Ok(Self { consumer, impatient: OnceCell::new(), kafka, pipeline, patience, ending: Arc::default() })
+    }
+
+    /// No call waits longer than `patience` once `ending` is set.
+    pub(crate) fn until(self, ending: Arc<AtomicBool>, patience: Duration) -> Self {
+        Self { ending, patience, ..self }
+    }
+
+    /// How many partitions a topic has; `None` where there is no such topic.
+    pub(crate) fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, DeskError> {
+        let found = raw::topics(&self.consumer, &[topic], self.patience)
+            .map_err(|error| self.failed(topic, &error))?;
+        Ok(match found.first() {
+            Some(Topic::There { partitions, .. }) => Some(*partitions),
+            Some(Topic::Missing) | None => None,
+        })
+    }
+
+    /// What can be read now of each partition of a topic, in their order.
+    pub(crate) fn ranges(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
+        let missing = || DeskError::Topic { topic: topic.clone(), detail: "it is not there".to_owned() };
+        let partitions: Vec<Partition> =
+            (0..).take(self.partitions(topic)?.ok_or_else(missing)?).map(Partition).collect();
+        self.ranges_of(topic, &partitions)
+    }
+
+    /// What can be read of these partitions once all that is written to them now is committed or aborted.
+    pub(crate) fn settled(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<Vec<OffsetRange>, DeskError> {
+        let ends = self.offsets(
+            self.impatient()?,
+            topic,
+            partitions.iter().map(|partition| (*partition, ClientOffset::End)),
+        )?;
+        let clock = Stopwatch::start();
+        loop {
+            let ranges = self.ranges_of(topic, partitions)?;
+            let Some(open) = ranges.iter().find(|range| ends.get(&range.partition) > Some(&range.to)) else {
+                return Ok(ranges);
+            };
+            if self.is_over(clock, SETTLED_WITHIN) {
+                let detail = format!("a transaction that writes partition `{}` stays open", open.partition);
+                return Err(DeskError::Topic { topic: topic.clone(), detail });
+            }
+            thread::sleep(clock.elapsed().clamp(PAUSE, PAUSE * 10));
+        }
+    }
+
+    /// These ranges of one topic from their first record on that is of `time` or later.
+    pub(crate) fn since(
+        &self,
+        mut ranges: Vec<OffsetRange>,
+        time: impl Fn(Partition) -> Timestamp,
+    ) -> Result<Vec<OffsetRange>, DeskError> {
+        let Some(topic) = ranges.first().map(|range| range.topic.clone()) else { return Ok(ranges) };
+        let filled = ranges.iter().filter(|range| range.from < range.to);
+        let times = filled
+            .map(|range| (range.partition, ClientOffset::Offset(time(range.partition).as_millis().max(0))));
+        let found = self.offsets(&self.consumer, &topic, times)?;
+        for range in &mut ranges {
+            range.from =
+                found.get(&range.partition).map_or(range.to, |first| (*first).max(range.from).min(range.to));
+        }
+        Ok(ranges)
+    }
+
+    /// Where the pipeline's group stands in these partitions of a topic, with the marks that it has there.
+    pub(crate) fn committed(
+        &self,
+        topic: &TopicName,
+        partitions: impl Iterator<Item = Partition>,
+    ) -> Result<BTreeMap<Partition, (Offset, Option<CommitMark>)>, DeskError> {
+        let ask = |client: &Client| {
+            let list = client.committed_offsets(
+                listed(topic, partitions.map(|partition| (partition, ClientOffset::Invalid)))?,
+                self.patience,
+            )?;
+            let marks: BTreeMap<_, _> = list
+                .elements()
+                .iter()
+                .map(|found| (found.partition(), found.metadata().parse().ok()))
+                .collect();
+            let marked = |(partition, offset): (Partition, Offset)| {
+                (partition, (offset, marks.get(&partition.0).copied().flatten()))
+            };
+            Ok(found(&list)?.into_iter().map(marked).collect())
+        };
+        ask(self.impatient()?).map_err(|error| self.failed(topic, &error))
+    }
+
+    /// Hands over the records of these ranges of one topic, each partition in its order, until `each` has had enough.
+    pub(crate) fn read(
+        &self,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(Partition, Record) -> ControlFlow<()>,
+    ) -> Result<(), DeskError> {
+        let mut open: BTreeMap<Partition, &OffsetRange> = ranges
+            .iter()
+            .filter(|range| range.from < range.to)
+            .map(|range| (range.partition, range))
+            .collect();
+        let Some(topic) = open.values().next().map(|range| &range.topic) else { return Ok(()) };
+        self.follow(topic, open.values().map(|range| (range.partition, range.from)))?;
+        let (mut converter, mut silent) = (Converter::passing(), None);
+        let result = loop {
+            let ended = match self.next(topic, &mut converter, PAUSE * 5) {
+                Ok(Polled::Record(partition, record)) => {
+                    silent = None;
+                    let Some(range) = open.get(&partition) else { continue };
+                    let is_last = record.offset.next() >= range.to;
+                    if (range.from..range.to).contains(&record.offset) && each(partition, record).is_break() {
+                        break Ok(());
+                    }
+                    is_last.then_some(partition)
+                }
+                Ok(Polled::End(partition)) => Some(partition),
+                Ok(Polled::Nothing) => {
+                    silent.get_or_insert_with(Stopwatch::start);
+                    None
+                }
+                Err(error) => break Err(error),
+            };
+            if let Some(partition) = ended.filter(|partition| open.remove(partition).is_some()) {
+                if open.is_empty() {
+                    break Ok(());
+                }
+                // Or all that stands behind its range would be fetched.
+                let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
+                    .map(|list| self.consumer.incremental_unassign(&list));
+            }
+            if self.ending.load(Ordering::Relaxed)
+                || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_WITHIN).is_none())
+            {
+                break Err(
+                    self.failed(topic, &KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut))
+                );
+            }
+        };
+        self.leave();
+        result
+    }
+
+    /// The record at one place, where there is one.
+    pub(crate) fn record(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<Option<Record>, DeskError> {
+        let mut ranges = self.ranges_of(topic, &[partition])?;
+        ranges
+            .iter_mut()
+            .for_each(|range| (range.from, range.to) = (range.from.max(offset), range.to.min(offset.next())));
+        let mut found = None;
+        self.read(&ranges, |_, record| {
+            found = Some(record);
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
+    }
+
+    /// Begins to read partitions of a topic from these offsets on, without an end; see [`Self::hear`].
+    pub(crate) fn follow(
+        &self,
+        topic: &TopicName,
+        from: impl Iterator<Item = (Partition, Offset)>,
+    ) -> Result<(), DeskError> {
+        let list = listed(topic, from.map(|(partition, offset)| (partition, ClientOffset::Offset(offset.0))));
+        list.and_then(|list| self.consumer.incremental_assign(&list))
+            .map_err(|error| self.failed(topic, &error))
+    }
+
+    /// Hands over what has come of the topic that is followed; waits up to `wait` for the first.
+    pub(crate) fn hear(
+        &self,
+        topic: &TopicName,
+        mut wait: Duration,
+        mut each: impl FnMut(Record),
+    ) -> Result<(), DeskError> {
+        let (mut converter, clock) = (Converter::default(), Stopwatch::start());
+        // Whoever follows has other things to do, however much comes.
+        while clock.left_of(wait + PAUSE * 5).is_some() {
+            match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
+                Polled::Record(_, record) => each(record),
+                Polled::End(_) => {}
+                Polled::Nothing => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads no further. What was fetched is outdated by that, ends of partitions included, and is never handed over.
+    pub(crate) fn leave(&self) {
+        let _ = self.consumer.unassign();
+        while self.consumer.poll(Duration::ZERO).is_some() {}
+    }
+
+    fn next(
+        &self,
+        topic: &TopicName,
+        converter: &mut Converter,
+        wait: Duration,
+    ) -> Result<Polled, DeskError> {
+        match self.consumer.poll(wait) {
+            Some(Ok(found)) if found.topic() == topic.as_str() => {
+                return Ok(Polled::Record(Partition(found.partition()), converter.record(&found)));
+            }
+            Some(Err(KafkaError::PartitionEOF(partition))) => return Ok(Polled::End(Partition(partition))),
+            Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
+                return Err(DeskError::Topic { topic: topic.clone(), detail: error.to_string() });
+            }
+            Some(Err(error)) => tracing::debug!(%topic, %error, "it is read on"),
+            Some(Ok(_)) | None => {}
+        }
+        self.consumer
+            .client()
+            .fatal_error()
+            .map_or(Ok(Polled::Nothing), |(code, detail)| Err(DeskError::Fatal { code, detail }))
+    }
+
+    fn ranges_of(&self, topic: &TopicName, partitions: &[Partition]) -> Result<Vec<OffsetRange>, DeskError> {
+        let all = |at| {
+            self.offsets(&self.consumer, topic, partitions.iter().map(move |partition| (*partition, at)))
+        };
+        let (starts, ends) = (all(ClientOffset::Beginning)?, all(ClientOffset::End)?);
+        let range = |partition: &Partition| {
+            let (from, to) =
+                starts.get(partition).zip(ends.get(partition)).ok_or_else(|| DeskError::Topic {
+                    topic: topic.clone(),
+                    detail: format!("partition `{partition}` tells no offsets"),
+                })?;
+            Ok(OffsetRange { topic: topic.clone(), partition: *partition, from: *from, to: *to })
+        };
+        partitions.iter().map(range).collect()
+    }
+
+    /// One `ListOffsets` to each leader; asked again while one is just moving.
+    fn offsets(
+        &self,
+        client: &Client,
+        topic: &TopicName,
+        at: impl Iterator<Item = (Partition, ClientOffset)>,
+    ) -> Result<BTreeMap<Partition, Offset>, DeskError> {
+        let (at, clock): (Vec<_>, _) = (at.collect(), Stopwatch::start());
+        while !at.is_empty() {
+            match listed(topic, at.iter().copied())
+                .and_then(|list| found(&client.offsets_for_times(list, self.patience)?))
+            {
+                Ok(offsets) => return Ok(offsets),
+                Err(error) if is_refusal(&error) || self.is_over(clock, self.patience) => {
+                    return Err(self.failed(topic, &error));
+                }
+                Err(_) => thread::sleep(PAUSE * 5),
+            }
+        }
+        Ok(BTreeMap::new())
+    }
+
+    fn impatient(&self) -> Result<&Client, DeskError> {
+        if let Some(client) = self.impatient.get() {
+            // Serves its logs.
+            let _ = client.poll(Duration::ZERO);
+            return Ok(client);
+        }
+        let made = client(&self.kafka, &self.pipeline, Isolation::Uncommitted)?;
+        Ok(self.impatient.get_or_init(|| made))
+    }
+
+    fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
+        self.ending.load(Ordering::Relaxed) || since.left_of(bound).is_none()
+    }
+
+    fn failed(&self, topic: &TopicName, error: &KafkaError) -> DeskError {
+        if is_refusal(error) {
+            return DeskError::Topic { topic: topic.clone(), detail: error.to_string() };
+        }
+        unreachable(&self.consumer, error).into()
+    }
+}
+
+impl fmt::Debug for Logs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Logs").field("pipeline", &self.pipeline.name).finish_non_exhaustive()
+    }
+}
+
+enum Polled {
+    Record(Partition, Record),
+    /// Behind everything that can be read now.
+    End(Partition),
+    Nothing,
+}
+
+fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, AdminError> {
+    Ok(settings::create(
+        &settings::browsing_consumer(kafka, pipeline, isolation),
+        Refusals::default(),
+        kafka,
+    )?)
+}
+
+fn listed(
+    topic: &TopicName,
+    at: impl Iterator<Item = (Partition, ClientOffset)>,
+) -> KafkaResult<TopicPartitionList> {
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in at {
+        list.add_partition(topic.as_str(), partition.0).set_offset(offset)?;
+    }
+    Ok(list)
+}

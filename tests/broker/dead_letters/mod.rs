@@ -1,0 +1,8 @@
+//! Dead letters and waiting records as operators meet them: through the command line, on a real Kafka.
+
+mod cases;
+mod fidelity;
+mod incident;
+mod killed;
+mod pending;
+mod replays;

@@ -1,0 +1,313 @@
+//! Who may do what with dead letters over HTTP, and what the audit has of it.
+
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
+
+use rdkafka::message::{Header, OwnedHeaders};
+use redrive::topology::model::Topology;
+use serde_json::{Value, json};
+use tempfile::NamedTempFile;
+
+use crate::binary::Binary;
+use crate::control::{audits, redrive};
+use crate::page::Browser;
+use crate::probe::Probes;
+use crate::process::eventually;
+use crate::support::Kafka;
+use crate::topology::Draft;
+
+const CARD: &str = "4111-1111";
+const SECRET: &str = "s3cret-header";
+
+/// A pipeline of which every record is a dead letter until it is mended.
+struct Shop {
+    kafka: &'static Kafka,
+    topology: Topology,
+    /// Of the topology, with and without the failure.
+    texts: [String; 2],
+    admin: Probes,
+    _tokens: NamedTempFile,
+}
+
+fn token(name: &str) -> String {
+    format!("token-of-the-tests-for-{name}")
+}
+
+fn with_http(text: &str, keys: &str) -> String {
+    text.replace("[http]\n", &format!("[http]\n{keys}\n"))
+}
+
+impl Shop {
+    /// With so many dead letters, and the worker that has made them.
+    fn with(letters: usize) -> (Self, Binary) {
+        let (kafka, admin, mut tokens) =
+            (Kafka::shared(), Probes::somewhere(), NamedTempFile::new().unwrap());
+        for (name, role) in [("vic", "viewer"), ("olga", "operator"), ("ada", "admin")] {
+            writeln!(tokens, "[{name}]\nrole = '{role}'\ntoken = '{}'", token(name)).unwrap();
+        }
+        let mended = Draft::new(kafka, 1)
+            .tiers(&["20m"])
+            .key("dead-letter", "{ mask = ['/card', 'token'], allow-edit = true }");
+        let broken = mended.clone().fail("k", None, "permanent");
+        let keys =
+            format!("admin-listen = '{}'\ntokens-file = '{}'", admin.address(), tokens.path().display());
+        let texts = [&broken, &mended].map(|draft| with_http(&draft.text(kafka), &keys));
+        let shop = Self { kafka, topology: broken.made(kafka), texts, admin, _tokens: tokens };
+
+        let value = json!({ "card": CARD, "item": "teapot" }).to_string();
+        let headers = [("token", SECRET), ("tenant", "acme")].into_iter();
+        let headers = headers
+            .fold(OwnedHeaders::new(), |all, (key, value)| all.insert(Header { key, value: Some(value) }));
+        let records = (0..letters).map(|_| (Some(&b"k"[..]), Some(value.as_bytes()), headers.clone()));
+        kafka.produce_with_headers(&broken.source_topic(), Some(0), records);
+        let worker = shop.run(&shop.texts[0]);
+        eventually("they are dead letters", || shop.post("vic", "groups", &json!({})).1["total"] == letters);
+        (shop, worker)
+    }
+
+    fn run(&self, text: &str) -> Binary {
+        let worker = Binary::run(text, 0);
+        eventually("operations are served", || self.admin.says("/", 200, "Sign in"));
+        worker
+    }
+
+    fn call(&self, method: &str, path: &str, headers: &str, body: &str) -> (u16, Value) {
+        let what = format!("{method} /dlq/{}/{path}", self.topology.pipelines[0].name);
+        exchange(
+            &self.admin,
+            &what,
+            &format!("Host: {}\r\nContent-Type: application/json\r\n{headers}", self.admin.address()),
+            body,
+        )
+    }
+
+    fn post(&self, who: &str, path: &str, body: &Value) -> (u16, Value) {
+        self.call("POST", path, &format!("Authorization: Bearer {}\r\n", token(who)), &body.to_string())
+    }
+
+    fn get(&self, who: &str, path: &str) -> Value {
+        self.call("GET", path, &format!("Authorization: Bearer {}\r\n", token(who)), "").1
+    }
+
+    fn case(&self, offset: u32) -> String {
+        format!("{}/0/{offset}#1", self.topology.pipelines[0].source)
+    }
+
+    /// Each line of the audit: who, the first word of what, and the result. None has what is masked.
+    fn audit(&self) -> Vec<String> {
+        let told = |line: Value| {
+            assert!(!line.to_string().contains(SECRET), "{line}");
+            let [by, what, result] =
+                ["by", "what", "result"].map(|field| line[field].as_str().unwrap().to_owned());
+            format!("{by} {} {result}", what.split(' ').next().unwrap())
+        };
+        audits(self.kafka, &self.topology, &self.topology.pipelines[0]).into_iter().map(told).collect()
+    }
+}
+
+/// As [`Probes::call`], with any `Host` and for as long as a broker may take.
+fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) {
+    let (mut connection, mut answer) = (TcpStream::connect(at.address()).unwrap(), String::new());
+    connection.set_read_timeout(Some(crate::size::patience())).unwrap();
+    let request = format!(
+        "{what} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
+        body.len()
+    );
+    connection.write_all(request.as_bytes()).unwrap();
+    // A body that is too long is not read, and then the answer is followed by a reset.
+    drop(connection.read_to_string(&mut answer));
+    let (head, body) = answer.split_once("\r\n\r\n").expect("an answer");
+    (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).expect(body))
+}
+
+#[test]
+fn without_tokens_only_loopback_is_served_and_a_file_with_a_mistake_serves_nothing() {
+    let kafka = Kafka::shared();
+    let (text, admin) = (Draft::new(kafka, 1).tiers(&["20m"]).text(kafka), Probes::somewhere());
+    let mut tokens = NamedTempFile::new().unwrap();
+    writeln!(tokens, "[ada]\nrole = 'boss'").unwrap();
+    let taken = TcpListener::bind("127.0.0.1:0").unwrap();
+    let failures = [
+        (Binary::fails(&with_http(&text, "admin-listen = '0.0.0.0:0'")), 2, "anybody could read"),
+        (
+            Binary::fails(&with_http(&text, &format!("tokens-file = '{}'", tokens.path().display()))),
+            2,
+            "line 2: `ada` has an unknown `role`",
+        ),
+        (
+            Binary::fails(&with_http(&text, &format!("admin-listen = '{}'", taken.local_addr().unwrap()))),
+            1,
+            "cannot listen",
+        ),
+    ];
+    for ((code, said), expected, why) in failures {
+        assert!(code == Some(expected) && said.contains(why), "{code:?}: {said}");
+    }
+    let (code, _, said) = redrive(&text, &["page", "--admin-listen", "0.0.0.0:0"]);
+    assert!(code == Some(2) && said.contains("anybody could read"), "{code:?}: {said}");
+
+    let probes = Probes::somewhere();
+    let _page =
+        Binary::page(&with_http(&text, &format!("admin-listen = '{}'", admin.address())), probes.address());
+    eventually("operations are served", || admin.says("/session", 200, r#""role":"operator""#));
+    for path in ["/session", "/lag", "/events", "/dlq/p/jobs"] {
+        let (status, answer) = exchange(&admin, &format!("GET {path}"), "Host: rebound.example\r\n", "");
+        assert!(
+            status == 403 && answer["error"].as_str().unwrap().contains("only this machine"),
+            "{path}: {answer}"
+        );
+    }
+    assert!(probes.says("/session", 404, "") && admin.says("/metrics", 404, ""), "the listeners are apart");
+}
+
+#[test]
+fn a_process_that_finds_the_usual_address_taken_says_so_and_goes_on() {
+    // Where this fails, another process has it.
+    let _taken = TcpListener::bind("127.0.0.1:9401");
+    let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
+    let text = Draft::new(kafka, 1).tiers(&["20m"]).listen(probes.address()).text_for("127.0.0.1:1");
+    let (mut worker, words) = Binary::heard_with(&text, 0, "info", &[]);
+    eventually("it has tried", || words.said().contains("127.0.0.1:9401"));
+    assert!(worker.runs() && probes.says("/live", 200, ""), "{}", words.said());
+}
+
+#[test]
+fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the_audit() {
+    let (shop, _worker) = Shop::with(2);
+    let (case, one) = (shop.case(0), json!({ "cases": [shop.case(0)] }));
+    let sights = [
+        ("vic", "ticket", json!("T"), 0),
+        ("olga", "values", json!(true), 2),
+        ("ada", "values", json!(true), 2),
+        ("ada", "unmask", json!(true), 4),
+    ];
+    for (who, flag, value, sees) in sights {
+        for (path, body) in [("ls", json!({ flag: value })), ("show", json!({ "case": case, flag: value }))] {
+            let (status, answer) = shop.post(who, path, &body);
+            let all = ["teapot", "acme", CARD, SECRET];
+            let seen: Vec<_> = all.into_iter().filter(|text| answer.to_string().contains(text)).collect();
+            assert_eq!((status, seen.as_slice()), (200, &all[..sees]), "{who} {body}: {answer}");
+        }
+    }
+    let mut expected = vec!["ada ls obeyed".to_owned(), "ada show obeyed".to_owned()];
+
+    let close = json!({ "filter": one, "as": "wont-fix", "note": "by hand", "yes": true });
+    let actions = [
+        (
+            "vic",
+            "ls",
+            json!({ "values": true }),
+            403,
+            "seeing values takes the role `operator`, and `vic` is `viewer`",
+        ),
+        ("vic", "groups", json!({ "filter": { "header": ["tenant=acme"] } }), 403, "hidden values"),
+        ("vic", "claim", json!({ "filter": one, "yes": true }), 403, "changing a case"),
+        ("vic", "replay", json!({ "filter": one, "ticket": "T", "yes": true }), 403, "replaying"),
+        ("olga", "show", json!({ "case": case, "unmask": true }), 403, "unmasking takes the role `admin`"),
+        ("olga", "ls", json!({ "filter": { "header": [format!("token={SECRET}")] } }), 403, "hidden values"),
+        ("olga", "edit", json!({ "case": case, "value": "{}", "ticket": "T", "yes": true }), 403, "editing"),
+        (
+            "olga",
+            "replay",
+            json!({ "filter": one, "options": { "force-version": true }, "yes": true }),
+            403,
+            "forcing",
+        ),
+        ("olga", "replay", json!({ "filter": one, "yes": true }), 409, "no ticket"),
+        ("olga", "claim", json!({ "filter": { "reason": "other" }, "yes": true }), 409, "nothing matches"),
+        ("olga", "claim", json!({ "filter": one, "claim-version": 1, "yes": true }), 200, ""),
+        ("ada", "close", close.clone(), 409, "claimed by `olga`"),
+        ("olga", "close", close, 200, ""),
+        ("olga", "reopen", json!({ "filter": one, "claim-version": 1, "yes": true }), 409, "has changed"),
+        ("olga", "reopen", json!({ "filter": one, "yes": true }), 200, ""),
+    ];
+    for (who, path, body, wanted, why) in actions {
+        let (status, answer) = shop.post(who, path, &body);
+        assert!(
+            status == wanted && answer["error"].as_str().unwrap_or_default().contains(why),
+            "{who} {path} {body}: {status} {answer}"
+        );
+        expected.push(format!("{who} {path} {}", if status == 200 { "obeyed" } else { "refused" }));
+    }
+
+    let claim = json!({ "filter": one, "yes": true }).to_string();
+    let foreign = format!("Cookie: redrive-test={}\r\nOrigin: http://evil.example\r\n", token("ada"));
+    for (headers, wanted, why) in [
+        ("", 401, "no token"),
+        ("Authorization: Bearer guessed-and-guessed-wrong\r\n", 401, "not known"),
+        (&foreign, 403, "cross-site"),
+    ] {
+        let (status, answer) = shop.call("POST", "claim", headers, &claim);
+        assert!(
+            status == wanted && answer["error"].as_str().unwrap().contains(why),
+            "{headers}: {status} {answer}"
+        );
+        expected.push("(unknown) claim refused".to_owned());
+    }
+
+    // Neither a dry run nor what is not understood is an action.
+    assert_eq!(shop.post("olga", "claim", &json!({ "filter": one })).1["matched"], 1);
+    assert_eq!(shop.post("olga", "ls", &json!({ "filter": { "detail-matches": "(" } })).0, 400);
+    assert_eq!(shop.post("olga", "ls", &json!({ "ticket": "x".repeat(66_000) })).0, 413);
+    assert_eq!(shop.post("vic", "show", &json!({ "case": case })).1["state"], "open");
+    assert!(shop.admin.says("/lag", 401, "no token"));
+    eventually("the audit is whole", || shop.audit().len() >= expected.len());
+    assert_eq!(shop.audit(), expected);
+}
+
+#[test]
+fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_recovers_the_cases() {
+    let mut browser = Browser::start();
+    let (shop, worker) = Shop::with(4);
+    let mut does = |orders: &[(&str, &str)]| orders.iter().for_each(|(verb, what)| browser.order(verb, what));
+    does(&[
+        ("open", &format!("http://{}/", shop.admin.address())),
+        ("fill", &format!("Token={}", token("olga"))),
+        ("click", "Sign in"),
+        ("click", "Dead letters"),
+        ("click", &shop.case(0)),
+        ("click", "Show values"),
+        ("see", "teapot.* Time line .* written to the source"),
+        ("lack", CARD),
+        ("lack", SECRET),
+        ("lack", &token("olga")),
+        ("click", "Claim"),
+        ("see", "claimed by olga until"),
+        ("click", "Groups"),
+        ("see", "4 dead letters .* made-up"),
+    ]);
+    assert_eq!(worker.end().code(), Some(0));
+
+    // No worker takes what is sent, so the canary is all that is until the process ends.
+    let page = Binary::page(&shop.texts[1], "127.0.0.1:0");
+    eventually("operations are served", || shop.admin.says("/", 200, ""));
+    does(&[
+        ("click", "Replay these"),
+        ("fill", "Ticket=OPS-1"),
+        ("fill", "Canary=1"),
+        ("click", "Preview"),
+        ("see", "4 of 4 would be sent"),
+        ("click", "Replay 4"),
+        ("see", "running 1 of 4 sent"),
+        ("click", "Pause"),
+        ("see", "olga has paused it"),
+        ("click", "Resume"),
+        ("see", "running 1 of 4 sent"),
+    ]);
+    assert_eq!(page.end().code(), Some(0));
+
+    let _worker = shop.run(&shop.texts[1]);
+    does(&[
+        ("click", "Go on here"),
+        ("see", "done 4 of 4 sent .* 4 recovered"),
+        ("click", "Pipelines"),
+        ("see", "0 open 4 recovered"),
+    ]);
+    browser.close();
+    assert_eq!(shop.get("vic", "jobs")["jobs"][0]["success"], true);
+    assert_eq!(shop.kafka.read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str()).len(), 4);
+    assert_eq!(
+        shop.audit(),
+        ["claim", "replay", "job", "job", "go-on", "end"].map(|what| format!("olga {what} obeyed"))
+    );
+}
