@@ -5,6 +5,7 @@
 
 mod bare;
 mod check;
+mod dead_letters;
 mod endpoint;
 mod latency;
 mod lateness;
@@ -80,6 +81,8 @@ enum Part {
     Guard,
     /// How long its keys take to be restored.
     Restore,
+    /// Groups and the first page of as many dead letters.
+    DeadLetters,
     /// Scale: 60 and 600 partitions.
     Partitions,
     /// Scale: 2 and 4 workers.
@@ -135,6 +138,7 @@ fn run(options: &Options) -> Result<()> {
             Part::Lateness => tell(lateness::of_waiting(&stage)?),
             Part::Guard => tell(throughput::guarded(&stage)?),
             Part::Restore => tell(restore::of_keys(&stage)?),
+            Part::DeadLetters => tell(dead_letters::found(&stage)?),
             Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => axes.push(*part),
         }
     }

@@ -19,6 +19,7 @@ const LOOK: Duration = Duration::from_millis(40);
 pub(crate) type Series = (&'static str, &'static str);
 pub(crate) const EMITTED: Series = ("redrive_records_total", "fate=\"emit\"");
 pub(crate) const RETRIED: Series = ("redrive_records_total", "fate=\"retry\"");
+pub(crate) const DEAD: Series = ("redrive_records_total", "fate=\"dead-letter\"");
 pub(crate) const TRANSACTIONS: Series = ("redrive_transactions_total", "result=\"committed\"");
 pub(crate) const TASKS: Series = ("redrive_tasks", "state=\"running\"");
 
@@ -44,7 +45,7 @@ impl Sample {
     }
 
     fn fates(&self) -> f64 {
-        self.sum(EMITTED) + self.sum(RETRIED)
+        self.sum(EMITTED) + self.sum(RETRIED) + self.sum(DEAD)
     }
 }
 
@@ -62,7 +63,7 @@ impl Process {
             bail!("the process ended by itself ({status})\n{}", self.last_words());
         }
         let metrics = self.probes.ask("/metrics/process").map(|said| said.text).unwrap_or_default();
-        let stat = self.read("stat")?;
+        let stat = read(self.child.id(), "stat")?;
         // The name stands in brackets and may hold anything. Times are in hundredths of a second.
         let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
         let ticks: f64 = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum();
@@ -103,10 +104,7 @@ impl Process {
 
     /// A size in its `status`.
     pub(crate) fn megabytes(&self, name: &str) -> Result<f64> {
-        let status = self.read("status")?;
-        let line = status.lines().find_map(|line| line.strip_prefix(name));
-        let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<f64>().ok());
-        kib.map(|kib| kib * 1024.0 / 1e6).with_context(|| format!("Linux tells no {name}"))
+        megabytes(self.child.id(), name)
     }
 
     /// Sends SIGTERM and waits.
@@ -152,11 +150,6 @@ impl Process {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
         log.lines().skip(log.lines().count().saturating_sub(15)).collect::<Vec<_>>().join("\n")
     }
-
-    fn read(&self, file: &str) -> Result<String> {
-        let path = format!("/proc/{}/{file}", self.child.id());
-        fs::read_to_string(&path).with_context(|| format!("reading `{path}`, which only Linux has"))
-    }
 }
 
 impl Drop for Process {
@@ -164,6 +157,19 @@ impl Drop for Process {
         let _ = self.child.kill();
         let _ = self.child.wait();
     }
+}
+
+/// A size in the `status` of a process.
+pub(crate) fn megabytes(id: u32, name: &str) -> Result<f64> {
+    let status = read(id, "status")?;
+    let line = status.lines().find_map(|line| line.strip_prefix(name));
+    let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<f64>().ok());
+    kib.map(|kib| kib * 1024.0 / 1e6).with_context(|| format!("Linux tells no {name}"))
+}
+
+fn read(id: u32, file: &str) -> Result<String> {
+    let path = format!("/proc/{id}/{file}");
+    fs::read_to_string(&path).with_context(|| format!("reading `{path}`, which only Linux has"))
 }
 
 #[expect(clippy::disallowed_methods, reason = "a benchmark measures time")]

@@ -49,10 +49,10 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
     for tiers in [3, 16] {
         add(Some(Part::Tiers), &format!("{tiers} tiers"), Point { tiers, ..BASE })?;
     }
-    // Last: the broker is busy for a while with deleting so many. The lanes are source, control and two tiers.
+    // Last: the broker is busy for a while with deleting so many. The lanes are source, control, replay and a tier.
     let widest = "600 partitions × 4 lanes";
     add(Some(Part::Partitions), "60 partitions", Point { partitions: 60, ..BASE })?;
-    add(Some(Part::Partitions), widest, Point { partitions: 600, tiers: 2, ..BASE })?;
+    add(Some(Part::Partitions), widest, Point { partitions: 600, ..BASE })?;
 
     if axes.contains(&Part::Waiting) {
         table.difference(&waiting(load::ALL), &waiting(load::THOUSANDTH), &[(IdleRssMb, AtMost(10.0))]);

@@ -125,6 +125,7 @@ impl Stage {
             r#"app = "{app}"
 kafka.bootstrap = ["{bootstrap}"]
 http.listen = {{ env = "LISTEN" }}
+http.admin-listen = {{ env = "ADMIN_LISTEN", default = "off" }}
 
 [pipeline.work]
 source = "{source}"
@@ -157,7 +158,7 @@ workers.threads = {workers}
         )
     }
 
-    fn command(&self, words: &[&str], output: &Topic<'_>, listen: &str) -> Command {
+    pub(crate) fn command(&self, words: &[&str], output: &Topic<'_>, listen: &str) -> Command {
         let mut command = Command::new(&self.redrive);
         command.args(words).arg("-f").arg(self.folder.join(&output.name)).env("LISTEN", listen);
         command

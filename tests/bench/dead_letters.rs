@@ -1,0 +1,89 @@
+//! How long it takes to find one's way among many dead letters.
+
+use std::process::{Command, Stdio};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, Result, ensure};
+use serde_json::Value;
+
+use crate::load::{self, Guard};
+use crate::probe::Probes;
+use crate::process::{DEAD, Process, now};
+use crate::report::Figure::{PeakRssMb, Seconds};
+use crate::report::Wanted::AtMost;
+use crate::report::{Run, Table};
+use crate::stage::{PARTITIONS, Shape, Stage, Topic};
+
+const GROUPS: &str = "groups";
+const FIRST_PAGE: &str = "first page, command line";
+const SERVED: &str = "first page, running page";
+
+pub(crate) fn found(stage: &Stage) -> Result<Table> {
+    let mut table = Table::new(format!("Dead letters: {} of 200 bytes", stage.records));
+    let (source, output) = (stage.source(stage.records, Guard::Without)?, stage.topic(PARTITIONS)?);
+    stage.declare(
+        &source,
+        &output,
+        &Shape { failing: Some(load::ALL), tiers: Vec::new(), ..Shape::default() },
+    )?;
+    let mut process = stage.redrive(&output)?;
+    process.until(DEAD, stage.records)?;
+    process.end()?;
+    for _ in 0..stage.rounds {
+        let (run, printed) = timed(stage, &output, "groups")?;
+        ensure!(
+            serde_json::from_str::<Value>(&printed)?.get("total") == Some(&stage.records.into()),
+            "not all are counted: {printed}"
+        );
+        table.add(GROUPS, run);
+        let (run, printed) = timed(stage, &output, "ls")?;
+        ensure!(printed.lines().count() == 50, "a page has 50 rows: {printed}");
+        table.add(FIRST_PAGE, run);
+    }
+    let (probes, admin) = (Probes::somewhere(), Probes::somewhere());
+    let mut command = stage.command(&["page"], &output, probes.address());
+    command.env("ADMIN_LISTEN", admin.address());
+    let mut page = Process::start(command, probes, &stage.folder)?;
+    let first_page = || {
+        admin
+            .call("POST /dlq/work/ls", "Content-Type: application/json\r\n", "{}")
+            .filter(|said| said.status == 200 && said.text.matches("\"claim_version\"").count() == 50)
+    };
+    while first_page().is_none() {
+        page.sample()?;
+        thread::sleep(Duration::from_millis(100));
+    }
+    for _ in 0..stage.rounds {
+        let begun = now();
+        first_page().context("the page does not answer")?;
+        table.add(
+            SERVED,
+            Run::from([(Seconds, begun.elapsed().as_secs_f64()), (PeakRssMb, page.megabytes("VmHWM:")?)]),
+        );
+    }
+    for (row, seconds) in [(GROUPS, 20.0), (FIRST_PAGE, 1.0), (SERVED, 0.2)] {
+        table.want(row, &[(Seconds, AtMost(seconds)), (PeakRssMb, AtMost(150.0))]);
+    }
+    Ok(table)
+}
+
+/// Runs one `redrive dlq` to its end; Linux tells of its memory only while it lives.
+fn timed(stage: &Stage, output: &Topic<'_>, what: &str) -> Result<(Run, String)> {
+    let printed = stage.folder.join("printed");
+    let mut command: Command = stage.command(&["dlq", what, "--output", "json"], output, "127.0.0.1:0");
+    command.stdout(std::fs::File::create(&printed)?).stderr(Stdio::null());
+    let (begun, mut child, mut peak) = (now(), command.spawn().context("running redrive")?, 0.0);
+    let status = loop {
+        peak = crate::process::megabytes(child.id(), "VmHWM:").unwrap_or(peak);
+        match child.try_wait()? {
+            Some(status) => break status,
+            None => thread::sleep(Duration::from_millis(5)),
+        }
+    };
+    ensure!(status.success(), "redrive dlq {what} failed ({status})");
+    Ok((
+        Run::from([(Seconds, begun.elapsed().as_secs_f64()), (PeakRssMb, peak)]),
+        std::fs::read_to_string(printed)?,
+    ))
+}
