@@ -141,7 +141,13 @@ workers.threads = {workers}
         );
         std::fs::write(self.folder.join(app), text).context("writing a topology")?;
         let mut apply = self.command(&["topics", "apply"], output, "127.0.0.1:0");
-        let applied = apply.output().context("running redrive")?;
+        let (begun, mut applied) = (now(), apply.output().context("running redrive")?);
+        // A slow broker takes longer for thousands of logs than the command waits.
+        while String::from_utf8_lossy(&applied.stderr).contains("hint: try again")
+            && begun.elapsed() < PATIENCE
+        {
+            applied = apply.output().context("running redrive")?;
+        }
         let told = [applied.stdout, applied.stderr].concat();
         let told = String::from_utf8_lossy(&told);
         ensure!(applied.status.success(), "redrive topics apply failed ({})\n{told}", applied.status);
