@@ -104,3 +104,16 @@ fn name(flag: &'static str, text: Option<&str>) -> Result<Option<String>, BadInp
         Some(_) => Err(BadInput::Name { flag }),
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_name_for_the_audit_is_short_and_plain() {
+        assert!(name("--by", Some("Ada Lovelace")).is_ok());
+        for bad in ["", "a\u{1b}[2J", "\n", &"x".repeat(257)] {
+            assert!(name("--by", Some(bad)).is_err(), "{bad:?}");
+        }
+    }
+}

@@ -176,7 +176,7 @@ impl<'a> Desk<'a> {
         patience: Duration,
     ) -> Result<(Vec<RequestId>, Answers), DeskError> {
         let request = |(partition, command)| {
-            let id = RequestId::draw(partition, at, random());
+            let id = draw(partition, at);
             (partition, Request { id, by: by.clone(), at, ticket: ticket.clone(), command })
         };
         let requests: &[(Partition, Request)] = &commands.into_iter().map(request).collect::<Vec<_>>();
@@ -318,5 +318,22 @@ impl<'a> Desk<'a> {
             None => AdminError::Unreachable { detail: error.to_string() },
         }
         .into()
+    }
+}
+
+fn draw(partition: Partition, at: Timestamp) -> RequestId {
+    RequestId::draw(partition, at, random())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_says_which_task_was_asked_and_when_and_no_two_are_alike() {
+        let at = Timestamp::from_millis(1_700_000_000_000);
+        let (one, two) = (draw(Partition(7), at), draw(Partition(7), at));
+        assert_ne!(one, two);
+        assert_eq!(one.asked(), Some((Partition(7), at)));
     }
 }
