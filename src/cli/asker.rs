@@ -8,7 +8,7 @@ use anyhow::Result;
 use crate::cli::check::Output;
 use crate::cli::file_flag::{FileFlag, quoted};
 use crate::cli::{BadInput, answer};
-use crate::core::control::{Command, LONGEST_NAME, RequestId};
+use crate::core::control::{Command, RequestId, is_name};
 use crate::core::position::Partition;
 use crate::kafka::desk::{Actor, Answers, Desk, DeskError, PATIENCE};
 use crate::runtime::clock::Clock;
@@ -98,9 +98,7 @@ impl Asking {
 fn name(flag: &'static str, text: Option<&str>) -> Result<Option<String>, BadInput> {
     match text {
         None => Ok(None),
-        Some(text) if (1..=LONGEST_NAME).contains(&text.len()) && !text.chars().any(char::is_control) => {
-            Ok(Some(text.to_owned()))
-        }
+        Some(text) if is_name(text) => Ok(Some(text.to_owned())),
         Some(_) => Err(BadInput::Name { flag }),
     }
 }

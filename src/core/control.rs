@@ -12,7 +12,7 @@ mod request;
 pub use answer::{Answer, BadAnswer, Compliance};
 pub use command::Command;
 pub use reply::{Reply, Trace, Withdrawal};
-pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, read};
+pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, is_name, read};
 
 /// Cuts a text to so many bytes, on a character border, and takes what moves a terminal's cursor out of it.
 fn shown(text: &str, most: usize) -> String {

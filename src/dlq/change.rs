@@ -143,12 +143,13 @@ impl Office {
             .iter()
             .zip(&responses)
             .filter(|(wish, response)| wish.skips() && response.result == QUEUED);
-        let owed = |(wish, _): (&Wish, _)| {
-            Response {
-    subject: wish.subject.clone(), result: "not-skipped",
-    words: "later versions go on waiting; once the case is closed, `redrive versions skip KEY --to N` lets them go".to_owned(),
-    request: String::new(),
- }
+        let owed = |(wish, _): (&Wish, _)| Response {
+            subject: wish.subject.clone(),
+            result: "not-skipped",
+            words: "later versions go on waiting; once the case is closed, \
+                    `redrive versions skip KEY --to N` lets them go"
+                .to_owned(),
+            request: String::new(),
         };
         let owed: Vec<Response> = queued.map(owed).collect();
         responses.extend(self.ask_at(&desk, action.actor, &next)?.into_iter().chain(owed));

@@ -191,11 +191,10 @@ impl Office {
             own.push(header(name::FIRST_LANE, "source"));
         }
         let mask = &self.pipeline.policy.dead_letters.mask;
-        let secrets = mask.secrets(letter.record.value.as_deref(), &letter.record.headers);
         own.extend(
-            letter.text(&name::DETAIL).map(|detail| {
-                header(name::DETAIL, headers::cut_detail(secrets.scrub_cut(detail.to_owned())))
-            }),
+            letter
+                .text(&name::DETAIL)
+                .map(|_| header(name::DETAIL, headers::cut_detail(letter.detail(mask)))),
         );
         let mut all = letter.record.headers;
         all.retain(|header| own.iter().all(|own| own.name != header.name));

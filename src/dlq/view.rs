@@ -210,7 +210,8 @@ impl Shown {
         Self::Hidden { hidden: format!("<{} bytes {kind}>", bytes.len()) }
     }
 
-    fn into_bytes(self) -> Result<Bytes, &'static str> {
+    /// What it shows, or why it does not show all.
+    pub(crate) fn into_bytes(self) -> Result<Bytes, &'static str> {
         match self {
             Self::Text(text) => Ok(text.into()),
             Self::Binary { b64 } => STANDARD.decode(b64).map(Bytes::from).map_err(|_| "a `b64` is no base64"),

@@ -32,7 +32,7 @@ const ANSWER_WITHIN: Duration = Duration::from_secs(15);
 /// A request is in Kafka within this, or given up.
 pub(super) const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
 /// How long a delivery report may come after that.
-const REPORT: Duration = Duration::from_secs(5);
+pub(super) const REPORT: Duration = Duration::from_secs(5);
 /// The clocks of whoever asks and of the worker that answers differ by less.
 const SKEW_MILLIS: i64 = 86_400_000;
 

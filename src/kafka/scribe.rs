@@ -1,13 +1,12 @@
 //! What an operator's process writes: copies for the replay lane, the state of its job, lines of the audit.
 
-use std::time::Duration;
 use std::{fmt, thread};
 
 use crate::core::event::{Target, Write};
 use crate::core::position::{Partition, TopicName};
 use crate::core::record::Record;
 use crate::kafka::admin::AdminError;
-use crate::kafka::desk::{DeskError, WRITTEN_WITHIN};
+use crate::kafka::desk::{DeskError, REPORT, WRITTEN_WITHIN};
 use crate::kafka::onlooker::{PAUSE, WITHIN};
 use crate::kafka::producer::{InitError, Producer, SendError, Trouble};
 use crate::kafka::settings;
@@ -15,9 +14,6 @@ use crate::topology::model::{Kafka, Pipeline};
 
 /// Every replay topic takes batches of this size: it is its room for headers.
 const BATCH_BYTES: usize = 64 * 1024;
-
-/// How long a delivery report may come after a record is given up.
-const REPORT: Duration = Duration::from_secs(5);
 
 /// One record to write, and where; its offset does not count.
 pub(crate) type Line<'a> = (&'a TopicName, Partition, Record);

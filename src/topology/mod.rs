@@ -23,7 +23,7 @@ mod kafka;
 mod keys;
 pub(crate) mod limits;
 mod moment;
-mod name;
+pub(crate) mod name;
 mod nearest;
 mod neighbour;
 mod order;

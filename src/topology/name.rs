@@ -27,18 +27,21 @@ pub(crate) fn topic(reading: &Reading<'_>, told: &Told) -> Read<TopicName> {
 
 /// A topic name by Kafka's rules.
 pub(crate) fn check_topic(reading: &Reading<'_>, at: &Place, name: &str, hint: &str) -> Read<TopicName> {
-    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
-    let wrong = if let Some(bad) = name.chars().find(|c| !legal(*c)) {
-        format!("{bad:?} is no letter, digit, `.`, `_` or `-`")
-    } else if name.len() > LONGEST_TOPIC {
-        format!("it has {} characters, more than {LONGEST_TOPIC}", name.len())
-    } else if matches!(name, "" | "." | "..") {
-        "it has neither a letter nor a digit".to_owned()
-    } else {
-        return Ok(TopicName::new(name));
-    };
+    let Some(wrong) = flaw_of_topic(name) else { return Ok(TopicName::new(name)) };
     let message = format!("Kafka refuses the topic name `{name}`: {wrong}");
     Err(reading.report_with_hint(Code::BadTopicName, at, message, hint))
+}
+
+/// Why Kafka has no topic of this name; `None` where it may.
+pub(crate) fn flaw_of_topic(name: &str) -> Option<String> {
+    let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
+    if let Some(bad) = name.chars().find(|c| !legal(*c)) {
+        Some(format!("{bad:?} is no letter, digit, `.`, `_` or `-`"))
+    } else if name.len() > LONGEST_TOPIC {
+        Some(format!("it has {} characters, more than {LONGEST_TOPIC}", name.len()))
+    } else {
+        matches!(name, "" | "." | "..").then(|| "it has neither a letter nor a digit".to_owned())
+    }
 }
 
 /// The name of a header of source records. Those of redrive's own are not believed, but for `trusted`.

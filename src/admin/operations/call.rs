@@ -4,16 +4,13 @@ use std::fmt;
 use std::time::Duration;
 
 use axum::http::{Method, StatusCode};
-use base64::Engine as _;
-use base64::engine::general_purpose::STANDARD;
-use bytes::Bytes;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use crate::admin::operations::answer::Problem;
 use crate::admin::operations::tokens::Role;
 use crate::core::case::{Change, State};
-use crate::core::control::LONGEST_NAME;
+use crate::core::control::{LONGEST_NAME, is_name};
 use crate::core::mask::{MASKED, Mask};
 use crate::core::replay::ReplayId;
 use crate::dlq::change::Followers;
@@ -189,9 +186,8 @@ impl Call {
             )));
         }
         let mut body: Body = parsed(bytes)?;
-        let is_name =
-            |text: &String| (1..=LONGEST_NAME).contains(&text.len()) && !text.chars().any(char::is_control);
-        if !body.ticket.as_ref().is_none_or(is_name) {
+
+        if !body.ticket.as_deref().is_none_or(is_name) {
             return Err(Problem::input(format!(
                 "a `ticket` has 1 to {LONGEST_NAME} bytes, and no control characters"
             )));
@@ -285,15 +281,11 @@ impl Body {
             Verb::Reopen => change(Change::Reopen),
             Verb::Replay => Ok(replay(Kind::Replay, None)),
             Verb::Edit => {
-                let value = match &self.value {
-                    Some(Shown::Text(text)) => Some(text.clone().into_bytes()),
-                    Some(Shown::Binary { b64 }) => STANDARD.decode(b64).ok(),
-                    Some(Shown::Hidden { .. } | Shown::Masked { .. }) | None => None,
-                };
+                let value = self.value.clone().and_then(|shown| shown.into_bytes().ok());
                 let value = value.ok_or_else(|| {
                     Problem::input("`edit` needs `value`\nhint: a text, or {\"b64\": \"AP8B\"}")
                 })?;
-                Ok(replay(Kind::Edit, Some(Bytes::from(value))))
+                Ok(replay(Kind::Edit, Some(value)))
             }
             Verb::Jobs => Ok(Work::Jobs),
             Verb::Job(id) => Ok(Work::Job(id.clone())),

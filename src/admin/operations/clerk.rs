@@ -19,7 +19,7 @@ use crate::core::control::Compliance;
 use crate::core::replay::ReplayId;
 use crate::core::time::Monotonic;
 use crate::dlq::audit::Action;
-use crate::dlq::change::Response;
+use crate::dlq::change::{Response, tally};
 use crate::dlq::filter::{AWAITING, Terms};
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::plan::why_in_words;
@@ -308,8 +308,7 @@ impl Visit<'_> {
 
 /// The answers of the owners of tasks; what was not obeyed comes first.
 fn responded(mut responses: Vec<Response>) -> Answer {
-    let mut counts = BTreeMap::<&str, u64>::new();
-    responses.iter().for_each(|response| *counts.entry(response.result).or_default() += 1);
+    let counts = tally(&responses);
     responses.sort_by_key(|response| (response.result != Compliance::Refused.as_str(), response.is_obeyed()));
     responses.truncate(NAMED);
     let (status, error) = match responses.first() {

@@ -10,7 +10,7 @@ use sha2::{Digest, Sha256};
 use subtle::ConstantTimeEq;
 use toml::de::{DeTable, DeValue};
 
-use crate::core::control::LONGEST_NAME;
+use crate::core::control::{LONGEST_NAME, is_name};
 
 /// Nothing slows down whoever guesses, so a token must be beyond that: 96 bits in base64.
 const SHORTEST_TOKEN: usize = 16;
@@ -130,7 +130,7 @@ impl fmt::Debug for Tokens {
 
 fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, Person), Mistake> {
     let Some(keys) = keys.as_table() else { return Err((place, "this is no table".to_owned(), FORM)) };
-    if !(1..=LONGEST_NAME).contains(&name.len()) || name.chars().any(char::is_control) {
+    if !is_name(name) {
         let what = format!("a name has 1 to {LONGEST_NAME} bytes, and no control characters");
         return Err((place, what, "name the person as the audit is to"));
     }

@@ -25,6 +25,11 @@ pub const LONGEST_NAME: usize = 256;
 /// So much of a command is told in answer and audit.
 const LONGEST_COMMAND: usize = 1024;
 
+/// Whether a text is fit to name a person or a ticket in the audit.
+pub fn is_name(text: &str) -> bool {
+    (1..=LONGEST_NAME).contains(&text.len()) && !text.chars().any(char::is_control)
+}
+
 /// The id of a request: 1 to 64 lower-case letters, digits and hyphens. Whoever asks draws it, and never twice.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(Arc<str>);

@@ -6,6 +6,7 @@ use std::str::FromStr;
 use crate::core::position::{Offset, Origin, Partition, TopicName};
 use crate::core::record::{Header, Record};
 use crate::core::time::Timestamp;
+use crate::topology::name::flaw_of_topic;
 
 /// The value of the first header of this name. A null there is no reason to take a later one, which is of another hop.
 pub(super) fn first<'a>(headers: &'a [Header], name: &str) -> Option<&'a [u8]> {
@@ -50,13 +51,9 @@ pub(super) fn decimal_origin(headers: &[Header], prefix: &str) -> Option<Origin>
     origin(part("topic")?, Partition(decimal(part("partition")?)?), Offset(decimal(part("offset")?)?))
 }
 
-/// The origin, if Kafka can have such a place (`org.apache.kafka.common.internals.Topic`).
+/// The origin, if Kafka can have such a place.
 pub(super) fn origin(topic: &[u8], partition: Partition, offset: Offset) -> Option<Origin> {
-    const LONGEST_TOPIC: usize = 249;
     let topic = str::from_utf8(topic).ok()?;
-    let legal = topic.len() <= LONGEST_TOPIC
-        && !matches!(topic, "" | "." | "..")
-        && topic.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'_' | b'-'));
-    let exists = legal && partition.0 >= 0 && offset.0 >= 0;
+    let exists = flaw_of_topic(topic).is_none() && partition.0 >= 0 && offset.0 >= 0;
     exists.then(|| Origin { topic: TopicName::new(topic), partition, offset })
 }
