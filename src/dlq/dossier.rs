@@ -47,13 +47,9 @@ impl Office {
     /// The dossier of a case.
     pub(crate) fn dossier(&self, shelf: &Shelf, id: &str, sight: Sight) -> Result<Dossier, DlqError> {
         let filter = Terms { cases: vec![id.to_owned()], ..Terms::default() }.read(&[], self.now())?;
-        let steps = if matches!(shelf, Shelf::Own) {
-            self.history(&filter.cases.iter().collect())?
-        } else {
-            Vec::new()
-        };
+        let steps = self.history_of_named(shelf, &filter)?;
         let mut letter = None;
-        self.scan(shelf, &filter, |found| {
+        self.scan_in(shelf, self.shelved_by(shelf, &filter, &steps)?, &filter, |found| {
             letter = Some(found);
             ControlFlow::Break(())
         })?;

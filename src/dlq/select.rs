@@ -169,6 +169,28 @@ impl Office {
 
     /// The ranges in which the dead letters of a filter can be.
     pub(super) fn shelved(&self, shelf: &Shelf, filter: &Filter) -> Result<Vec<OffsetRange>, DlqError> {
+        self.shelved_by(shelf, filter, &self.history_of_named(shelf, filter)?)
+    }
+
+    /// The [history](Self::history) of the cases that a filter names.
+    pub(super) fn history_of_named(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+    ) -> Result<Vec<(Partition, Step)>, DlqError> {
+        if filter.cases.is_empty() || !matches!(shelf, Shelf::Own) {
+            return Ok(Vec::new());
+        }
+        self.history(&filter.cases.iter().collect())
+    }
+
+    /// As [`Self::shelved`], for whoever has read that already.
+    pub(super) fn shelved_by(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+        history: &[(Partition, Step)],
+    ) -> Result<Vec<OffsetRange>, DlqError> {
         let topic = match shelf {
             Shelf::Own => &self.pipeline.dead_letter.name,
             Shelf::Foreign(topic, _) => topic,
@@ -177,16 +199,16 @@ impl Office {
         if let Some(since) = filter.since {
             ranges = self.logs.since(ranges, |_| since)?;
         }
-        if filter.cases.is_empty() || !matches!(shelf, Shelf::Own) {
+        if history.is_empty() {
             return Ok(ranges);
         }
         let mut opened: BTreeMap<Partition, Timestamp> = BTreeMap::new();
         let mut unknown = filter.cases.clone();
-        for (task, step) in self.history(&filter.cases.iter().collect())? {
+        for (task, step) in history {
             // Only its first step tells when a dead letter was written.
             if step.case.version == 1 && unknown.remove(&step.id) {
                 opened
-                    .entry(task)
+                    .entry(*task)
                     .and_modify(|at| *at = step.case.opened.min(*at))
                     .or_insert(step.case.opened);
             }

@@ -103,7 +103,7 @@ impl Line {
         let mask = if sight == Sight::Plain { &none } else { mask };
         let secrets = mask.secrets(record.value.as_deref(), &record.headers);
         let text = |name| letter.text(name).map(|text| secrets.scrub(text.to_owned()));
-        let detail = letter.detail(mask);
+        let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
         let header = |Header { name, value }: &Header| {
             let shown = value.as_deref().map(|value| match sight {
                 _ if mask.hides(name.as_str()) => Shown::Masked { masked: MASKED.to_owned() },
