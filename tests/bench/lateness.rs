@@ -6,7 +6,7 @@ use rdkafka::producer::BaseRecord;
 use crate::bare::writes;
 use crate::endpoint::Endpoint;
 use crate::load::{self, Sender, VALUE};
-use crate::process::{EMITTED, wall_millis};
+use crate::process::{EMITTED, TASKS, wall_millis};
 use crate::report::{Figure, Run, Table, Wanted, percentiles};
 use crate::stage::{PARTITIONS, PATIENCE, Shape, Stage};
 use crate::throughput::REDRIVE;
@@ -15,8 +15,9 @@ use crate::{check, found};
 /// Of the tier, in milliseconds.
 const DELAY: i64 = 3_600_000;
 
-/// Until the first is due: time to write the tier and to start.
-const LEAD: i64 = 4_000;
+/// Until the first is due: time to start, and a millisecond more for so many records that are written to the tier before.
+const LEAD: i64 = 5_000;
+const WRITTEN_A_MILLISECOND: u32 = 10;
 
 pub(crate) fn of_waiting(stage: &Stage) -> Result<Table> {
     let (due, waiting) = (stage.timed_records(), stage.records / 10);
@@ -37,9 +38,9 @@ fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run
     // Batches as small as those of a redrive that fails 1,000 a second: large ones would all be fetched before the first is due.
     let (sender, tier) =
         (Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?, output.tier("1h"));
-    let begun = wall_millis();
+    let (begun, lead) = (wall_millis(), LEAD + i64::from(waiting / WRITTEN_A_MILLISECOND));
     for (number, partition) in (0..due + waiting).zip((0..PARTITIONS).cycle()) {
-        let at = if number < due { begun - DELAY + LEAD + i64::from(number) } else { begun };
+        let at = if number < due { begun - DELAY + lead + i64::from(number) } else { begun };
         let headers = writes::of_copy((&source.name, partition, number.into()), at, at + DELAY);
         let copy = BaseRecord::to(&tier).partition(partition).timestamp(at).headers(headers);
         if number == due {
@@ -50,6 +51,11 @@ fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run
     }
     bulk.wait();
     let mut process = stage.redrive(&output)?;
+    process.until(TASKS, PARTITIONS)?;
+    ensure!(
+        wall_millis() < begun + lead,
+        "records were due before redrive ran: that would count as its lateness"
+    );
     let times = (0..due).map(|_| endpoint.lateness.recv_timeout(PATIENCE));
     let times = times.collect::<Result<Vec<f64>, _>>().context("waiting for calls")?;
     process.until(EMITTED, due)?;
