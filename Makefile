@@ -28,10 +28,11 @@ test: ## the whole gate, with the tests on a real Kafka
 verify: ## the gate without a broker
 	@scripts/gate no-broker
 
-soak: ## the simulation with 34,000 seeds, the broker tests at full size, and a million records under chaos; SOAK_MINUTES bounds that
+soak: ## the simulation with 34,000 seeds, the broker tests at full size, ten minutes of fuzzing, and a million records under chaos; SOAK_MINUTES bounds that
 	@scripts/setup test
 	$(cargo_soak)
 	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
+	cargo run --quiet --locked --features broker-tests --example fuzz -- $(FUZZ)
 	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
 
 bench: setup ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen

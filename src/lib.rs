@@ -12,7 +12,8 @@
 //! | [`topology`] | the TOML that users write, compiled to values that are valid by construction, all mistakes at once |
 //! | `telemetry` | events that log and count together |
 //! | `fail_point` | where tests have a process die; empty without the feature `fail-points` |
-//! | [`codec`] | reads JSON: what a pipeline goes by that stands in values |
+//! | `tls` | whom HTTPS clients trust |
+//! | [`codec`] | JSON, Avro, Protobuf and the schema registry: what stands in values, JSON for handlers, Avro for outputs |
 //! | [`handler`] | the trait [`handler::Handler`], HTTP, passthrough |
 //! | `kafka` | the only home of the Kafka client: consumers, transactions, topics |
 //! | [`lag`] | what is due, waits, is stuck or at risk, and why |
@@ -93,6 +94,8 @@ pub mod lag;
 pub mod runtime;
 #[cfg(feature = "runtime")]
 pub mod telemetry;
+#[cfg(feature = "runtime")]
+pub(crate) mod tls;
 
 /// The examples of the README are tests.
 #[cfg(all(doctest, feature = "runtime"))]

@@ -256,7 +256,8 @@ function caseView(place) {
         ['Version', letter.version != null ? `${letter.version}; applied is ${applied ?? 'none'}` : null], ['Schema id', letter.schema_id],
         ['Replayed', letter.replays ? plural(letter.replays, 'time') : null],
         ['Replay', letter.replay_id && h('a', { href: to('job', { id: letter.replay_id }) }, letter.replay_id)],
-        ['Stands at', letter.place], ['Key', bytes(letter.key)], ['Value', letter.payload_ref ? `only in the source, at ${letter.payload_ref}` : bytes(letter.value)]]),
+        ['Stands at', letter.place], ['Key', bytes(letter.decoded_key ?? letter.key)], ['Value', letter.payload_ref ? `only in the source, at ${letter.payload_ref}` : bytes(letter.decoded_value ?? letter.value)],
+        ['Not decoded', letter.not_decoded]]),
       h('div.row', { key: 'sight' }, !may('operator') ? h('small', 'Values are for operators.')
         : [place.sight ? reveal('Hide values', undefined) : reveal('Show values', { values: true }),
           may('admin') && place.sight?.values && [reveal('Unmask', { unmask: true }), h('small', 'Unmasking is noted in the audit.')]]),

@@ -136,6 +136,11 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                     let text = "has tasks that read no further: as much is held as may be";
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
+                BlockedBy::Registry => {
+                    verdict
+                        .notes
+                        .push(format!("worker `{name}` has tasks that wait for the schema registry"));
+                }
                 BlockedBy::Partitions => {
                     let text = "has tasks that wait: topics of redrive's own have too few partitions";
                     verdict.notes.push(format!("worker `{name}` {text}"));

@@ -12,11 +12,12 @@ use crate::core::position::TopicName;
 use crate::core::time::in_words;
 use crate::topology::diagnostic::Diagnostics;
 use crate::topology::environment::{Environment, Process};
-use crate::topology::model::{Cleanup, Format, HandlerSpec, OwnTopic, Pipeline, Start, Topology};
+use crate::topology::model::{Cleanup, HandlerSpec, OwnTopic, Pipeline, Start, Topology};
 
 mod explain;
 mod failure;
 mod order;
+mod payload;
 
 /// Compile a topology file and print every problem, or what it means
 #[derive(Clone, Debug, clap::Args)]
@@ -81,7 +82,7 @@ fn check(
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
 ) -> io::Result<Verdict> {
-    match (Topology::load(file, environment), output) {
+    match (Topology::load(file, environment).and_then(|topology| payload::checked(file, topology)), output) {
         (Ok(topology), Output::Text) => {
             write!(stdout, "{}", topology_in_words(&topology))?;
             Ok(Verdict::Fine)
@@ -158,6 +159,7 @@ fn topology_in_words(topology: &Topology) -> String {
         topology.kafka.bootstrap.join(" "),
         topology.http.listen
     );
+    text.extend(topology.schema_registry.as_ref().map(payload::registry_in_words));
     for pipeline in &topology.pipelines {
         text.push_str(&pipeline_in_words(pipeline));
     }
@@ -170,10 +172,7 @@ fn pipeline_in_words(pipeline: &Pipeline) -> String {
     line("group", format!("{}, starts at {}", pipeline.group, start(&pipeline.start)));
     line("handler", handler_in_words(&pipeline.handler));
     line("source", pipeline.source.to_string());
-    match pipeline.decode {
-        Format::Bytes => {}
-        Format::Json => line("decode", "json".to_owned()),
-    }
+    payload::in_words(pipeline).for_each(|(name, what)| line(name, what));
     for tier in &pipeline.tiers {
         line(&tier.label, own_topic(&tier.topic));
     }
@@ -279,6 +278,7 @@ fn in_json(file: &Path, topology: &Topology) -> Value {
         "bootstrap": topology.kafka.bootstrap,
         "properties": Value::Object(properties.collect()),
         "listen": topology.http.listen.to_string(),
+        "schema_registry": topology.schema_registry.as_ref().map(|registry| &registry.urls),
         "pipelines": topology.pipelines.iter().map(pipeline_in_json).collect::<Vec<_>>(),
     })
 }
@@ -304,10 +304,8 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
         "group": pipeline.group,
         "start": start(&pipeline.start),
         "handler": handler_in_words(&pipeline.handler),
-        "decode": match pipeline.decode {
-            Format::Bytes => "bytes",
-            Format::Json => "json",
-        },
+        "decode": pipeline.decode.as_str(),
+        "payload": payload::in_json(&pipeline.payload),
         "lanes": std::iter::once(source).chain(tiers).collect::<Vec<_>>(),
         "dead_letter": {
             "topic": pipeline.dead_letter.name.as_str(),

@@ -16,7 +16,7 @@ mod text;
 
 /// Why bytes are no JSON, and where that shows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the value is no JSON: byte {at} of {length} should be {expected}")]
+#[error("no JSON: byte {at} of {length} should be {expected}")]
 pub struct NotJson {
     /// How many bytes before it are well formed.
     pub at: usize,

@@ -1,129 +1,184 @@
-//! Codecs: what the values of records hold, as far as a pipeline goes by it.
+//! Codecs: what the keys and values of records hold, as far as a pipeline goes by it.
 //!
-//! Owns how values are read. The bytes themselves stay what they are: whatever is read out of them, copies and dead letters carry
-//! them unchanged. What is found is handed to the core with the record ([`crate::core::decoded`]), which decides what it is good
-//! for.
+//! Owns the formats and the client of the schema registry. The bytes themselves stay what they are: whatever is read out of
+//! them, copies and dead letters carry them unchanged. What is found is handed to the core with the record
+//! ([`crate::core::decoded`]), which decides what it is good for. A tombstone is not looked at, nor is its key.
+//!
+//! Only bytes, or a registry that says for long that it has no such schema, make a record undecodable. For everything else it
+//! waits ([`Awaited`]).
 
-use std::borrow::Cow;
+use std::sync::Arc;
 
-use bytes::Bytes;
-
-use crate::core::decoded::{Decoded, Found, Undecodable};
-use crate::core::pointer::Pointer;
-use crate::core::policy::{OrderKey, Policy, Source};
+use crate::core::decoded::Decoded;
+use crate::core::mask::Mask;
 use crate::core::position::Lane;
 use crate::core::record::Record;
-use crate::topology::model::{Format, Pipeline};
-use json::{Finder, NotJson, Scalar};
+use crate::topology::model::{Body, Format, OutputSchema, Pipeline};
+use document::{Opener, Unread};
+use frame::Side;
+use output::Encoding;
+use plan::Plan;
 
+pub mod avro;
+mod cache;
+mod call;
+mod document;
+mod frame;
 pub mod json;
+mod json_schema;
+mod output;
+mod plan;
+mod protobuf;
+mod registry;
+mod schema;
 
-/// Reads out of the values of a pipeline's records what the pipeline goes by.
+pub(crate) use call::Epilogue;
+pub(crate) use document::Rendered;
+pub use registry::{Awaited, Registry};
+
+/// So many schemas are asked for ahead, for the records of one lane: junk must not keep the registry from the rest.
+const MOST_AWAITED: usize = 64;
+
+/// Reads out of the records of a pipeline what the pipeline goes by. Each worker has a clone.
 ///
-/// A value from the source is read in any case, so that one that is not what it should be is found at once. One from a tier was
+/// A record from the source is read in any case, so that one that is not what it should be is found at once. One from a tier was
 /// read before, and its identity travels with it: it is read again only for what does not.
 #[derive(Clone, Debug)]
 pub struct Codec {
+    opener: Opener,
+    /// Of values; `None` where they are not read.
     source: Option<Plan>,
     tiers: Option<Plan>,
+    /// Looks for nothing.
+    keys: Plan,
+    body: Body,
+    /// Where it names places of values that are no JSON.
+    mask: Option<Arc<Mask>>,
+    encoding: Option<Encoding>,
 }
 
-/// What is looked for, and what for.
-#[derive(Clone, Debug)]
-struct Plan {
-    finder: Finder,
-    uses: Vec<Use>,
-}
-
-/// What something in a value is looked for.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Use {
-    EventId,
-    OperationId,
-    /// As the version, at this place of the list.
-    Version(usize),
-    OrderKey,
+/// Why a codec cannot be made. Found at start: the topology, or a file that it names, must be put right.
+#[derive(Debug, thiserror::Error)]
+pub enum CodecError {
+    /// A schema that stands in the topology.
+    #[error("`pipeline.{pipeline}.{key}` is no Avro schema: {why}")]
+    Schema {
+        /// The pipeline.
+        pipeline: String,
+        /// Its key, with the place in a list.
+        key: String,
+        /// What is wrong.
+        why: avro::BadSchema,
+    },
+    /// The client of the registry.
+    #[error("`schema-registry`: {why}")]
+    Registry {
+        /// What is wrong.
+        why: String,
+    },
 }
 
 impl Codec {
-    /// A codec for the records of a pipeline.
-    pub fn new(pipeline: &Pipeline) -> Self {
-        let Policy { identity, order, .. } = &pipeline.policy;
-        match pipeline.decode {
-            Format::Bytes => Self { source: None, tiers: None },
-            Format::Json => {
-                let ids = [(&identity.event_id, Use::EventId), (&identity.operation_id, Use::OperationId)];
-                let ids = ids.into_iter().filter_map(|(source, used)| Some((json(source.as_ref()?)?, used)));
-                let key = match &order.key {
-                    OrderKey::Json(place) => Some((place.clone(), Use::OrderKey)),
-                    OrderKey::Record | OrderKey::Partition => None,
-                };
-                let versions = order.versions().iter().enumerate();
-                let versions = versions.filter_map(|(at, source)| Some((json(source)?, Use::Version(at))));
-                let of_order: Vec<_> = key.into_iter().chain(versions).collect();
-                let tiers = (!of_order.is_empty()).then(|| Plan::new(of_order.iter().cloned()));
-                Self { source: Some(Plan::new(ids.chain(of_order))), tiers }
-            }
-        }
+    /// A codec for the records of a pipeline. The schema of its output is asked for at once.
+    ///
+    /// # Errors
+    /// Where a schema of the topology cannot be read.
+    pub fn new(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
+        let reading = Self::reading(pipeline, registry)?;
+        let encoding = registry
+            .zip(pipeline.payload.encode.as_ref())
+            .map(|(registry, schema)| Encoding::ask(registry, schema));
+        Ok(Self { encoding, ..reading })
     }
 
-    /// Reads what was fetched of a lane. A tombstone has nothing to read, and what operators ask for is no value of the source.
-    pub fn decode(&mut self, lane: Lane, records: &mut [Record]) {
-        let plan = match lane {
+    /// The same for whoever calls no handler: it registers nothing.
+    pub(crate) fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
+        let Pipeline { name, decode, payload, policy, .. } = pipeline;
+        let bad = |key: String, why| CodecError::Schema { pipeline: name.clone(), key, why };
+        if let Some(OutputSchema::Given { text, .. }) = &payload.encode {
+            avro::Schema::parse(text, &[]).map_err(|why| bad("encode-schema".to_owned(), why))?;
+        }
+        let opener =
+            Opener::new(pipeline, registry).map_err(|(at, why)| bad(format!("decode-schemas[{at}]"), why))?;
+        let mask = &policy.dead_letters.mask;
+        let mask = (decode.has_schema() && !mask.pointers.is_empty()).then(|| Arc::new(mask.clone()));
+        let is_for_calls = payload.body == Body::Json || mask.is_some();
+        Ok(Self {
+            opener,
+            source: (*decode != Format::Bytes).then(|| Plan::of_source(policy)),
+            tiers: Some(Plan::of_order(policy)).filter(|plan| is_for_calls || !plan.is_empty()),
+            keys: Plan::nothing(),
+            body: payload.body,
+            mask,
+            encoding: None,
+        })
+    }
+
+    /// Reads what was fetched of a lane, in order, up to the first record that has to wait for a schema: how many were read.
+    /// `awaited` belongs to the records that are left, and comes again with them.
+    pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
+        let Self { opener, source, tiers, keys, body, encoding, .. } = self;
+        let (mut values, reads_keys) = match lane {
             // It may be a corrected value, or one that could not be read before.
-            Lane::Source | Lane::Replay => &mut self.source,
-            Lane::Tier(_) => &mut self.tiers,
-            Lane::Control | Lane::Held => return,
+            Lane::Source | Lane::Replay => (source.as_mut(), opener.reads(Side::Key)),
+            Lane::Tier(_) => (tiers.as_mut(), opener.reads(Side::Key) && *body == Body::Json),
+            // What operators ask for is no value of the source.
+            Lane::Control | Lane::Held => return records.len(),
         };
-        let Some(plan) = plan else { return };
-        for record in records {
-            record.decoded = record.value.as_ref().map(|value| Box::new(plan.decode(value)));
+        if encoding.as_ref().is_some_and(|encoding| encoding.writer(awaited).is_none()) {
+            return 0;
         }
-    }
-}
-
-/// The place in JSON where a source is.
-fn json(source: &Source) -> Option<Pointer> {
-    match source {
-        Source::Json(place) => Some(place.clone()),
-        Source::Header(_) => None,
-    }
-}
-
-impl Plan {
-    fn new(wanted: impl Iterator<Item = (Pointer, Use)>) -> Self {
-        let (places, uses) = wanted.unzip();
-        Self { finder: Finder::new(places), uses }
-    }
-
-    fn decode(&mut self, value: &Bytes) -> Result<Decoded, Undecodable> {
-        let told = |not: NotJson| Undecodable { detail: not.to_string() };
-        let found = self.finder.read(value).map_err(told)?;
-        let mut decoded = Decoded::default();
-        for (used, scalar) in self.uses.iter().zip(found) {
-            let Some(found) = scalar.map(|scalar| found_in(value, scalar)) else { continue };
-            match used {
-                Use::EventId => decoded.event_id = Some(found),
-                Use::OperationId => decoded.operation_id = Some(found),
-                Use::OrderKey => decoded.order_key = Some(found),
-                // In the order of the list.
-                Use::Version(at) => drop(decoded.version.get_or_insert((*at, found))),
+        if values.is_none() && !reads_keys {
+            return records.len();
+        }
+        let awaited_before = awaited.len();
+        let mut read = |record: &Record| {
+            let mut of = |side, plan: &mut Plan| match opener.open(side, record.into(), awaited)? {
+                Some(document) => document.decoded(plan).map_err(Unread::from),
+                None => Ok(Decoded::default()),
+            };
+            let decoded =
+                values.as_mut().map_or_else(|| Ok(Decoded::default()), |plan| of(Side::Value, plan))?;
+            match reads_keys.then(|| of(Side::Key, keys)) {
+                Some(Err(unread)) => Err(unread.beside(decoded.schema_id)),
+                Some(Ok(_)) | None => Ok(decoded),
+            }
+        };
+        let waits = records.iter_mut().position(|record| {
+            let decoding = match record.value.is_some().then(|| read(record)) {
+                None => None,
+                Some(Ok(decoded)) => Some(Ok(decoded)),
+                Some(Err(Unread::Never(undecodable))) => Some(Err(undecodable)),
+                Some(Err(Unread::NotYet)) => return true,
+            };
+            record.decoded = decoding.map(Box::new);
+            false
+        });
+        let Some(first) = waits else { return records.len() };
+        if awaited.len() > awaited_before {
+            // So their waits are over together, not one after the other.
+            for record in records.iter().skip(first).filter(|record| record.value.is_some()) {
+                if awaited.len() >= MOST_AWAITED {
+                    break;
+                }
+                [Side::Value, Side::Key]
+                    .into_iter()
+                    .for_each(|side| drop(opener.open(side, record.into(), awaited)));
             }
         }
-        Ok(decoded)
+        first
     }
-}
 
-/// Shares the bytes of the value, where it is written there as it is meant.
-fn found_in(value: &Bytes, scalar: Scalar<'_>) -> Found {
-    let shared = |text: &str| if text.is_empty() { Bytes::new() } else { value.slice_ref(text.as_bytes()) };
-    match scalar {
-        Scalar::Text(Cow::Borrowed(text)) => Found::Text(shared(text)),
-        Scalar::Text(Cow::Owned(text)) => Found::Text(Bytes::from(text)),
-        // A zero with a sign is written elsewhere.
-        Scalar::Whole("0") => Found::Whole(Bytes::from_static(b"0")),
-        Scalar::Whole(digits) => Found::Whole(shared(digits)),
-        Scalar::Other(written) => Found::Other(shared(written)),
+    /// Has `wake` called, from another thread, whenever the registry says something new.
+    pub(crate) fn watch(&self, wake: impl Fn() + Send + 'static) {
+        if let Some(registry) = self.opener.registry() {
+            registry.watch(wake);
+        }
+    }
+
+    /// Takes up a newer schema of the output, if the registry has told of one.
+    pub fn refresh(&mut self) {
+        self.encoding.iter_mut().for_each(Encoding::refresh);
     }
 }
 

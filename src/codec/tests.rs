@@ -1,4 +1,7 @@
+use bytes::Bytes;
+
 use super::*;
+use crate::core::decoded::{Found, Undecodable};
 use crate::core::position::{Offset, TierIndex};
 use crate::core::time::Timestamp;
 use crate::topology::environment::Process;
@@ -13,7 +16,7 @@ fn codec(keys: &str) -> Codec {
          handler.passthrough = {{}}\nretry.tiers = [\"5s\"]\n{keys}"
     );
     let topology = Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
-    Codec::new(&topology.pipelines[0])
+    Codec::new(&topology.pipelines[0], None).unwrap()
 }
 
 const EVERYTHING: &str = r#"
@@ -40,7 +43,7 @@ fn record(value: Option<&'static str>) -> Record {
 
 fn decoded(codec: &mut Codec, lane: Lane, value: &'static str) -> Option<Result<Decoded, Undecodable>> {
     let mut records = [record(Some(value))];
-    codec.decode(lane, &mut records);
+    codec.decode(lane, &mut records, &mut Awaited::default());
     let [Record { decoded, value: after, .. }] = records;
     assert_eq!(after.as_deref(), Some(value.as_bytes()), "the bytes stay");
     decoded.map(|decoded| *decoded)
@@ -60,6 +63,7 @@ fn each_place_is_read_for_what_it_is_named_for() {
         operation_id: Some(whole("7")),
         version: Some((0, whole("8"))),
         order_key: text("cé"),
+        schema_id: None,
     };
     assert_eq!(found, expected);
 }
@@ -76,7 +80,8 @@ fn the_first_version_that_exists_is_told_with_its_place_in_the_list() {
 #[test]
 fn a_tier_is_read_for_what_does_not_travel_with_the_record() {
     let found = decoded(&mut codec(EVERYTHING), TIER, r#"{"id":"e-1","op":7,"new":8,"customer":"c"}"#);
-    let Some(Ok(Decoded { event_id: None, operation_id: None, version: Some(_), order_key })) = found else {
+    let Some(Ok(Decoded { event_id: None, operation_id: None, version: Some(_), order_key, .. })) = found
+    else {
         panic!("{found:?}")
     };
     assert_eq!(order_key, text("c"));
@@ -96,7 +101,7 @@ fn a_value_that_is_none_is_told_wherever_it_was_to_be_read() {
 #[test]
 fn tombstones_requests_and_plain_bytes_are_not_read() {
     let mut tombstone = [record(None)];
-    codec(EVERYTHING).decode(Lane::Source, &mut tombstone);
+    codec(EVERYTHING).decode(Lane::Source, &mut tombstone, &mut Awaited::default());
     assert_eq!(tombstone, [record(None)]);
     assert_eq!(decoded(&mut codec(EVERYTHING), Lane::Control, "no json"), None);
     for lane in [Lane::Source, TIER] {
@@ -109,9 +114,9 @@ fn tombstones_requests_and_plain_bytes_are_not_read() {
 fn what_is_found_shares_the_bytes_of_the_value() {
     let value = Bytes::from(r#"{"id":"e-1","op":"","new":-0,"old":{},"customer":"a\tb"}"#.to_owned());
     let mut records = [Record { value: Some(value.clone()), ..record(None) }];
-    codec(EVERYTHING).decode(Lane::Source, &mut records);
+    codec(EVERYTHING).decode(Lane::Source, &mut records, &mut Awaited::default());
     let [Record { decoded, .. }] = records;
-    let Ok(Decoded { event_id, operation_id, order_key, version }) = *decoded.unwrap() else { panic!() };
+    let Ok(Decoded { event_id, operation_id, order_key, version, .. }) = *decoded.unwrap() else { panic!() };
     let inside = |found: &Found| value.as_ptr_range().contains(&found.name().unwrap().as_ptr());
     assert!(inside(&event_id.unwrap()));
     assert_eq!(operation_id, text(""));

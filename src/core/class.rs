@@ -90,6 +90,8 @@ pub enum Reason {
     PredecessorDead,
     /// The value is not of the format that the topology says.
     DecodeFailed,
+    /// Nobody knows the schema that the value names.
+    UnknownSchema,
     /// A control header on one of redrive's own topics is missing, repeated or malformed.
     BadControlHeader,
     /// A header name that is not UTF-8 cannot be carried by the client.
@@ -215,6 +217,7 @@ impl fmt::Display for Reason {
             Self::VersionGap => "version-gap",
             Self::PredecessorDead => "predecessor-dead",
             Self::DecodeFailed => "decode-failed",
+            Self::UnknownSchema => "unknown-schema",
             Self::BadControlHeader => "bad-control-header",
             Self::BadHeaderName => "bad-header-name",
             Self::TooLarge => "too-large",
@@ -247,6 +250,7 @@ impl FromStr for Reason {
             "version-gap" => Self::VersionGap,
             "predecessor-dead" => Self::PredecessorDead,
             "decode-failed" => Self::DecodeFailed,
+            "unknown-schema" => Self::UnknownSchema,
             "bad-control-header" => Self::BadControlHeader,
             "bad-header-name" => Self::BadHeaderName,
             "too-large" => Self::TooLarge,

@@ -28,8 +28,8 @@ pub fn classify_unverified(rules: &[Rule], failure: &Failure) -> Classified {
 }
 
 /// Of a value that is not of its format. It is a dead letter whatever its class.
-pub fn classify_undecodable(rules: &[Rule]) -> Classified {
-    by_rules(rules, Stage::Decode, None, Verdict { class: Class::Poison, reason: Reason::DecodeFailed })
+pub fn classify_undecodable(rules: &[Rule], reason: Reason) -> Classified {
+    by_rules(rules, Stage::Decode, None, Verdict { class: Class::Poison, reason })
 }
 
 fn by_rules(rules: &[Rule], stage: Stage, failure: Option<&Failure>, built_in: Verdict) -> Classified {
@@ -47,7 +47,10 @@ fn by_rules(rules: &[Rule], stage: Stage, failure: Option<&Failure>, built_in: V
 fn built_in(failure: &Failure) -> Verdict {
     match &failure.cause {
         Cause::Named { class, reason } => Verdict { class: *class, reason: Reason::Named(reason.clone()) },
-        Cause::NotSent | Cause::NoToken => Verdict { class: Class::Transient, reason: Reason::Connect },
+        Cause::NotSent | Cause::NoToken | Cause::NoSchema => {
+            Verdict { class: Class::Transient, reason: Reason::Connect }
+        }
+        Cause::Undecodable(reason) => Verdict { class: Class::Poison, reason: reason.clone() },
         Cause::TimedOut => Verdict { class: Class::Unknown, reason: Reason::Timeout },
         Cause::Cut => Verdict { class: Class::Unknown, reason: Reason::Cut },
         Cause::Status { status, reason, .. } => {

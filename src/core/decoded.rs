@@ -7,6 +7,7 @@ use std::fmt;
 
 use bytes::Bytes;
 
+use crate::core::class::Reason;
 use crate::core::guard::Version;
 
 /// What became of the value of a record: `None` where nothing was read out of it, since it has none, or since the pipeline goes
@@ -24,13 +25,19 @@ pub struct Decoded {
     pub version: Option<(usize, Found)>,
     /// Where the key of its order should stand.
     pub order_key: Option<Found>,
+    /// The id that a registry has for the schema of the value.
+    pub schema_id: Option<u32>,
 }
 
-/// The value is not of the format that the pipeline says.
+/// The value, or the key, cannot be read as what the pipeline says.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecodable {
     /// What is wrong, and where, for people. Nothing of the value itself.
     pub detail: String,
+    /// [`Reason::DecodeFailed`] or [`Reason::UnknownSchema`].
+    pub reason: Reason,
+    /// The id of a schema that the value names.
+    pub schema_id: Option<u32>,
 }
 
 /// What stands at a place of a value.
@@ -42,6 +49,24 @@ pub enum Found {
     Whole(Bytes),
     /// Anything else, as people would read it.
     Other(Bytes),
+    /// A number or a time of a format with types, where a version is looked for.
+    Version(Version),
+    /// What is neither a name nor a version by its type, in words.
+    Unfit(&'static str),
+}
+
+/// Key and value of a record as JSON, for a handler with `body = "json"`; docs/payloads.md has the mapping.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AsJson {
+    /// `None` for a null key, and without `decode-key`.
+    pub key: Option<Bytes>,
+    /// One document in UTF-8.
+    pub value: Bytes,
+}
+
+/// The id of the schema that a value names, whether it could be read or not.
+pub(crate) fn schema_id_in(decoding: &Decoding) -> Option<u32> {
+    decoding.as_deref()?.as_ref().map_or_else(|not| not.schema_id, |decoded| decoded.schema_id)
 }
 
 /// So much of what stands at a place is shown, in characters.
@@ -53,25 +78,26 @@ impl Found {
     pub const fn name(&self) -> Option<&Bytes> {
         match self {
             Self::Text(name) | Self::Whole(name) => Some(name),
-            Self::Other(_) => None,
+            Self::Other(_) | Self::Version(_) | Self::Unfit(_) => None,
         }
     }
 
     /// The version that it is, by the rules of a header: a number of 64 bits, or a time.
     pub fn version(&self) -> Option<Version> {
-        Version::from_header(self.name()?)
+        if let Self::Version(version) = self { Some(*version) } else { Version::from_header(self.name()?) }
     }
 }
 
 /// For people, cut.
 impl fmt::Display for Found {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (Self::Text(found) | Self::Whole(found) | Self::Other(found)) = self;
-        let kind = match (self, found.first()) {
-            (Self::Other(_), Some(b'{')) => return f.write_str("an object"),
-            (Self::Other(_), Some(b'[')) => return f.write_str("a list"),
-            (Self::Text(_), _) => "the text ",
-            (Self::Whole(_) | Self::Other(_), _) => "",
+        let (kind, found) = match self {
+            Self::Version(version) => return write!(f, "`{version}`"),
+            Self::Unfit(words) => return f.write_str(words),
+            Self::Other(found) if found.starts_with(b"{") => return f.write_str("an object"),
+            Self::Other(found) if found.starts_with(b"[") => return f.write_str("a list"),
+            Self::Text(found) => ("the text ", found),
+            Self::Whole(found) | Self::Other(found) => ("", found),
         };
         let shown: String = String::from_utf8_lossy(found).chars().take(LONGEST_SHOWN).collect();
         write!(f, "{kind}`{}`", shown.escape_debug())

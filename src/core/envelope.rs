@@ -34,6 +34,8 @@ pub struct Envelope {
     pub gap_due: Option<Duration>,
     /// The key of its order, where that stands in the value.
     pub order_key: Option<Bytes>,
+    /// The id that a registry has for the schema of its value, where the pipeline decodes that.
+    pub schema_id: Option<u32>,
     /// What has happened to it so far.
     pub life: Life,
 }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 
 use crate::core::case::Docket;
+use crate::core::decoded::AsJson;
 use crate::core::envelope::{DeliveryId, Envelope};
 use crate::core::floor::Floor;
 use crate::core::headers::Packed;
@@ -299,6 +300,15 @@ pub struct Delivery {
     pub due: Option<Timestamp>,
     /// How late the handler starts after `due`; `None` from the second execution on and on the source lane.
     pub lateness: Option<Duration>,
+    /// With `body = "json"`: key and value as JSON; `None` for a tombstone. The envelope has their bytes.
+    pub json: Option<Arc<AsJson>>,
+}
+
+impl Delivery {
+    /// The value as the topology says that its handler gets it; `None` for a tombstone.
+    pub fn body(&self) -> Option<&Bytes> {
+        self.json.as_ref().map(|json| &json.value).or(self.envelope.value.as_ref())
+    }
 }
 
 /// One transaction, whole.

@@ -241,7 +241,7 @@ impl Census {
             OrderKey::Record => {
                 seen.next().map(|seen| seen.0).or(of.blockers.first().map(|seen| seen.0)).zip(Some(key))
             }
-            OrderKey::Json(_) => seen.find_map(|(on, key)| Some((on, key?))),
+            OrderKey::Value(_) => seen.find_map(|(on, key)| Some((on, key?))),
         };
         made.is_unexplained = seen.is_some_and(|(on, key)| !layout.explains(key, on, 1));
         let put = |partition, key, value| Put { partition, key, value, headers: Vec::new() };

@@ -63,6 +63,7 @@ pub mod name {
         CASE = "redrive-case";
         PAYLOAD_REF = "redrive-payload-ref";
         VERSION = "redrive-version";
+        SCHEMA_ID = "redrive-schema-id";
         GAP_DUE = "redrive-gap-due";
         IN_DOUBT = "redrive-in-doubt";
         REPLAY_ID = "redrive-replay-id";
@@ -88,7 +89,10 @@ pub fn from_source(
     let operation_id =
         policy.operation_id.as_ref().and_then(|source| id(&record.headers, in_operation_place, source));
     let found = match (&policy.operation_id, &operation_id) {
-        (Some(source), None) => Err(NoOperationId { source: source.clone() }),
+        (Some(source), None) => {
+            let unfit = if let Some(Found::Unfit(words)) = in_operation_place { Some(*words) } else { None };
+            Err(NoOperationId { source: source.clone(), unfit })
+        }
         (Some(_), Some(_)) | (None, _) => Ok(()),
     };
     let envelope = Envelope {
@@ -100,6 +104,7 @@ pub fn from_source(
         origin_timestamp: record.timestamp,
         version: None,
         gap_due: None,
+        schema_id: None,
         order_key: None,
         life: Life::default(),
     };
@@ -111,6 +116,8 @@ pub fn from_source(
 pub struct NoOperationId {
     /// Where it should stand.
     pub source: Source,
+    /// What stands there, where its type is the reason.
+    pub unfit: Option<&'static str>,
 }
 
 /// For people.
@@ -118,9 +125,10 @@ impl fmt::Display for NoOperationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match &self.source {
             Source::Header(_) => "UTF-8",
-            Source::Json(_) => "text or digits",
+            Source::Value(_) => "text or digits",
         };
-        write!(f, "{} holds no operation id of 1 to {LONGEST_ID} bytes of {kind}", self.source)
+        write!(f, "{} holds no operation id of 1 to {LONGEST_ID} bytes of {kind}", self.source)?;
+        self.unfit.map_or(Ok(()), |words| write!(f, ": it is {words}"))
     }
 }
 
@@ -132,7 +140,7 @@ fn id(headers: &[Header], in_value: Option<&Found>, source: &Source) -> Option<B
             let header = headers.iter().rev().find(|header| header.name == *name)?;
             header.value.as_ref().filter(fits).filter(|id| std::str::from_utf8(id).is_ok()).cloned()
         }
-        Source::Json(_) => in_value.and_then(Found::name).filter(fits).cloned(),
+        Source::Value(_) => in_value.and_then(Found::name).filter(fits).cloned(),
     }
 }
 

@@ -90,6 +90,10 @@ pub enum Cause {
     Cut,
     /// The token was refused, and its file cannot be read. No failure of the record: the worker waits.
     NoToken,
+    /// A schema that the call needs is not there yet, and it was not made. No failure of the record: it waits.
+    NoSchema,
+    /// The record cannot be given to the handler as the topology says, for this reason, and no call was made.
+    Undecodable(Reason),
     /// A whole HTTP answer other than 2xx, or one that a rule matches.
     Status {
         /// The status code.
@@ -109,9 +113,14 @@ impl Cause {
         Self::Status { status, reason: None, code: None, headers: Vec::new() }
     }
 
+    /// Whether the handler has not seen the record at all.
+    pub(crate) const fn precedes_call(&self) -> bool {
+        matches!(self, Self::NoSchema | Self::Undecodable(_))
+    }
+
     /// Whether the work is done, and only its result cannot be written.
     pub(crate) fn follows_success(&self) -> bool {
-        matches!(self, Self::Named { reason, .. } if [NO_OUTPUT, ANSWER_TOO_LARGE].contains(reason))
+        matches!(self, Self::Named { reason, .. } if AFTER_SUCCESS.contains(reason))
     }
 }
 
@@ -120,6 +129,10 @@ pub(crate) const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output
 
 /// The handler's answer is too long to become a record.
 pub(crate) const ANSWER_TOO_LARGE: ReasonName = ReasonName::from_static("answer-too-large");
+/// The handler's answer does not fit the schema of the output.
+pub(crate) const ENCODE_FAILED: ReasonName = ReasonName::from_static("encode-failed");
+/// The reasons of work that is done.
+pub(crate) const AFTER_SUCCESS: [ReasonName; 3] = [NO_OUTPUT, ANSWER_TOO_LARGE, ENCODE_FAILED];
 
 /// The answer to the question whether the work of a record was done.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,4 +1,4 @@
-//! JSON pointers: which place of a value is meant (RFC 6901, <https://www.rfc-editor.org/rfc/rfc6901>).
+//! Which place of a value is meant: JSON pointers (RFC 6901, <https://www.rfc-editor.org/rfc/rfc6901>) and Avro paths.
 
 use std::fmt;
 use std::str::FromStr;
@@ -9,6 +9,26 @@ use std::sync::Arc;
 pub struct Pointer {
     text: Arc<str>,
     steps: Arc<[Step]>,
+    notation: Notation,
+}
+
+/// How a place is written.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Notation {
+    /// `/customer/id`.
+    Json,
+    /// `customer.id`.
+    Avro,
+}
+
+impl Notation {
+    /// Its key in a topology.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Json => "json",
+            Self::Avro => "avro",
+        }
+    }
 }
 
 /// One step of a pointer.
@@ -23,6 +43,32 @@ pub struct Step {
 impl Pointer {
     /// The most steps of a pointer. It bounds how deep a codec follows one.
     pub const MOST_STEPS: usize = 64;
+
+    /// An Avro path: names with dots between them; empty for the whole value.
+    ///
+    /// # Errors
+    /// Where a name is empty, or there are too many.
+    pub fn dotted(text: &str) -> Result<Self, BadPointer> {
+        let named = |name: &str| match name.chars().next() {
+            None => Err(BadPointer::NoName),
+            Some('/') => Err(BadPointer::Slash),
+            Some(_) => Ok(Step { name: name.into(), item: item(name) }),
+        };
+        let names = text.split('.').filter(|_| !text.is_empty());
+        Self::new(text, names.map(named).collect::<Result<_, _>>()?, Notation::Avro)
+    }
+
+    fn new(text: &str, steps: Vec<Step>, notation: Notation) -> Result<Self, BadPointer> {
+        if steps.len() > Self::MOST_STEPS {
+            return Err(BadPointer::TooDeep { found: steps.len() });
+        }
+        Ok(Self { text: Arc::from(text), steps: Arc::from(steps), notation })
+    }
+
+    /// How it was written.
+    pub const fn notation(&self) -> Notation {
+        self.notation
+    }
 
     /// The pointer as it was written.
     pub fn as_str(&self) -> &str {
@@ -44,6 +90,12 @@ pub enum BadPointer {
     /// A `~` stands for nothing.
     #[error("`~` stands only before `0` or `1`")]
     Tilde,
+    /// A path has a dot at an end, or two in a row.
+    #[error("a name is empty")]
+    NoName,
+    /// A path is written like a JSON pointer.
+    #[error("a name begins with `/`")]
+    Slash,
     /// It has too many steps.
     #[error("it has `{found}` steps, more than `{most}`", most = Pointer::MOST_STEPS)]
     TooDeep {
@@ -61,10 +113,7 @@ impl FromStr for Pointer {
             None => return Err(BadPointer::NoSlash),
             Some(steps) => steps.split('/').map(step).collect::<Result<_, _>>()?,
         };
-        if steps.len() > Self::MOST_STEPS {
-            return Err(BadPointer::TooDeep { found: steps.len() });
-        }
-        Ok(Self { text: Arc::from(text), steps: Arc::from(steps) })
+        Self::new(text, steps, Notation::Json)
     }
 }
 
@@ -80,12 +129,11 @@ fn step(escaped: &str) -> Result<Step, BadPointer> {
         name.push(stands_for);
         name.push_str(rest);
     }
-    let item = if escaped == "0" || escaped.starts_with(|c: char| matches!(c, '1'..='9')) {
-        escaped.parse().ok()
-    } else {
-        None
-    };
-    Ok(Step { name: name.into_boxed_str(), item })
+    Ok(Step { name: name.into_boxed_str(), item: item(escaped) })
+}
+
+fn item(name: &str) -> Option<usize> {
+    name.parse().ok().filter(|_| name == "0" || name.starts_with(|c: char| matches!(c, '1'..='9')))
 }
 
 impl fmt::Display for Pointer {
@@ -138,6 +186,17 @@ mod tests {
         for text in ["00", "01", "-", "-1", "+1", "1e0", "1.0", " 1", "1 ", "٧", "99999999999999999999999"] {
             assert_eq!(steps(&format!("/{text}")), [(text.to_owned(), None)]);
         }
+    }
+
+    #[test]
+    fn an_avro_path_has_the_steps_of_the_pointer_to_its_place() {
+        for (path, pointer) in [("", ""), ("id", "/id"), ("items.0.sku", "/items/0/sku")] {
+            assert_eq!(Pointer::dotted(path).unwrap().steps(), pointer.parse::<Pointer>().unwrap().steps());
+        }
+        for path in [".", "a.", ".a", "a..b"] {
+            assert_eq!(Pointer::dotted(path), Err(BadPointer::NoName), "{path}");
+        }
+        assert_eq!(Pointer::dotted("/id"), Err(BadPointer::Slash));
     }
 
     #[test]

@@ -167,8 +167,8 @@ pub struct IdentityPolicy {
 pub enum Source {
     /// In a header.
     Header(HeaderName),
-    /// In its value, which is JSON.
-    Json(Pointer),
+    /// At this place of its value.
+    Value(Pointer),
 }
 
 /// For people.
@@ -176,7 +176,7 @@ impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Header(name) => write!(f, "header `{}`", name.as_str()),
-            Self::Json(pointer) => write!(f, "`{pointer}` of its value"),
+            Self::Value(pointer) => write!(f, "`{pointer}` of its value"),
         }
     }
 }
@@ -245,7 +245,7 @@ impl OrderPolicy {
         match &self.key {
             OrderKey::Record => envelope.key.as_deref(),
             OrderKey::Partition => Some(&[]),
-            OrderKey::Json(_) => envelope.order_key.as_deref(),
+            OrderKey::Value(_) => envelope.order_key.as_deref(),
         }
     }
 
@@ -267,7 +267,7 @@ pub enum OrderKey {
     /// The partition: everything in it is one order.
     Partition,
     /// What stands in the value, which is JSON.
-    Json(Pointer),
+    Value(Pointer),
 }
 
 /// What keeps an older version from following a newer one.

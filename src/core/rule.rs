@@ -67,7 +67,8 @@ impl Stage {
     /// Where an execution failed.
     pub const fn of(cause: &Cause) -> Self {
         match cause {
-            Cause::NotSent | Cause::NoToken => Self::Connect,
+            Cause::NotSent | Cause::NoToken | Cause::NoSchema => Self::Connect,
+            Cause::Undecodable(_) => Self::Decode,
             Cause::TimedOut | Cause::Cut => Self::Send,
             Cause::Status { .. } | Cause::Named { .. } => Self::Response,
         }
@@ -102,9 +103,15 @@ impl Condition {
             // A handler that knows the class is overruled by name only.
             Some(Cause::Named { .. }) if self.code.is_empty() => return false,
             Some(Cause::Named { reason, .. }) => (None, Some(reason.as_str()), [].as_slice()),
-            Some(Cause::NotSent | Cause::NoToken | Cause::TimedOut | Cause::Cut) | None => {
-                (None, None, [].as_slice())
-            }
+            Some(
+                Cause::NotSent
+                | Cause::NoToken
+                | Cause::NoSchema
+                | Cause::Undecodable(_)
+                | Cause::TimedOut
+                | Cause::Cut,
+            )
+            | None => (None, None, [].as_slice()),
         };
         let has = |(name, value): &(String, String)| {
             headers.iter().any(|(found, with)| found.eq_ignore_ascii_case(name) && with == value)

@@ -103,6 +103,7 @@ impl Office {
             wishes.push(Wish { then: missing, ..wish(task, &letter.id, &letter.case) });
             ControlFlow::Continue(())
         })?;
+        versions.were_read()?;
         if filter.states.contains(&State::EvidenceLost)
             && (filter.cases.is_empty() || wishes.len() < filter.cases.len())
         {

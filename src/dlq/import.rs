@@ -132,8 +132,11 @@ impl Office {
                 ControlFlow::Continue(())
             },
         )?;
-        let mut take =
-            |mut letter: Letter| sorter.task_of(&mut letter).map_or(Ok(()), |task| send(task, letter));
+        let mut take = |mut letter: Letter| {
+            let task = sorter.task_of(&mut letter);
+            sorter.versions.were_read()?;
+            task.map_or(Ok(()), |task| send(task, letter))
+        };
         match source {
             Source::File(open) => {
                 let unreadable = |error| DlqError::Input(format!("the file cannot be read: {error}"));

@@ -12,9 +12,6 @@ use crate::core::record::{Header, HeaderName, Record};
 use crate::core::time::Timestamp;
 use crate::dlq::foreign::System;
 
-/// The id of the schema of a value, where a record names it.
-pub(super) const SCHEMA_ID: HeaderName = HeaderName::from_static("redrive-schema-id");
-
 /// A record with redrive's headers, as far as it has them.
 #[derive(Clone, Debug)]
 pub(crate) struct Letter {
@@ -109,7 +106,7 @@ impl Letter {
     pub(super) fn schema_id(&self) -> Option<u32> {
         let framed =
             || Some(u32::from_be_bytes(*self.record.value.as_ref()?.strip_prefix(&[0])?.first_chunk()?));
-        self.parsed(&SCHEMA_ID).or_else(framed)
+        self.parsed(&name::SCHEMA_ID).or_else(framed)
     }
 }
 

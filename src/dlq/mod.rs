@@ -5,8 +5,9 @@
 //! a case is changed by the owner of its task alone ([`crate::core::case`]).
 
 use std::fmt;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use crate::codec::{Codec, Registry};
 use crate::core::time::{Now, Timestamp};
 use crate::kafka::desk::DeskError;
 use crate::kafka::gauge::Isolation;
@@ -36,6 +37,7 @@ pub(crate) struct Office {
     topology: Topology,
     pipeline: Pipeline,
     logs: Logs,
+    codec: Mutex<Codec>,
     clocks: Clocks,
 }
 
@@ -60,7 +62,11 @@ impl Office {
     /// Makes a client; nothing is asked of the brokers yet.
     pub(crate) fn open(topology: &Topology, pipeline: &Pipeline, clocks: Clocks) -> Result<Self, DlqError> {
         let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
-        Ok(Self { topology: topology.clone(), pipeline: pipeline.clone(), logs, clocks })
+        let registry =
+            topology.schema_registry.as_ref().filter(|_| pipeline.uses_schemas()).map(Registry::open);
+        let codec = registry.transpose().and_then(|registry| Codec::reading(pipeline, registry.as_ref()));
+        let codec = Mutex::new(codec.map_err(|error| DlqError::Input(error.to_string()))?);
+        Ok(Self { topology: topology.clone(), pipeline: pipeline.clone(), logs, codec, clocks })
     }
 
     pub(crate) const fn pipeline(&self) -> &Pipeline {
@@ -69,6 +75,10 @@ impl Office {
 
     pub(crate) fn now(&self) -> Timestamp {
         (self.clocks)().wall
+    }
+
+    fn codec(&self) -> MutexGuard<'_, Codec> {
+        self.codec.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// A further reader, for what is followed while this one reads.

@@ -67,7 +67,7 @@ impl Office {
         let mut look = |partition, record| {
             let letter = Letter::outside(source, partition, record);
             moments.extend(
-                (versions.envelope(&letter).event_id() == event_id)
+                (versions.event_id(&letter) == event_id)
                     .then(|| moment(&letter, "written to the source".to_owned())),
             );
         };
@@ -80,7 +80,7 @@ impl Office {
                 .into_iter()
                 .for_each(|record| look(partition, record));
         }
-        Ok(moments)
+        versions.were_read().map(|()| moments)
     }
 
     fn each_record(

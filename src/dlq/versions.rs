@@ -5,13 +5,13 @@ use std::ops::ControlFlow;
 
 use bytes::Bytes;
 
-use crate::codec::Codec;
+use crate::codec::{Awaited, Codec};
 use crate::core::decoded::Decoded;
 use crate::core::envelope::Envelope;
 use crate::core::guard::judge::{self, Counted, Judgement};
 use crate::core::guard::{Entry, KeyHasher, Version, fingerprint};
 use crate::core::headers::{self, name};
-use crate::core::policy::Guard;
+use crate::core::policy::{Guard, OrderKey, Source};
 use crate::core::position::{Lane, Partition};
 use crate::core::processor::version_of;
 use crate::core::replay::ReplayResult;
@@ -25,6 +25,8 @@ use crate::topology::model::Pipeline;
 pub(super) struct Versions<'a> {
     pipeline: &'a Pipeline,
     codec: Codec,
+    /// What the registry has said, where a value that was needed could not be read for it.
+    away: Option<String>,
     tasks: BTreeMap<Partition, Keys>,
     hasher: KeyHasher,
 }
@@ -53,7 +55,8 @@ impl Office {
         let pipeline = &self.pipeline;
         Versions {
             pipeline,
-            codec: Codec::new(pipeline),
+            codec: self.codec().clone(),
+            away: None,
             tasks: BTreeMap::new(),
             hasher: KeyHasher::new(random()),
         }
@@ -61,10 +64,32 @@ impl Office {
 }
 
 impl Versions<'_> {
-    /// A record as a worker would see it in the source, with the version that it had where it names one.
-    pub(super) fn envelope(&mut self, letter: &Letter) -> Envelope {
+    /// Fails where what was said of keys, versions or identities may be wrong, since the registry was away.
+    pub(super) fn were_read(&self) -> Result<(), DlqError> {
+        self.away.as_ref().map_or(Ok(()), |detail| {
+            Err(DlqError::Refused(format!(
+                "values must be read for this, and {detail}\nhint: try again when it answers"
+            )))
+        })
+    }
+
+    /// The event id that a worker would give a record of the source.
+    pub(super) fn event_id(&mut self, letter: &Letter) -> Bytes {
+        let source = self.pipeline.policy.identity.event_id.as_ref();
+        self.envelope(letter, source.filter(|source| is_in_value(source)).map(|_| Lane::Source)).event_id()
+    }
+
+    /// A record as a worker would see it, with the version that it had where it names one. Its value is read as one of a lane.
+    fn envelope(&mut self, letter: &Letter, read_as: Option<Lane>) -> Envelope {
         let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
-        self.codec.decode(Lane::Source, &mut records);
+        let mut awaited = Awaited::one_try();
+        if let Some(lane) = read_as.filter(|_| self.away.is_none())
+            && self.codec.decode(lane, &mut records, &mut awaited) == 0
+        {
+            self.away = Some(
+                awaited.hindrance().unwrap_or_else(|| "the registry has only just come back".to_owned()),
+            );
+        }
         let [mut record] = records;
         let decoded: Option<Decoded> = record.decoded.take().and_then(|decoded| decoded.ok());
         let (mut envelope, _) =
@@ -78,7 +103,10 @@ impl Versions<'_> {
     /// The key of its order and its version, where a guard goes by them.
     pub(super) fn key_of(&mut self, letter: &Letter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
-        let envelope = order.is_guarded().then(|| self.envelope(letter))?;
+        let needs_value = matches!(order.key, OrderKey::Value(_))
+            || letter.text(&name::VERSION).is_none() && order.versions().iter().any(is_in_value);
+        let envelope =
+            order.is_guarded().then(|| self.envelope(letter, needs_value.then_some(Lane::Source)))?;
         Some((Bytes::copy_from_slice(order.key_of(&envelope)?), envelope.version))
     }
 
@@ -127,4 +155,8 @@ impl Versions<'_> {
     fn of_task(&mut self, task: Partition) -> &mut Keys {
         self.tasks.entry(task).or_insert_with(|| Keys::new(self.hasher, &self.pipeline.policy.order))
     }
+}
+
+const fn is_in_value(source: &Source) -> bool {
+    matches!(source, Source::Value(_))
 }

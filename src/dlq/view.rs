@@ -5,6 +5,7 @@ use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use serde::{Deserialize, Serialize};
 
+use crate::codec::Rendered;
 use crate::core::case::{Case, CaseId, State};
 use crate::core::headers::{PREFIX, name};
 use crate::core::mask::{MASKED, Mask, Secrets};
@@ -67,6 +68,15 @@ pub(crate) struct Line {
     pub(crate) payload_ref: Option<String>,
     pub(crate) key: Option<Shown>,
     pub(crate) value: Option<Shown>,
+    /// What the key holds, as a text of JSON, where it has a schema and values are shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded_key: Option<Shown>,
+    /// The same of the value.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) decoded_value: Option<Shown>,
+    /// Why one of these is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) not_decoded: Option<String>,
     /// All of them, in order.
     pub(crate) headers: Vec<(String, Option<Shown>)>,
 }
@@ -74,7 +84,11 @@ pub(crate) struct Line {
 impl Office {
     /// A dead letter as somebody may see it.
     pub(crate) fn line(&self, letter: &Letter, sight: Sight) -> Line {
-        Line::of(letter, &self.pipeline.policy.dead_letters.mask, sight, self.now())
+        let mask = &self.pipeline.policy.dead_letters.mask;
+        // What is masked in a value is kept out of all that is shown beside it.
+        let is_needed = sight != Sight::Hidden || !mask.pointers.is_empty();
+        let rendered = if is_needed { self.codec().render(&letter.record) } else { Rendered::default() };
+        Line::of(letter, &rendered, mask, sight, self.now())
     }
 
     /// The cases that are meant and have no dead letter any more, the newest first; none unless a filter takes `evidence-lost`.
@@ -98,11 +112,21 @@ impl Office {
 }
 
 impl Line {
-    fn of(letter: &Letter, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
+    fn of(letter: &Letter, rendered: &Rendered, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
         let (Letter { id, case, record, place }, none) = (letter, Mask::default());
         let mask = if sight == Sight::Plain { &none } else { mask };
-        let secrets = mask.secrets(record.value.as_deref(), &record.headers);
-        let text = |name| letter.text(name).map(|text| secrets.scrub(text.to_owned()));
+        let Rendered { key: key_json, value: json, why_not } = rendered;
+        let secrets = mask.secrets(json.as_deref().or(record.value.as_deref()), &record.headers);
+        // Nobody can tell now what the masked fields hold, and the key or the ids may repeat it.
+        let is_blind = why_not.is_some() && !mask.pointers.is_empty();
+        let hides_key = is_blind || key_json.as_deref().is_some_and(|key| secrets.are_in(key));
+        let decoded = |json: &Option<Bytes>| json.clone().filter(|_| sight != Sight::Hidden);
+        let is_safe = |text: &str| !is_blind || Origin::read(text).is_some();
+        let text = |name| {
+            letter
+                .text(name)
+                .map(|text| if is_safe(text) { secrets.scrub(text.to_owned()) } else { MASKED.to_owned() })
+        };
         let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
         let header = |Header { name, value }: &Header| {
             let shown = value.as_deref().map(|value| match sight {
@@ -111,6 +135,7 @@ impl Line {
                 // Those that redrive makes of nothing but numbers and its own words.
                 _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => Shown::of(value),
                 Sight::Hidden if !name.as_str().starts_with(PREFIX) => Shown::hidden(value),
+                _ if is_blind => Shown::hidden(value),
                 Sight::Hidden | Sight::Masked | Sight::Plain => Shown::scrubbed(value, &secrets),
             });
             (name.as_str().to_owned(), shown)
@@ -140,8 +165,17 @@ impl Line {
             version: text(&name::VERSION).and_then(|version| version.parse().ok()),
             schema_id: letter.schema_id(),
             payload_ref: letter.text(&name::PAYLOAD_REF).map(str::to_owned),
-            key: record.key.as_deref().map(|key| Shown::scrubbed(key, &secrets)),
-            value: record.value.as_deref().map(value),
+            key: record
+                .key
+                .as_deref()
+                .map(|key| if hides_key { Shown::hidden(key) } else { Shown::scrubbed(key, &secrets) }),
+            decoded_key: decoded(key_json).filter(|_| !is_blind).map(|key| Shown::scrubbed(&key, &secrets)),
+            decoded_value: decoded(json).as_deref().map(value),
+            not_decoded: why_not.clone().filter(|_| sight != Sight::Hidden),
+            // Its bytes may happen to be JSON, with nothing at the masked places.
+            value: record.value.as_deref().map(|bytes| {
+                if json.is_some() && !mask.pointers.is_empty() { Shown::hidden(bytes) } else { value(bytes) }
+            }),
             headers: record.headers.iter().map(header).collect(),
         }
     }

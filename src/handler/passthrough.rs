@@ -42,7 +42,7 @@ impl Handler for Passthrough {
             return Outcome::Failed(Failure { cause, detail, retry_after: None });
         }
         match self.answer {
-            Answer::Written => Outcome::output(envelope, envelope.value.clone()),
+            Answer::Written => Outcome::output(envelope, delivery.body().cloned()),
             Answer::Ignored => Outcome::done(),
         }
     }

@@ -23,6 +23,7 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
     Topology {
         log_level: None,
         tracing: None,
+        schema_registry: None,
         app: "t".to_owned(),
         kafka: kafka(bootstrap),
         http: Http { listen, compat: false, admin_listen: AdminListen::Off, tokens_file: None },
@@ -59,6 +60,7 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
         output: Some(TopicName::new(&format!("{name}.out"))),
         outputs: BTreeMap::new(),
         decode: Format::Bytes,
+        payload: Default::default(),
         handler: HandlerSpec::Passthrough(Passthrough::default()),
         policy: Policy {
             name: name.to_owned(),

@@ -201,6 +201,7 @@ fn in_words(by: BlockedBy) -> String {
         BlockedBy::MemberName => "another process has their worker's name in the group",
         BlockedBy::Held => "as much is held as may be",
         BlockedBy::StateUnusable => "they cannot go by their state",
+        BlockedBy::Registry => "they wait for schemas",
     };
     words.to_owned()
 }

@@ -173,7 +173,9 @@ fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> 
     {
         Some((_, asked)) => asked.to_owned(),
         None if first.by == BlockedBy::Held.as_str() => format!("versions ls --held --pipeline {name}"),
-        None if first.by == NO_WORKER => format!("status {name}"),
+        None if [NO_WORKER, BlockedBy::Registry.as_str()].contains(&first.by.as_str()) => {
+            format!("status {name}")
+        }
         None => "topics plan".to_owned(),
     };
     let tasks = if first.tasks.is_empty() { String::new() } else { format!("{}: ", named(&first.tasks)) };

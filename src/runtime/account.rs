@@ -20,9 +20,10 @@ use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{
     APPLY, AccessRefused, BrokerFound, BrokerLost, FatalError, HeldMissing, LaneBack, LaneBehindEnd,
     LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance, RebalanceSeen,
-    RecordsFetched, RecordsLost, Reported, StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored,
-    TaskRestores, TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded,
-    TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
+    RecordsFetched, RecordsLost, Reported, SchemasAwaited, SchemasSettled, StateUnusable, StateUsable,
+    SweepFailed, TaskLeft, TaskRestored, TaskRestores, TaskState, TaskWaits, TasksCounted, TimePassed,
+    TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted,
+    WorkerStopped,
 };
 
 /// Time that tasks were blocked is counted, and the worker sampled, this often.
@@ -61,6 +62,8 @@ enum Stop {
     Source,
     /// All of it, until it can go by its state.
     State,
+    /// Some of its lanes, until their schemas are there.
+    Schemas,
 }
 
 #[derive(Debug)]
@@ -192,7 +195,13 @@ impl Account {
         self.telemetry.emit(TaskLeft { partition });
         self.health.restored(partition);
         let parts = Part::ALL.map(Stop::Part);
-        for stop in parts.into_iter().chain([Stop::Positions, Stop::Partitions, Stop::Source, Stop::State]) {
+        for stop in parts.into_iter().chain([
+            Stop::Positions,
+            Stop::Partitions,
+            Stop::Source,
+            Stop::State,
+            Stop::Schemas,
+        ]) {
             self.go_on(stop, &[partition]);
         }
         self.count();
@@ -267,6 +276,23 @@ impl Account {
     pub(super) fn usable(&mut self, partition: Partition) {
         self.telemetry.emit(StateUsable { partition, now: self.clock.mono() });
         self.go_on(Stop::State, &[partition]);
+    }
+
+    /// These tasks wait for the registry, and no others.
+    pub(super) fn awaits_schemas(&mut self, mut hindered: BTreeMap<Partition, String>) {
+        hindered.retain(|partition, _| self.tasks.contains_key(partition));
+        let before = self.blocked.get(&(BlockedBy::Registry, Stop::Schemas)).cloned().unwrap_or_default();
+        let free: Vec<_> = before.iter().copied().filter(|task| !hindered.contains_key(task)).collect();
+        if !free.is_empty() {
+            self.telemetry.emit(SchemasSettled { partitions: &free, now: self.clock.mono() });
+            self.go_on(Stop::Schemas, &free);
+        }
+        let new: Vec<_> = hindered.keys().copied().filter(|task| !before.contains(task)).collect();
+        if let Some(detail) = new.first().and_then(|task| hindered.get(task)) {
+            self.telemetry.emit(SchemasAwaited { partitions: &new, detail, now: self.clock.mono() });
+            self.stop(Stop::Schemas, BlockedBy::Registry, &new);
+        }
+        hindered.into_iter().for_each(|(task, detail)| self.health.asks(task, detail));
     }
 
     /// A search for keys to forget was given up.
@@ -405,7 +431,7 @@ impl Account {
     }
 
     fn go_on(&mut self, stop: Stop, partitions: &[Partition]) {
-        if matches!(stop, Stop::Positions | Stop::Partitions | Stop::State) {
+        if matches!(stop, Stop::Positions | Stop::Partitions | Stop::State | Stop::Schemas) {
             partitions.iter().for_each(|partition| self.health.asks_nothing(*partition));
         }
         for ((_, stopped), blocked) in &mut self.blocked {

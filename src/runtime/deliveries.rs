@@ -8,6 +8,7 @@ use tokio::runtime::Handle;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 use tokio::task::AbortHandle;
 
+use crate::codec::Epilogue;
 use crate::core::envelope::DeliveryId;
 use crate::core::event::Delivery;
 use crate::core::outcome::{Finding, Outcome};
@@ -61,14 +62,19 @@ impl Deliveries {
     }
 
     /// Begins one execution. A handler that is ready at its first poll costs no task switch and answers here.
-    pub(super) fn begin(&mut self, mut delivery: Delivery) -> Option<(DeliveryId, Outcome)> {
+    pub(super) fn begin(
+        &mut self,
+        mut delivery: Delivery,
+        epilogue: Option<Box<Epilogue>>,
+    ) -> Option<(DeliveryId, Outcome)> {
         let (id, clock) = (delivery.id, self.clock);
         let span = self.span(Call::Execution, &mut delivery);
         let began = clock.mono();
         self.telemetry.emit(ExecutionStarted { delivery: &delivery });
         let work = match self.caller.begin(delivery.clone()) {
             Begun::Runs(work) => work,
-            Begun::Ended(outcome) => {
+            Begun::Ended(mut outcome) => {
+                epilogue.iter().for_each(|epilogue| epilogue.handled(&mut outcome));
                 let took = clock.mono().since(began);
                 self.telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
                 return Some((id, traced(outcome, &delivery, span)));
@@ -77,7 +83,8 @@ impl Deliveries {
         let (outcomes, telemetry) = (self.outcomes.clone(), Arc::clone(&self.telemetry));
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
-            let outcome = work.await;
+            let mut outcome = work.await;
+            epilogue.iter().for_each(|epilogue| epilogue.handled(&mut outcome));
             let took = clock.mono().since(began);
             telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
             // A worker that is gone has given the task up; whoever has it now delivers the record again.
@@ -88,13 +95,14 @@ impl Deliveries {
     }
 
     /// Begins one verification.
-    pub(super) fn verify(&mut self, mut delivery: Delivery) {
+    pub(super) fn verify(&mut self, mut delivery: Delivery, epilogue: Option<Box<Epilogue>>) {
         let (id, notes) = (delivery.id, self.notes.clone());
         let span = self.span(Call::Verification, &mut delivery);
         let work = self.handler.verify(delivery.clone());
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut finding = work.await;
+            epilogue.iter().for_each(|epilogue| epilogue.verified(&mut finding));
             if let Some(span) = span {
                 span.verified(&finding);
             }

@@ -4,6 +4,7 @@ use std::{fmt, io};
 
 use crate::admin::ListenError;
 use crate::admin::operations::OpenError;
+use crate::codec::CodecError;
 use crate::handler::BuildHandlerError;
 use crate::kafka::admin::{AdminError, VerifyError};
 use crate::kafka::error::ClientError;
@@ -94,6 +95,12 @@ impl From<ClientError> for RunError {
 
 impl From<BuildHandlerError> for RunError {
     fn from(error: BuildHandlerError) -> Self {
+        Self { ended: Ended::BadConfiguration, detail: error.to_string() }
+    }
+}
+
+impl From<CodecError> for RunError {
+    fn from(error: CodecError) -> Self {
         Self { ended: Ended::BadConfiguration, detail: error.to_string() }
     }
 }

@@ -28,6 +28,8 @@ pub(crate) enum Note {
     Looked(Found),
     /// These limits hold from now on, over so many partitions.
     Allotted(Box<Limits>, Spread),
+    /// The schema registry has answered.
+    Schemas,
     /// The process is to end.
     Drain,
 }

@@ -10,6 +10,7 @@ use std::{io, thread};
 use crossbeam_channel::Sender;
 
 use crate::admin::health::Health;
+use crate::codec::{Codec, CodecError, Registry};
 use crate::core::event::StopReason;
 use crate::handler::{AnyHandler, BuildHandlerError, Handlers, build};
 use crate::kafka::admin::{AdminError, Verified};
@@ -23,6 +24,7 @@ use crate::topology::model::{Pipeline, Topology};
 mod account;
 mod allotment;
 pub(crate) mod clock;
+mod decoder;
 mod deliveries;
 mod demands;
 mod ended;
@@ -103,6 +105,7 @@ fn run_within(
     let _entered = runtime.enter();
     // What the topology says of them is told before anything outside is asked.
     let mut built = build_all(topology, handlers)?.into_iter();
+    let codecs = codecs(topology)?;
     let clock = Clock::start();
     let metrics = Metrics::of(topology);
     let export = otlp::export(topology, instance, &metrics)?;
@@ -124,7 +127,7 @@ fn run_within(
     let (ends, ended) = crossbeam_channel::unbounded();
     let publisher = Arc::new(Publisher::open(topology).map_err(AdminError::from)?);
     let mut workers = Vec::new();
-    for pipeline in pipelines {
+    for (pipeline, codec) in pipelines.into_iter().zip(codecs) {
         let pipeline = Arc::new(pipeline);
         let partitions = verified.pipelines.get(&pipeline.name).map_or(1, |found| found.partitions);
         let batch_bytes =
@@ -137,6 +140,7 @@ fn run_within(
             let parts = Parts {
                 herald: Herald::new(key, writer, board.clone(), Arc::clone(&publisher)),
                 handler,
+                codec: codec.clone(),
                 tracer: export.as_ref().map(|export| export.tracer(&pipeline)),
                 runtime: runtime.handle().clone(),
                 clock,
@@ -200,6 +204,14 @@ fn build_all(topology: &Topology, handlers: &Handlers) -> Result<Vec<AnyHandler>
     let workers =
         topology.pipelines.iter().flat_map(|pipeline| (0..pipeline.workers.threads).map(move |_| pipeline));
     workers.map(|pipeline| build(&topology.app, pipeline, handlers)).collect()
+}
+
+/// The codec of each pipeline. They share one client of the registry.
+fn codecs(topology: &Topology) -> Result<Vec<Codec>, CodecError> {
+    let settings =
+        topology.schema_registry.as_ref().filter(|_| topology.pipelines.iter().any(Pipeline::uses_schemas));
+    let registry = settings.map(Registry::open).transpose()?;
+    topology.pipelines.iter().map(|pipeline| Codec::new(pipeline, registry.as_ref())).collect()
 }
 
 /// Starts the thread of a worker; it says at `ends` how it ended.

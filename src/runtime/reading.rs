@@ -8,6 +8,7 @@ use crate::kafka::error::ClientError;
 use crate::kafka::lanes::Lanes;
 use crate::kafka::reader::{Begin, Fetch, LaneId};
 use crate::kafka::source::Source;
+use crate::runtime::decoder::Decoder;
 use crate::runtime::demands::{Demand, Demands};
 use crate::topology::model::Pipeline;
 
@@ -16,7 +17,7 @@ use crate::topology::model::Pipeline;
 pub(super) struct Reading {
     pub(super) source: Source,
     pub(super) tiers: Lanes,
-    codec: Codec,
+    pub(super) decoder: Decoder,
     pub(super) demands: Demands,
 }
 
@@ -33,7 +34,7 @@ pub(super) enum Met {
 
 impl Reading {
     pub(super) fn new(source: Source, tiers: Lanes, codec: Codec) -> Self {
-        Self { source, tiers, codec, demands: Demands::default() }
+        Self { source, tiers, decoder: Decoder::new(codec), demands: Demands::default() }
     }
 
     /// Begins to read all lanes of a task.
@@ -72,15 +73,17 @@ impl Reading {
     /// Tries to meet the demand for a lane, if there is one.
     pub(super) fn try_meet(&mut self, id: LaneId) -> Met {
         let Some(Demand { epoch, most }) = self.demands.of(id) else { return Met::Nothing };
+        if let Some(records) = self.decoder.release(id, most) {
+            return self.meet(id, epoch, records);
+        }
         let fetch = match id.lane {
             Lane::Source => self.source.fetch(id.partition, most),
             Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => self.tiers.fetch(id, most),
         };
         match fetch {
-            Fetch::Records(mut records) => {
-                self.demands.met(id);
-                self.codec.decode(id.lane, &mut records);
-                Met::Records { epoch, records }
+            Fetch::Records(records) => {
+                let records = self.decoder.admit(id, records);
+                self.meet(id, epoch, records)
             }
             Fetch::Empty => Met::Nothing,
             Fetch::OutOfRange { next } => match self.position(id) {
@@ -90,9 +93,24 @@ impl Reading {
         }
     }
 
+    fn meet(&mut self, id: LaneId, epoch: Epoch, records: Vec<Record>) -> Met {
+        if records.is_empty() {
+            return Met::Nothing;
+        }
+        self.demands.met(id);
+        Met::Records { epoch, records }
+    }
+
+    /// The registry has answered.
+    pub(super) fn schemas_came(&mut self) {
+        self.decoder.answered().for_each(|id| self.demands.line_up(id));
+    }
+
     /// How far lanes have come that just gave nothing to their demand.
     pub(super) fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Epoch, Offset)>, ClientError> {
-        let (source, tiers): (Vec<LaneId>, Vec<LaneId>) = idle.iter().partition(|id| id.lane == Lane::Source);
+        // What is withheld is not passed: its offset would be committed without a fate.
+        let idle = idle.iter().filter(|id| !self.decoder.withholds(**id));
+        let (source, tiers): (Vec<LaneId>, Vec<LaneId>) = idle.partition(|id| id.lane == Lane::Source);
         let mut passed = self.source.passed(&source)?;
         passed.extend(self.tiers.passed(&tiers)?);
         let demands = &self.demands;
@@ -119,6 +137,7 @@ impl Reading {
     /// Reads no further record of a task. Its tiers are ended; its source partition is still ours for the group.
     pub(super) fn give_up(&mut self, partition: Partition) -> Result<(), ClientError> {
         self.demands.give_up(partition);
+        self.decoder.give_up(partition);
         self.source.give_up(partition);
         self.tiers.end(|id| id.partition == partition)
     }

@@ -284,6 +284,7 @@ impl Worker {
             }
             Note::Looked(found) => self.looked(found)?,
             Note::Allotted(limits, spread) => self.due.extend([Event::Spread(spread), Event::Limits(limits)]),
+            Note::Schemas => self.reading.schemas_came(),
             Note::Drain => self.drain()?,
         }
         Ok(())

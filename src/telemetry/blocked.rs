@@ -39,11 +39,13 @@ pub enum BlockedBy {
     Held,
     /// The state topic holds what cannot be read, or records that another order has held.
     StateUnusable,
+    /// The schema registry is away, or does not have a schema yet.
+    Registry,
 }
 
 impl BlockedBy {
     /// All of them.
-    pub const ALL: [Self; 14] = [
+    pub const ALL: [Self; 15] = [
         Self::Output,
         Self::Tier,
         Self::DeadLetter,
@@ -58,6 +60,7 @@ impl BlockedBy {
         Self::StaleOutput,
         Self::Held,
         Self::StateUnusable,
+        Self::Registry,
     ];
 
     /// Its place in [`BlockedBy::ALL`].
@@ -77,6 +80,7 @@ impl BlockedBy {
             Self::StaleOutput => 11,
             Self::Held => 12,
             Self::StateUnusable => 13,
+            Self::Registry => 14,
         }
     }
 
@@ -97,6 +101,7 @@ impl BlockedBy {
             Self::StaleOutput => "stale-output",
             Self::Held => "held",
             Self::StateUnusable => "state-unusable",
+            Self::Registry => "registry",
         }
     }
 }
@@ -155,8 +160,9 @@ impl BlockedClock {
     /// This part of these tasks does not go on, whatever stopped it before.
     pub(super) fn block(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
         for ((stopped, before), others) in &mut self.tasks {
-            // Room comes and goes whatever else is in the way.
-            if *stopped == part && ![by, *before].contains(&BlockedBy::Held) {
+            // Room and schemas come and go whatever else is in the way.
+            let is_apart = |by: &BlockedBy| matches!(by, BlockedBy::Held | BlockedBy::Registry);
+            if *stopped == part && ![by, *before].iter().any(is_apart) {
                 others.retain(|task| !tasks.contains(task));
             }
         }

@@ -13,6 +13,7 @@ mod lane;
 mod limits;
 mod partitions;
 mod process;
+mod registry;
 mod report;
 mod state;
 mod task;
@@ -25,6 +26,7 @@ pub use lane::{LaneBack, LaneRemade, LaneVanished};
 pub use limits::{Reloaded, WorkerSampled};
 pub use partitions::{APPLY, PartitionsFollowed, TooFewPartitions};
 pub use process::{Operated, Probed, Published};
+pub use registry::{SchemasAwaited, SchemasSettled};
 pub use report::Reported;
 pub use state::{HeldMissing, StateUnusable, StateUsable, SweepFailed};
 pub use task::{

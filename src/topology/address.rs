@@ -47,6 +47,12 @@ pub(crate) const COLLECTOR: Peer = Peer {
     secrets: "take them from outside, in `headers`",
 };
 
+pub(crate) const REGISTRY: Peer = Peer {
+    name: "a schema registry",
+    example: "like `http://localhost:8081`",
+    secrets: "take them from outside, in `auth`",
+};
+
 /// Where a handler is.
 pub(crate) fn url(reading: &Reading<'_>, told: &Told) -> Read<String> {
     url_of(reading, told, &HANDLER)

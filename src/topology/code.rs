@@ -134,8 +134,14 @@ codes! {
     ContiguousNeedsTiers = "contiguous-needs-tiers",
     /// Keys that would be forgotten while a retry or a replay of theirs may still come.
     ForgetsTooSoon = "forgets-too-soon",
-    /// A place in JSON where values are not said to be JSON.
-    NeedsJson = "needs-json",
+    /// A place in values, or a `body`, that does not go with what `decode` says.
+    NeedsDecode = "needs-decode",
+    /// A format or an encoding with schemas, and no `[schema-registry]`.
+    NeedsRegistry = "needs-registry",
+    /// A schema that cannot be read.
+    BadSchema = "bad-schema",
+    /// A key of payloads that does nothing beside the others.
+    NoEffect = "no-effect",
     /// A key of the order that may be on several partitions, or the promise that none is without such a key.
     CoPartitioned = "co-partitioned",
     /// Two pipelines, or two lanes, that would share a topic.

@@ -15,8 +15,10 @@ use crate::topology::keys;
 use crate::topology::model::{Pipeline, Protocol, Topology};
 use crate::topology::name::check_part;
 use crate::topology::neighbour;
+use crate::topology::payload::HasRegistry;
 use crate::topology::pipeline;
 use crate::topology::reading::{Read, Reading};
+use crate::topology::registry;
 use crate::topology::section::Section;
 use crate::topology::telemetry;
 use crate::topology::topics::{self, AppTopics};
@@ -63,7 +65,9 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
     let http = http::read(reading, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
     let named = app.as_ref().map(|(shared, app)| (shared, app.as_str())).map_err(|reported| *reported);
-    let pipelines = pipelines(reading, top, named, protocol);
+    let schema_registry = registry::read(reading, top);
+    let has_registry = if matches!(schema_registry, Ok(None)) { HasRegistry::No } else { HasRegistry::Yes };
+    let pipelines = pipelines(reading, top, named, protocol, has_registry);
     let ((AppTopics { audit, bulletins, jobs }, app), pipelines) = (app?, pipelines?);
     let fixed = Fixed::of(text, reading.environment);
     Ok(Topology {
@@ -76,6 +80,7 @@ fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topolo
         pipelines,
         log_level,
         tracing: tracing?,
+        schema_registry: schema_registry?,
         sha256: format!("{:x}", Sha256::digest(text)),
         fixed,
     })
@@ -86,6 +91,7 @@ fn pipelines(
     top: &Section<'_>,
     app: Read<(&AppTopics, &str)>,
     protocol: Option<Protocol>,
+    registry: HasRegistry,
 ) -> Read<Vec<Pipeline>> {
     let defaults = top.section(reading, "defaults", keys::DEFAULTS);
     let section = top.open_section(reading, "pipeline");
@@ -97,8 +103,10 @@ fn pipelines(
         return Err(reading.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
     }
     let name = app.map(|(_, name)| name);
-    let drafts: Vec<_> =
-        fields.iter().map(|field| pipeline::read(reading, field, &defaults, name, protocol)).collect();
+    let drafts: Vec<_> = fields
+        .iter()
+        .map(|field| pipeline::read(reading, field, &defaults, name, protocol, registry))
+        .collect();
     let complete: Read<()> =
         drafts.iter().try_for_each(|draft| draft.as_ref().map(|_| ()).map_err(|reported| *reported));
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use crate::core::class::{Class, Reason, ReasonName};
-use crate::core::outcome::{ANSWER_TOO_LARGE, NO_OUTPUT};
+use crate::core::outcome::AFTER_SUCCESS;
 use crate::topology::code::Code;
 use crate::topology::keys;
 use crate::topology::model::{FailRule, HandlerSpec, Passthrough};
@@ -97,7 +97,7 @@ fn fail_rule(reading: &Reading<'_>, rule: &Field<'_>) -> Read<FailRule> {
 pub(super) fn reason(reading: &Reading<'_>, field: &Field<'_>) -> Read<ReasonName> {
     let told = field.told(reading)?;
     match told.text.parse() {
-        Ok(Reason::Named(name)) if ![NO_OUTPUT, ANSWER_TOO_LARGE].contains(&name) => Ok(name),
+        Ok(Reason::Named(name)) if !AFTER_SUCCESS.contains(&name) => Ok(name),
         Ok(_) => {
             let message = format!("reason {told} is one of redrive's own");
             Err(reading.report(Code::BadReason, &told.at, message))

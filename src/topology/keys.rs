@@ -10,8 +10,10 @@ pub(crate) struct Keys {
     pub(crate) names: &'static [&'static str],
 }
 
-pub(crate) const TOP: Keys =
-    Keys { table: "top level", names: &["app", "kafka", "http", "log", "tracing", "defaults", "pipeline"] };
+pub(crate) const TOP: Keys = Keys {
+    table: "top level",
+    names: &["app", "kafka", "http", "log", "tracing", "schema-registry", "defaults", "pipeline"],
+};
 pub(crate) const KAFKA: Keys = Keys { table: "kafka", names: &["bootstrap", "protocol", "properties"] };
 pub(crate) const HTTP: Keys =
     Keys { table: "http", names: &["listen", "admin-listen", "tokens-file", "compat"] };
@@ -39,6 +41,12 @@ pub(crate) const PIPELINE: Keys = Keys {
         "output",
         "outputs",
         "decode",
+        "decode-key",
+        "decode-schemas",
+        "encode",
+        "encode-schema",
+        "subject",
+        "subject-strategy",
         "handler",
         "identity",
         "order",
@@ -53,6 +61,7 @@ pub(crate) const PIPELINE: Keys = Keys {
     ],
 };
 pub(crate) const START: Keys = Keys { table: "pipeline.NAME", names: &["group"] };
+pub(crate) const SCHEMA_ID: Keys = Keys { table: "pipeline.NAME", names: &["id"] };
 pub(crate) const DUE: Keys = Keys { table: "pipeline.NAME", names: &["header"] };
 pub(crate) const HANDLER: Keys =
     Keys { table: "pipeline.NAME.handler", names: &["http", "passthrough", "rust"] };
@@ -68,6 +77,7 @@ pub(crate) const HANDLER_HTTP: Keys = Keys {
         "ca-file",
         "forward-headers",
         "trace-context",
+        "body",
         "code",
         "verify",
     ],
@@ -77,15 +87,16 @@ pub(crate) const VERIFY: Keys = Keys {
     names: &["url", "method", "timeout", "applied", "not-applied", "pending"],
 };
 pub(crate) const HANDLER_PASSTHROUGH: Keys =
-    Keys { table: "pipeline.NAME.handler.passthrough", names: &["fail"] };
+    Keys { table: "pipeline.NAME.handler.passthrough", names: &["fail", "body"] };
 pub(crate) const FAIL: Keys = Keys {
     table: "pipeline.NAME.handler.passthrough",
     names: &["key-prefix", "attempts", "class", "reason", "after"],
 };
-pub(crate) const HANDLER_RUST: Keys = Keys { table: "pipeline.NAME.handler.rust", names: &["name"] };
+pub(crate) const HANDLER_RUST: Keys = Keys { table: "pipeline.NAME.handler.rust", names: &["name", "body"] };
 pub(crate) const IDENTITY: Keys =
     Keys { table: "pipeline.NAME.identity", names: &["event-id", "operation-id"] };
-pub(crate) const IDENTITY_SOURCE: Keys = Keys { table: "pipeline.NAME.identity", names: &["header", "json"] };
+pub(crate) const IDENTITY_SOURCE: Keys =
+    Keys { table: "pipeline.NAME.identity", names: &["header", "json", "avro"] };
 pub(crate) const ORDER: Keys = Keys {
     table: "pipeline.NAME.order",
     names: &[
@@ -105,8 +116,9 @@ pub(crate) const ORDER: Keys = Keys {
         "forget-after",
     ],
 };
-pub(crate) const ORDER_KEY: Keys = Keys { table: "pipeline.NAME.order", names: &["json"] };
-pub(crate) const VERSION_SOURCE: Keys = Keys { table: "pipeline.NAME.order", names: &["header", "json"] };
+pub(crate) const ORDER_KEY: Keys = Keys { table: "pipeline.NAME.order", names: &["json", "avro"] };
+pub(crate) const VERSION_SOURCE: Keys =
+    Keys { table: "pipeline.NAME.order", names: &["header", "json", "avro"] };
 pub(crate) const RETRY: Keys = Keys {
     table: "pipeline.NAME.retry",
     names: &["tiers", "last-tier-repeats", "deadline", "unknown", "in-place", "crash-limit"],
@@ -143,6 +155,11 @@ pub(crate) const WORKERS: Keys = Keys {
         "static-membership",
     ],
 };
+pub(crate) const REGISTRY: Keys = Keys {
+    table: "schema-registry",
+    names: &["urls", "auth", "ca-file", "timeout", "unknown-schema-after", "auto-register"],
+};
+pub(crate) const AUTH: Keys = Keys { table: "schema-registry", names: &["user", "password", "token"] };
 pub(crate) const LOG: Keys = Keys { table: "log", names: &["level"] };
 pub(crate) const TRACING: Keys =
     Keys { table: "tracing", names: &["endpoint", "headers", "ca-file", "sample", "parent-based"] };
@@ -152,7 +169,10 @@ pub(crate) const TEXT: Keys = Keys { table: "strings", names: &["env", "default"
 mod tests {
     use super::*;
 
-    const ALL: [Keys; 28] = [
+    const ALL: [Keys; 31] = [
+        REGISTRY,
+        AUTH,
+        SCHEMA_ID,
         TOP,
         KAFKA,
         HTTP,

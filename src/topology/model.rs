@@ -13,9 +13,11 @@ use crate::core::record::HeaderName;
 use crate::core::time::Timestamp;
 use crate::topology::fixed::Fixed;
 
+pub use payload::{Auth, Body, Format, OutputSchema, Payload, SchemaRegistry};
 pub use telemetry::{LogLevel, Tracing};
 pub use verify::{Said, Verify, VerifyMethod};
 
+mod payload;
 mod telemetry;
 mod verify;
 
@@ -41,6 +43,8 @@ pub struct Topology {
     pub log_level: Option<LogLevel>,
     /// Where spans go; `None`: none are made.
     pub tracing: Option<Tracing>,
+    /// Where schemas come from.
+    pub schema_registry: Option<SchemaRegistry>,
     /// The SHA-256 of its text, in hexadecimal; what the text refers to is no part of it.
     pub sha256: String,
     /// What of its file takes a restart to change.
@@ -141,6 +145,8 @@ pub struct Pipeline {
     pub outputs: BTreeMap<String, TopicName>,
     /// What the values of its source are.
     pub decode: Format,
+    /// What else it does with keys and values.
+    pub payload: Payload,
     /// Its handler.
     pub handler: HandlerSpec,
     /// What the core decides by.
@@ -221,15 +227,6 @@ pub enum Start {
     At(Timestamp),
     /// Where this consumer group stands.
     Group(String),
-}
-
-/// What the values of a source are, as far as redrive looks into them. They are carried as they are whatever this says.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Format {
-    /// Bytes, into which nobody looks.
-    Bytes,
-    /// JSON documents (RFC 8259).
-    Json,
 }
 
 /// Which handler, and how.
@@ -365,6 +362,16 @@ pub enum Membership {
 }
 
 impl Pipeline {
+    /// Whether it looks into keys or values.
+    pub fn decodes(&self) -> bool {
+        [self.decode, self.payload.decode_key] != [Format::Bytes; 2]
+    }
+
+    /// Whether it may ask a registry for anything.
+    pub const fn uses_schemas(&self) -> bool {
+        self.decode.has_schema() || self.payload.decode_key.has_schema() || self.payload.encode.is_some()
+    }
+
     /// The word of a lane of this pipeline: `source`, `control`, `retry.5s`.
     pub fn lane_label(&self, lane: Lane) -> &str {
         match lane {

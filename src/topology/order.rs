@@ -14,7 +14,7 @@ use crate::topology::model::Format;
 use crate::topology::name::topic;
 use crate::topology::reading::{Read, Reading};
 use crate::topology::section::{Field, Section};
-use crate::topology::source::{pointer, source};
+use crate::topology::source::{one_of, pointer, source};
 use crate::topology::topics::Named;
 use crate::topology::value::or;
 
@@ -123,18 +123,14 @@ fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> Or
     let promise = section.field("co-partitioned").map(|field| (field.switch(reading, false, true), field));
     let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
         if field.value.is_table() && !field.is_reference() {
-            let place = field.section(reading, keys::ORDER_KEY)?.required(
-                reading,
-                "json",
-                "key = { json = \"/…\" }",
-            )?;
-            return pointer(reading, &place, values).map(OrderKey::Json);
+            let place = one_of(reading, field, keys::ORDER_KEY)?;
+            return pointer(reading, &place, values).map(OrderKey::Value);
         }
         let words = [("record-key", &OrderKey::Record), ("partition", &OrderKey::Partition)];
         field.word(reading, &words).cloned()
     });
     match (&key, field, promise) {
-        (Ok(OrderKey::Json(_)), Some(field), None | Some((Ok(false), _))) => {
+        (Ok(OrderKey::Value(_)), Some(field), None | Some((Ok(false), _))) => {
             let message =
                 format!("`{}` is not the record key, and so may be on more than one partition", field.path);
             let hint =

@@ -19,10 +19,11 @@ use crate::topology::model::{Format, HandlerSpec, Pipeline, Protocol, Start};
 use crate::topology::moment;
 use crate::topology::name::{check_part, header, topic};
 use crate::topology::order::Order;
+use crate::topology::payload::{self, HasRegistry};
 use crate::topology::reading::{Place, Read, Reading};
 use crate::topology::retry::Retry;
 use crate::topology::section::{Field, Section};
-use crate::topology::source::{decode, source};
+use crate::topology::source::source;
 use crate::topology::topics::{self, CENTURY, Named};
 use crate::topology::value::{Told, or};
 use crate::topology::workers;
@@ -53,6 +54,7 @@ pub(crate) fn read(
     defaults: &Section<'_>,
     app: Read<&str>,
     protocol: Option<Protocol>,
+    registry: HasRegistry,
 ) -> Read<Draft> {
     let section = field.section(reading, keys::PIPELINE)?.with_defaults(defaults);
     let name = field.name.to_owned();
@@ -66,7 +68,9 @@ pub(crate) fn read(
     let output = or(section.field("output"), None, |field| named_topic(reading, &field).map(Some));
     let handler = handler::read(reading, &section);
     let named_outputs = outputs(reading, &section, &handler);
-    let decode = decode(reading, &section);
+    let decode = payload::format(reading, &section, "decode");
+    let payload =
+        payload::read(reading, &section, decode, output.as_ref().map(|output| &output.name), registry);
     let identity = identity(reading, &section, decode);
     let order = Order::read(reading, &section, decode);
     let mut retry = Retry::read(reading, &section);
@@ -137,6 +141,7 @@ pub(crate) fn read(
             output: output_topic,
             outputs,
             decode: decode?,
+            payload: payload?,
             handler,
             policy,
             rule_lines: rules.list.iter().map(|placed| reading.line(&placed.at)).collect(),

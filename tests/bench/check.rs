@@ -52,7 +52,11 @@ fn each_once(
         let known = known.with_context(|| format!("{} has a key that does not belong there", place()))?;
         let time = time(&record).with_context(|| format!("{} has no time", place()))?;
         ensure!(known.replace(time).is_none(), "{} is a double", place());
-        ensure!(record.payload() == Some(VALUE), "{} has another value", place());
+        ensure!(
+            record.payload() == Some(VALUE) || record.payload() == record.key().map(load::avro).as_deref(),
+            "{} has another value",
+            place()
+        );
         let names = record.headers().into_iter().flat_map(Headers::iter).map(|header| header.key);
         let alike = names.filter(|name| *name != VERSION).eq(headers.iter().copied());
         ensure!(alike, "{} has other headers than {headers:?}", place());

@@ -10,6 +10,7 @@ use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
 
 use crate::found;
+use crate::registry::{counted, framed, long};
 use crate::stage::PATIENCE;
 
 /// The header with the version.
@@ -21,6 +22,24 @@ pub(crate) const TENTH: &str = "0";
 pub(crate) const THOUSANDTH: &str = "000";
 
 pub(crate) const VALUE: &[u8] = &[b'v'; 200];
+
+/// The schema of [`avro`], under id 1.
+pub(crate) const SCHEMA: &str = r#"{"type":"record","name":"Order","fields":[
+    {"name":"items","type":{"type":"array","items":{"type":"record","name":"Item","fields":[
+        {"name":"sku","type":"string"},{"name":"count","type":"int"},{"name":"price","type":"double"}]}}},
+    {"name":"note","type":["null","string"]},
+    {"name":"buyer","type":{"type":"record","name":"Buyer","fields":[{"name":"id","type":"string"}]}},
+    {"name":"at","type":{"type":"long","logicalType":"timestamp-millis"}}]}"#;
+
+/// The value of this key in Avro: 200 bytes too, with key and version behind all else.
+pub(crate) fn avro(key: &[u8]) -> Vec<u8> {
+    let items = [counted("A-12345678"), long(3), 12.5_f64.to_le_bytes().to_vec()].concat().repeat(5);
+    framed(
+        1,
+        &[long(5), items, long(0), long(1), counted([b'n'; 67]), counted(key), long(1_700_000_000_000)]
+            .concat(),
+    )
+}
 
 /// The digits of a record's number, the last one first.
 pub(crate) fn key(number: u32) -> Vec<u8> {
@@ -42,6 +61,8 @@ pub(crate) fn beginning_with(prefix: &str, records: u32) -> u32 {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Guard {
     Latest,
+    /// By key and version in values of Avro. Records have the header too.
+    InAvro,
     Without,
 }
 
@@ -51,8 +72,12 @@ pub(crate) fn prepare(bootstrap: &str, topic: &str, records: u32, guard: Guard) 
     sender.0.begin_transaction().context("beginning")?;
     for key in (0..records).map(key) {
         let version = || OwnedHeaders::new().insert(Header { key: VERSION, value: Some("7") });
-        let headers = (guard == Guard::Latest).then(version);
-        sender.send(BaseRecord { headers, ..BaseRecord::to(topic).key(key.as_slice()).payload(VALUE) })?;
+        let headers = (guard != Guard::Without).then(version);
+        let avro = (guard == Guard::InAvro).then(|| avro(&key));
+        sender.send(BaseRecord {
+            headers,
+            ..BaseRecord::to(topic).key(key.as_slice()).payload(avro.as_deref().unwrap_or(VALUE))
+        })?;
     }
     sender.wait();
     Ok(sender)

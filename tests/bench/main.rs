@@ -26,6 +26,8 @@ mod found;
 #[allow(dead_code, clippy::expect_used, reason = "a benchmark asks for metrics only")]
 #[path = "../support/probe.rs"]
 mod probe;
+#[path = "../support/registry.rs"]
+mod registry;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
@@ -79,6 +81,8 @@ enum Part {
     Lateness,
     /// What `guard = "latest"` costs.
     Guard,
+    /// What it costs to take key and version out of Avro.
+    Avro,
     /// How long its keys take to be restored.
     Restore,
     /// Groups and the first page of as many dead letters.
@@ -137,6 +141,7 @@ fn run(options: &Options) -> Result<()> {
             Part::W5 => tell(latency::at_rest(&stage)?),
             Part::Lateness => tell(lateness::of_waiting(&stage)?),
             Part::Guard => tell(throughput::guarded(&stage)?),
+            Part::Avro => tell(throughput::of_avro(&stage)?),
             Part::Restore => tell(restore::of_keys(&stage)?),
             Part::DeadLetters => tell(dead_letters::found(&stage)?),
             Part::Partitions | Part::Workers | Part::Waiting | Part::Tiers => axes.push(*part),

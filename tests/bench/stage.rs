@@ -14,6 +14,7 @@ use tokio::runtime::Runtime;
 use crate::load::{self, Guard, VERSION};
 use crate::probe::Probes;
 use crate::process::{Process, now};
+use crate::registry::Stub;
 use crate::{Options, found};
 
 /// Nothing here stands still for so long.
@@ -116,6 +117,15 @@ impl Stage {
         };
         let order = match guard {
             Guard::Latest => format!("order = {{ guard = \"latest\", version.header = {VERSION:?} }}"),
+            Guard::InAvro => {
+                let order = "guard = \"latest\", version.avro = \"at\", key.avro = \"buyer.id\", co-partitioned = true";
+                let registry = Stub::start();
+                registry.has(1, load::SCHEMA);
+                format!(
+                    "decode = \"avro\"\norder = {{ {order} }}\n[schema-registry]\nurls = [{:?}]",
+                    registry.url
+                )
+            }
             Guard::Without => String::new(),
         };
         // Workers learn of each other five times a session: they must have their parts before the records come.

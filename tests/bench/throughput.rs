@@ -73,6 +73,24 @@ pub(crate) fn guarded(stage: &Stage) -> Result<Table> {
     Ok(table)
 }
 
+pub(crate) fn of_avro(stage: &Stage) -> Result<Table> {
+    let rows = [
+        ("from Avro", Guard::InAvro),
+        ("from key and header", Guard::Latest),
+        ("without a guard", Guard::Without),
+    ];
+    let mut table = Table::new(format!("Avro: key and version of `latest`, {} keys", stage.records));
+    let work = Work::load(stage, stage.records, Shape { guard: Guard::InAvro, ..Shape::default() })?;
+    for _ in 0..stage.rounds {
+        for (name, guard) in rows {
+            table.add(name, work.by_redrive(&Shape { guard, ..Shape::default() })?);
+        }
+    }
+    let [(avro, _), others @ ..] = rows;
+    others.into_iter().for_each(|(other, _)| table.ratio(avro, other, &[(RecordsPerSecond, AtLeast(0.6))]));
+    Ok(table)
+}
+
 /// A loaded source, and what is to be done with it.
 struct Work<'a> {
     stage: &'a Stage,

@@ -16,7 +16,7 @@ fn bench(more: &[&str]) -> Output {
 
 #[test]
 fn the_bare_loops_write_what_redrive_writes_and_are_compared_with_it() {
-    let run = bench(&["w2", "w4", "guard", "restore", "--output", "json"]);
+    let run = bench(&["w2", "w4", "guard", "restore", "avro", "--output", "json"]);
     assert!(run.status.success(), "{}", String::from_utf8_lossy(&run.stderr));
     let told: Value = serde_json::from_slice(&run.stdout).unwrap();
     let over_http = &told["tables"][1];

@@ -40,6 +40,8 @@ mod proxy;
 mod random;
 #[path = "../support/readback.rs"]
 mod readback;
+#[path = "../support/registry.rs"]
+mod registry;
 #[path = "../support/rights.rs"]
 mod rights;
 #[path = "../support/scene.rs"]
@@ -91,6 +93,7 @@ mod outages;
 mod page;
 mod panics;
 mod parked;
+mod payloads;
 mod positions;
 mod protocols;
 mod rates;

@@ -8,7 +8,7 @@ pub(crate) mod place;
 mod rules;
 mod server;
 mod sharing;
-mod tls;
+pub(crate) mod tls;
 mod token;
 mod trace;
 mod verify;

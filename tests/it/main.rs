@@ -10,6 +10,8 @@ mod fail_points;
 mod handlers;
 mod layers;
 mod order;
+#[cfg(feature = "runtime")]
+mod payloads;
 mod props;
 mod sim;
 mod topologies;

@@ -73,6 +73,13 @@ fn each_shipped_example_compiles() {
 }
 
 #[test]
+fn the_example_of_payloads_compiles() {
+    let example =
+        include_str!("../../docs/payloads.md").split("```").find_map(|part| part.strip_prefix("toml"));
+    Topology::compile(example.unwrap(), "payloads.md", &Given).unwrap_or_else(|told| panic!("{told}"));
+}
+
+#[test]
 fn each_bad_file_is_told_as_recorded() {
     let made = Path::new(env!("CARGO_TARGET_TMPDIR")).join("topologies");
     fs::create_dir_all(&made).unwrap();

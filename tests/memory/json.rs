@@ -4,8 +4,8 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use bytes::Bytes;
-use redrive::codec::Codec;
 use redrive::codec::json::Finder;
+use redrive::codec::{Awaited, Codec};
 use redrive::core::position::{Lane, Offset};
 use redrive::core::record::Record;
 use redrive::core::time::Timestamp;
@@ -56,7 +56,7 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
              handler.passthrough = {{}}\nretry.tiers = []\n{keys}"
         );
         let topology = Topology::compile(&text, "t.toml", &Process).unwrap();
-        let mut codec = Codec::new(&topology.pipelines[0]);
+        let mut codec = Codec::new(&topology.pipelines[0], None).unwrap();
         let record = |offset| Record {
             offset: Offset(offset),
             timestamp: Timestamp::from_millis(0),
@@ -66,10 +66,10 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
             unnamed_headers: 0,
             decoded: None,
         };
-        codec.decode(Lane::Source, &mut [record(0)]);
+        codec.decode(Lane::Source, &mut [record(0)], &mut Awaited::default());
         let mut records: Vec<Record> = (0..10_000).map(record).collect();
         let (before, begun) = (count(), Instant::now());
-        codec.decode(Lane::Source, &mut records);
+        codec.decode(Lane::Source, &mut records, &mut Awaited::default());
         let (took, after) = (begun.elapsed(), count());
         assert_eq!(after.allocations - before.allocations, each * records.len());
         let bytes = (after.bytes - before.bytes) / records.len();

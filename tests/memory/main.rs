@@ -3,8 +3,16 @@
 //! A target of its own: the counting allocator would slow down all others.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may panic")]
 
+#[cfg(feature = "runtime")]
+mod avro;
 mod counted;
 #[cfg(feature = "runtime")]
+#[path = "../fuzz/target.rs"]
+mod fuzz;
+#[cfg(feature = "runtime")]
 mod json;
+#[allow(dead_code, clippy::as_conversions, reason = "made for the simulation, which uses all of it")]
+#[path = "../it/sim/random.rs"]
+mod random;
 mod records;
 mod versions;

@@ -44,6 +44,8 @@ enum Fate {
 pub(crate) fn run(work: &Work) -> Result<()> {
     let end = Arc::new(AtomicBool::new(false));
     signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&end)).context("listening")?;
+    // reqwest wants one even for plain HTTP.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let client = Client::builder().no_proxy().build().context("making a client")?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("a runtime")?;
 

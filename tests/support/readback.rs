@@ -35,7 +35,7 @@ pub(crate) fn rules(pipeline: &Pipeline) -> Rules {
     let policy = &pipeline.policy;
     let in_header = |source: &Source| match source {
         Source::Header(name) => name.as_str().to_owned(),
-        Source::Json(place) => panic!("the ledger does not look into values, where `{place}` is"),
+        Source::Value(place) => panic!("the ledger does not look into values, where `{place}` is"),
     };
     let millis = |delay: &Duration| i64::try_from(delay.as_millis()).unwrap_or(i64::MAX);
     Rules {

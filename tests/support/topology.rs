@@ -23,6 +23,8 @@ pub(crate) struct Draft {
     /// The keys of `order`.
     order: String,
     properties: Vec<String>,
+    /// The table `schema-registry`, if any.
+    registry: String,
     drain: &'static str,
     protocol: &'static str,
     /// Further keys of `workers`, which may replace the session of the draft's own.
@@ -47,6 +49,7 @@ impl Draft {
             keys: Vec::new(),
             order: String::new(),
             properties: Vec::new(),
+            registry: String::new(),
             drain: "5s",
             protocol: "classic",
             workers: Vec::new(),
@@ -111,6 +114,12 @@ impl Draft {
         self
     }
 
+    /// A schema registry, with further keys as TOML.
+    pub(crate) fn registry(mut self, url: &str, lines: &str) -> Self {
+        self.registry = format!("[schema-registry]\nurls = [{url:?}]\n{lines}");
+        self
+    }
+
     /// A property of the client, with its value as TOML.
     pub(crate) fn property(mut self, name: &str, value: &str) -> Self {
         self.properties.push(format!("\"{name}\" = {value}\n"));
@@ -170,7 +179,7 @@ impl Draft {
 
     /// The text of the topology for other brokers than those it was made on.
     pub(crate) fn text_for(&self, bootstrap: &str) -> String {
-        let Self { name, start, tiers, order, drain, listen, protocol, .. } = self;
+        let Self { name, start, tiers, order, drain, listen, protocol, registry, .. } = self;
         let source = self.source_topic();
         let passthrough = || format!("passthrough = {{ fail = [{}] }}", self.fail.join(", "));
         let handler = self.handler.clone().unwrap_or_else(passthrough);
@@ -194,6 +203,7 @@ protocol = "{protocol}"
 {properties}
 [http]
 listen = "{listen}"
+{registry}
 
 [pipeline.{name}]
 source = "{source}"

@@ -17,7 +17,7 @@ use crate::core::policy::Policy;
 use crate::core::position::Lane;
 use crate::core::route::{self, Next, Step};
 use crate::core::time::{Timestamp, in_words};
-use crate::topology::model::{Format, HandlerSpec, Pipeline, Said};
+use crate::topology::model::{HandlerSpec, Pipeline, Said};
 use question::Call;
 pub(super) use question::Question;
 
@@ -82,11 +82,11 @@ impl Explanation {
             ..course(failure)
         };
         Self::Failed(match &question.call {
-            Call::Decoding if pipeline.decode == Format::Bytes => {
+            Call::Decoding if !pipeline.decodes() => {
                 return Self::Plain("impossible", "this pipeline does not decode its values");
             }
             Call::Decoding => {
-                let failure = classify_undecodable(rules);
+                let failure = classify_undecodable(rules, Reason::DecodeFailed);
                 let step = Step::DeadLetter(failure.verdict.reason.clone());
                 no_attempt(failure, step)
             }

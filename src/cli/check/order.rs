@@ -12,7 +12,7 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
     let key = match &order.key {
         OrderKey::Record => "by record key".to_owned(),
         OrderKey::Partition => "by partition".to_owned(),
-        OrderKey::Json(pointer) => format!("by `{pointer}` of the value"),
+        OrderKey::Value(pointer) => format!("by `{pointer}` of the value"),
     };
     let parks = match order.parks() {
         None => "",
@@ -74,7 +74,7 @@ pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
 pub(super) fn source_in_words(source: &Source) -> String {
     match source {
         Source::Header(name) => format!("header {}", name.as_str()),
-        Source::Json(pointer) => format!("`{pointer}` of the value"),
+        Source::Value(pointer) => format!("`{pointer}` of the value"),
     }
 }
 
@@ -83,7 +83,7 @@ pub(super) fn in_json(order: &OrderPolicy) -> Value {
     let key = match &order.key {
         OrderKey::Record => json!("record-key"),
         OrderKey::Partition => json!("partition"),
-        OrderKey::Json(pointer) => json!({ "json": pointer.as_str() }),
+        OrderKey::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
     };
     let mut value = guard_in_json(&order.guard, key);
     let on_exhausted = order.parks().map(|on_exhausted| match on_exhausted {
@@ -141,6 +141,6 @@ fn guard_in_json(guard: &Guard, key: Value) -> Value {
 fn source_in_json(source: &Source) -> Value {
     match source {
         Source::Header(name) => json!({ "header": name.as_str() }),
-        Source::Json(pointer) => json!({ "json": pointer.as_str() }),
+        Source::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
     }
 }

@@ -40,11 +40,13 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
         ("runbook", runbook),
     ];
     all.extend(letter.iter().flat_map(|line| of_record(line, applied_version)));
-    let is_hidden = letter.as_ref().is_some_and(|line| matches!(line.value, Some(Shown::Hidden { .. })));
+    let is_hidden = letter.as_ref().is_some_and(|line| {
+        matches!(line.decoded_value.as_ref().or(line.value.as_ref()), Some(Shown::Hidden { .. }))
+    });
     let hint = if sight == Sight::Hidden {
         "--show-values shows the value"
     } else {
-        "the value is no JSON, so its masked fields cannot be found; --unmask shows it"
+        "the value cannot be read, so its masked fields cannot be found; --unmask shows it"
     };
     all.push(("hint", is_hidden.then(|| hint.to_owned())));
     facts(out, all)?;
@@ -83,11 +85,12 @@ pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> 
         ("version", line.version.map(|version| format!("{version}{applied}"))),
         ("schema id", line.schema_id.map(|id| id.to_string())),
         ("stands at", Some(format!("{}, since {}", line.place, time(line.at)))),
-        ("key", Some(Shown::in_words(line.key.as_ref()))),
+        ("key", Some(Shown::in_words(line.decoded_key.as_ref().or(line.key.as_ref())))),
         match &line.payload_ref {
             Some(source) => ("value", Some(format!("only in the source, at {source}"))),
-            None => ("value", Some(Shown::in_words(line.value.as_ref()))),
+            None => ("value", Some(Shown::in_words(line.decoded_value.as_ref().or(line.value.as_ref())))),
         },
+        ("not decoded", line.not_decoded.clone().filter(|why| *why != line.detail)),
     ];
     let foreign = line.headers.iter().filter(|(name, _)| !name.starts_with(PREFIX));
     facts.extend(

@@ -142,10 +142,10 @@ fn half_a_surrogate_pair_is_no_text_and_spoils_nothing_else() {
 #[test]
 fn what_is_no_json_is_told_with_its_place() {
     let told = |document: &[u8]| refused(document).to_string();
-    assert_eq!(told(b""), "the value is no JSON: byte 0 of 0 should be the beginning of a value");
-    assert_eq!(told(br#"{"a":1 "b"}"#), "the value is no JSON: byte 7 of 11 should be `,` or `}`");
-    assert_eq!(told(b"{\"a\":\"\xff\"}"), "the value is no JSON: byte 6 of 9 should be UTF-8");
-    assert_eq!(told(b"[1,2] x"), "the value is no JSON: byte 6 of 7 should be the end");
+    assert_eq!(told(b""), "no JSON: byte 0 of 0 should be the beginning of a value");
+    assert_eq!(told(br#"{"a":1 "b"}"#), "no JSON: byte 7 of 11 should be `,` or `}`");
+    assert_eq!(told(b"{\"a\":\"\xff\"}"), "no JSON: byte 6 of 9 should be UTF-8");
+    assert_eq!(told(b"[1,2] x"), "no JSON: byte 6 of 7 should be the end");
 }
 
 #[test]

@@ -86,7 +86,7 @@ fn nothing_moves_where_the_partition_is_the_key() {
 
 #[test]
 fn a_version_without_a_record_key_is_given_to_every_task() {
-    let puts = moved(OrderKey::Json("/id".parse().unwrap()), &[version(0, Some(9)), version(1, Some(3))]);
+    let puts = moved(OrderKey::Value("/id".parse().unwrap()), &[version(0, Some(9)), version(1, Some(3))]);
     assert_eq!(puts.unwrap(), [version(1, Some(9)), version(2, Some(9))]);
 }
 

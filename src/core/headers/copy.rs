@@ -57,7 +57,8 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
         operation_id: operation_id.or(found.identity.operation_id.clone()),
     };
     let version = control.optional(&name::VERSION, |value| decimal(value).map(Version))?;
-    let mut envelope = Envelope { identity, version, life, ..found };
+    let schema_id = control.optional(&name::SCHEMA_ID, natural)?;
+    let mut envelope = Envelope { identity, version, schema_id, life, ..found };
     if errand == Errand::Import {
         envelope.life.last_failure = Some(last_failure(&control)?);
         envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();

@@ -140,6 +140,7 @@ fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<
         version,
         gap_due,
         order_key: None,
+        schema_id: control.optional(&name::SCHEMA_ID, natural)?,
         life,
     })
 }
@@ -209,7 +210,19 @@ pub fn lenient(record: Record, here: Origin) -> Envelope {
     let Record { key, value, headers, .. } = record;
     let foreign = foreign(headers);
     let (version, gap_due, order_key, life) = (None, None, None, Life { replay, ..Life::default() });
-    Envelope { key, value, foreign, identity, origin, origin_timestamp, version, gap_due, order_key, life }
+    Envelope {
+        key,
+        value,
+        foreign,
+        identity,
+        origin,
+        origin_timestamp,
+        version,
+        gap_due,
+        order_key,
+        schema_id: None,
+        life,
+    }
 }
 
 /// The control headers among all headers of a record.

@@ -164,7 +164,7 @@ fn identity_comes_from_the_configured_headers_and_falls_back_as_documented() {
         let given = vec![header("ce-id", unusable), header("op", unusable)];
         let (envelope, found) = from_source(record(given), None, origin(), &policy);
         assert_eq!(envelope.event_id(), "orders/3/42");
-        assert_eq!(found, Err(NoOperationId { source: in_header("op") }));
+        assert_eq!(found, Err(NoOperationId { source: in_header("op"), unfit: None }));
     }
 }
 

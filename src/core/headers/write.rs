@@ -85,6 +85,9 @@ impl Packer {
         if let Some(version) = envelope.version {
             self.text(&name::VERSION, version);
         }
+        if let Some(id) = envelope.schema_id {
+            self.number(&name::SCHEMA_ID, id);
+        }
         if let Some(due) = envelope.gap_due {
             self.number(&name::GAP_DUE, due.as_millis());
         }

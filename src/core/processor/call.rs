@@ -8,7 +8,7 @@ use super::look::note_failure;
 use super::{Processor, Timer};
 use crate::core::breaker::{Sign, Trip};
 use crate::core::class::{Class, Reason};
-use crate::core::classify::{Classified, classify, classify_unverified};
+use crate::core::classify::{Classified, classify, classify_undecodable, classify_unverified};
 use crate::core::custody::Charge;
 use crate::core::envelope::DeliveryId;
 use crate::core::event::{Action, Delivery};
@@ -17,6 +17,9 @@ use crate::core::lane::{Disposition, Inquiry, Pending, Stage};
 use crate::core::outcome::{Cause, Failure, Finding, NO_OUTPUT, Outcome, Output, OutputName, Verdict};
 use crate::core::route::{self, Next, Step};
 use crate::core::time::{Now, in_words};
+
+/// A call for which a schema is missing is tried again after this.
+const SCHEMA_WAIT: Duration = Duration::from_millis(500);
 
 impl Processor {
     /// Why a record that waits for a call gets none.
@@ -88,6 +91,7 @@ impl Processor {
             execution: pending.executions.max(1),
             due: pending.due,
             lateness: pending.due.filter(|_| first).map(|due| now.wall.since(due)),
+            json: None,
         };
         let release = pending.release.filter(|_| first);
         *stage = Stage::Running(pending);
@@ -101,7 +105,15 @@ impl Processor {
     }
 
     pub(super) fn handled(&mut self, id: DeliveryId, outcome: Outcome, now: Now) {
-        let Some(pending) = self.answered(id) else { return };
+        let Some(mut pending) = self.answered(id) else { return };
+        let outcome = match outcome {
+            // Before the charge is dropped: the record has not shown that the process outlives it.
+            Outcome::Failed(failure) if failure.cause.precedes_call() => {
+                pending.take_execution_back();
+                return self.not_called(id, pending, failure, now);
+            }
+            Outcome::Done(_) | Outcome::Failed(_) => outcome,
+        };
         if self.trials.tasks.contains(&id.partition)
             && let Some(task) = self.tasks.get_mut(&id.partition)
         {
@@ -153,6 +165,9 @@ impl Processor {
             Finding::NoAnswer(Failure { cause: Cause::NoToken, .. }) => {
                 self.gate.breaker.open(Trip::NoToken, now.mono);
                 self.pause(id, pending, Duration::ZERO, now);
+            }
+            Finding::NoAnswer(failure) if failure.cause.precedes_call() => {
+                self.not_called(id, pending, failure, now)
             }
             Finding::NoAnswer(failure) => {
                 let classified = classify_unverified(&self.policy.failure.rules, &failure);
@@ -244,6 +259,7 @@ impl Processor {
             self.gate.breaker.open(Trip::NoToken, now.mono);
             return self.undo(id, pending, now);
         }
+
         let classified = classify(&self.policy.failure.rules, &failure);
         let (class, breaker) = (classified.verdict.class, &mut self.gate.breaker);
         let may_be_done = class == Class::Unknown || failure.cause.follows_success();
@@ -277,16 +293,21 @@ impl Processor {
 
     /// An execution that did nothing and says nothing of its record does not count: the record goes back to the gate.
     fn undo(&mut self, id: DeliveryId, mut pending: Pending, now: Now) {
-        pending.executions = pending.executions.saturating_sub(1);
-        pending.began.take_if(|_| pending.executions == 0);
-        let life = &mut Arc::make_mut(&mut pending.envelope).life;
-        life.in_doubt = false;
-        if life.executions == 0 {
-            life.deadline_at = None;
-            // That of an earlier life stays.
-            life.first_attempt_at.take_if(|_| life.replay.is_none());
-        }
+        pending.take_execution_back();
+        pending.take_beginning_back();
         self.pause(id, pending, Duration::ZERO, now);
+    }
+
+    /// The codec has not let a call be made: for now, or for good.
+    fn not_called(&mut self, id: DeliveryId, mut pending: Pending, failure: Failure, now: Now) {
+        self.gate.breaker.probe_again(pending.period, now.mono);
+        pending.take_beginning_back();
+        let Cause::Undecodable(reason) = failure.cause else {
+            return self.pause(id, pending, SCHEMA_WAIT, now);
+        };
+        let verdict = classify_undecodable(&self.policy.failure.rules, reason).verdict;
+        self.note(id, &mut pending, &verdict, failure.detail, now);
+        self.settle(id, pending, Disposition::DeadLetter(verdict), now);
     }
 
     fn note(&self, id: DeliveryId, pending: &mut Pending, verdict: &Verdict, detail: String, now: Now) {
@@ -351,6 +372,25 @@ impl Processor {
         if let Some(stage) = self.tasks.get_mut(&id.partition).and_then(|task| task.stage(id)) {
             *stage = Stage::Pausing(pending);
             self.timers.insert((now.mono.plus(wait), Timer::Execution(id)));
+        }
+    }
+}
+
+impl Pending {
+    /// Of one that has done nothing.
+    fn take_execution_back(&mut self) {
+        self.executions = self.executions.saturating_sub(1);
+        Arc::make_mut(&mut self.envelope).life.in_doubt = false;
+    }
+
+    /// Budget and deadline do not run from a first call that does not count.
+    fn take_beginning_back(&mut self) {
+        self.began.take_if(|_| self.executions == 0);
+        let life = &mut Arc::make_mut(&mut self.envelope).life;
+        if life.executions == 0 {
+            life.deadline_at = None;
+            // That of an earlier life stays.
+            life.first_attempt_at.take_if(|_| life.replay.is_none());
         }
     }
 }

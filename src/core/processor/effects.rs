@@ -221,7 +221,7 @@ pub(super) fn effect_write(settled: &Settled, effect: &Effect, order: &OrderPoli
         Guard::None | Guard::Latest(_) => (None, effect.newest.tag),
     };
     // The key of a request to skip versions is no key of the source.
-    let is_keyed = matches!(order.key, OrderKey::Json(_)) && settled.id.lane != Lane::Control;
+    let is_keyed = matches!(order.key, OrderKey::Value(_)) && settled.id.lane != Lane::Control;
     let applied = Applied {
         record_key: envelope.key.as_deref().filter(|_| is_keyed),
         version: effect.newest.version,

@@ -11,7 +11,7 @@ use super::version::{no_key, no_version, version_of};
 use crate::core::class::{Class, Reason};
 use crate::core::classify::classify_undecodable;
 use crate::core::control::Reply;
-use crate::core::decoded::{Decoded, Decoding, Undecodable};
+use crate::core::decoded::{Decoded, Decoding, Undecodable, schema_id_in};
 use crate::core::envelope::{DeliveryId, Envelope, FirstFailure, LastFailure, Life};
 use crate::core::headers::{self, BadControlHeader, NoOperationId, Waiting};
 use crate::core::lane::Disposition;
@@ -104,10 +104,13 @@ impl Processor {
     pub(super) fn identified(
         &self,
         id: DeliveryId,
-        named: (Arc<Envelope>, Result<(), NoOperationId>),
+        mut named: (Arc<Envelope>, Result<(), NoOperationId>),
         decoding: Decoding,
         now: Now,
     ) -> Look {
+        if let Some(id) = schema_id_in(&decoding) {
+            Arc::make_mut(&mut named.0).schema_id = Some(id);
+        }
         match named {
             (envelope, Ok(())) => self.scheduled(id, self.ordered(id, envelope, decoding, None, now), now),
             // What cannot be read holds no id either.
@@ -212,8 +215,8 @@ impl Processor {
         let decoded = match decoding.as_deref() {
             None => None,
             Some(Ok(decoded)) => Some(decoded),
-            Some(Err(Undecodable { detail })) => {
-                let verdict = classify_undecodable(&self.policy.failure.rules).verdict;
+            Some(Err(Undecodable { detail, reason, .. })) => {
+                let verdict = classify_undecodable(&self.policy.failure.rules, reason.clone()).verdict;
                 return self.dead(id, envelope, verdict, detail.clone(), now);
             }
         };

@@ -37,7 +37,7 @@ impl Processor {
     pub(super) fn recalled(&mut self, partition: Partition, epoch: Epoch, entries: Vec<Record>) {
         let task = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch);
         let Some(guarded) = task.and_then(|task| task.guarded.as_deref_mut()) else { return };
-        let keys_in_values = matches!(self.policy.order.key, OrderKey::Json(_));
+        let keys_in_values = matches!(self.policy.order.key, OrderKey::Value(_));
         let read = |Record { offset, key, value, mut headers, .. }| {
             let entry = StateEntry::read(key.as_deref(), value.as_deref()).ok()?;
             let StateEntry::Held { key, place, held } = entry else { return None };

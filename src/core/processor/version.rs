@@ -38,7 +38,7 @@ fn standing<'a>(
             Source::Header(name) => {
                 envelope.foreign.iter().rev().find(|header| header.name == *name).map(Stands::InHeader)
             }
-            Source::Json(_) => {
+            Source::Value(_) => {
                 let first =
                     decoded.and_then(|decoded| decoded.version.as_ref()).filter(|(first, _)| *first == place);
                 first.map(|(_, found)| Stands::InValue(found))
@@ -73,7 +73,7 @@ pub(super) fn no_key(key: &OrderKey, decoded: Option<&Decoded>) -> String {
         OrderKey::Record | OrderKey::Partition => {
             "the order goes by the key, and the record has none".to_owned()
         }
-        OrderKey::Json(pointer) => match decoded.and_then(|decoded| decoded.order_key.as_ref()) {
+        OrderKey::Value(pointer) => match decoded.and_then(|decoded| decoded.order_key.as_ref()) {
             None => format!("the order goes by `{pointer}` of the value, and the record has none"),
             Some(found) => {
                 format!(

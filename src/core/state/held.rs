@@ -95,7 +95,7 @@ impl<'a> Held<'a> {
 
     /// Whether an order can release it from its place behind a key: another one may have held it.
     pub fn fits(&self, order: &OrderPolicy, (key, place): (&[u8], i64), envelope: &Envelope) -> bool {
-        let of_key = matches!(order.key, OrderKey::Json(_)) || order.key_of(envelope) == Some(key);
+        let of_key = matches!(order.key, OrderKey::Value(_)) || order.key_of(envelope) == Some(key);
         let judged = match order.guard {
             Guard::None => true,
             Guard::Latest(_) => envelope.version.is_some() || envelope.value.is_none(),

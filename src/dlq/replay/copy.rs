@@ -5,7 +5,7 @@ use crate::core::headers::{self, name};
 use crate::core::record::{Header, HeaderName, Record};
 use crate::core::replay::Errand;
 use crate::core::time::Timestamp;
-use crate::dlq::letter::{Letter, SCHEMA_ID, header, origin_headers, record};
+use crate::dlq::letter::{Letter, header, origin_headers, record};
 use crate::dlq::replay::job::Job;
 use crate::dlq::replay::{Kind, Rules};
 
@@ -20,13 +20,15 @@ const KEPT: [HeaderName; 6] = [
 ];
 
 /// What it keeps unless its value is corrected.
-const OF_VALUE: [HeaderName; 2] = [name::VERSION, SCHEMA_ID];
+const OF_VALUE: [HeaderName; 2] = [name::VERSION, name::SCHEMA_ID];
 
 /// Of a dead letter, or of a record of the source.
 pub(super) fn of(letter: Letter, Job { id, by, order, .. }: &Job, rules: &Rules, now: Timestamp) -> Record {
     // What stands there for these is only the event id in its place: the owner of the task looks for the real one again.
-    let is_named =
-        !matches!(letter.parsed(&name::REASON), Some(Reason::NoOperationId | Reason::DecodeFailed));
+    let is_named = !matches!(
+        letter.parsed(&name::REASON),
+        Some(Reason::NoOperationId | Reason::DecodeFailed | Reason::UnknownSchema)
+    );
     let is_kept = |header: &&Header| {
         KEPT.contains(&header.name)
             || is_named && header.name == name::OPERATION_ID

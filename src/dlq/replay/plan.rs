@@ -360,6 +360,7 @@ impl Planner<'_> {
     }
 
     fn finish(self, rules: &Rules, at: Timestamp, topic: &TopicName) -> Result<Plan, DlqError> {
+        self.versions.were_read()?;
         self.failed?;
         let Self { office, order, mut candidates, groups, mut preview, .. } = self;
         let limit =

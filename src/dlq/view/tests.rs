@@ -30,7 +30,24 @@ fn with_secrets(value: &'static str) -> (Letter, Mask) {
 }
 
 fn printed((letter, mask): &(Letter, Mask), sight: Sight) -> String {
-    serde_json::to_string(&Line::of(letter, mask, sight, NOW)).unwrap()
+    serde_json::to_string(&Line::of(letter, &Rendered::default(), mask, sight, NOW)).unwrap()
+}
+
+#[test]
+fn what_is_masked_in_a_value_with_a_schema_is_not_shown_whether_the_registry_answers_or_not() {
+    let mask = Mask { pointers: vec!["/card".parse().unwrap()], headers: Vec::new() };
+    let headers =
+        vec![header(name::OPERATION_ID, "of-4111"), header(HeaderName::from_static("card"), "4111")];
+    let letter = letter(Some("\u{8}4111".into()), Some("\0\0\0\0\u{7}\u{8}4111".into()), headers);
+    let (key, value) = (Some(r#""4111""#.into()), Some(r#"{"card":"4111"}"#.into()));
+    let away = Rendered { key: key.clone(), why_not: Some("away".to_owned()), ..Rendered::default() };
+    for (rendered, sight) in [Rendered { key, value, ..Rendered::default() }, away]
+        .iter()
+        .flat_map(|rendered| [Sight::Hidden, Sight::Masked, Sight::Plain].map(|sight| (rendered, sight)))
+    {
+        let printed = serde_json::to_string(&Line::of(&letter, rendered, &mask, sight, NOW)).unwrap();
+        assert_eq!(printed.contains("4111"), sight == Sight::Plain, "{printed}");
+    }
 }
 
 proptest! {
@@ -57,7 +74,7 @@ fn each_sight_shows_what_it_may_and_no_more() {
 #[test]
 fn a_value_in_which_masked_fields_cannot_be_found_is_hidden() {
     let (letter, mask) = with_secrets(r#"{"card":"5500"#);
-    let line = Line::of(&letter, &mask, Sight::Masked, NOW);
+    let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
     assert_eq!(Shown::in_words(line.value.as_ref()), "<13 bytes text>");
 }
 
@@ -65,7 +82,7 @@ fn a_value_in_which_masked_fields_cannot_be_found_is_hidden() {
 fn a_line_with_anything_left_out_is_not_imported() {
     let (letter, mask) = with_secrets(r#"{"card":"4111"}"#);
     for sight in [Sight::Hidden, Sight::Masked] {
-        let line = Line::of(&letter, &mask, sight, NOW);
+        let line = Line::of(&letter, &Rendered::default(), &mask, sight, NOW);
         assert!(!line.is_whole() && line.letter().is_err());
     }
 }
@@ -93,7 +110,7 @@ fn a_field_is_masked_however_it_is_written() {
     for value in values {
         let (mut letter, mask) = with_secrets(value);
         letter.record.headers[1] = header(name::DETAIL, format!("refused: {value}"));
-        let line = Line::of(&letter, &mask, Sight::Masked, NOW);
+        let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
         assert!(
             line.detail.contains("Ulm") && !printed(&(letter, mask), Sight::Masked).contains("5500"),
             "{line:?}"

@@ -2,7 +2,6 @@
 
 use std::path::Path;
 use std::pin::Pin;
-use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -11,11 +10,7 @@ use hyper::Uri;
 use hyper_rustls::HttpsConnector;
 use hyper_util::client::legacy::{self, connect::HttpConnector};
 use hyper_util::rt::{TokioExecutor, TokioTimer};
-use rustls::crypto::{CryptoProvider, ring};
-use rustls::pki_types::CertificateDer;
-use rustls::pki_types::pem::PemObject;
-use rustls::{ClientConfig, RootCertStore};
-use rustls_platform_verifier::Verifier;
+use rustls::ClientConfig;
 use tower::Service;
 use tower::timeout::Timeout;
 use tower::util::MapFuture;
@@ -23,6 +18,7 @@ use url::Url;
 
 use crate::handler::BuildHandlerError;
 use crate::handler::http::http2::{Http2, OneAtATime};
+use crate::tls::{self, TlsError, Trust};
 use crate::topology::model::{HttpHandler, HttpProtocol};
 
 /// An idle connection is closed after this: before the server does it, since a request that meets a closing
@@ -104,34 +100,14 @@ fn connector(tls: ClientConfig, to_connect: Duration) -> Timed {
 }
 
 fn tls(url: &Url, ca_file: Option<&Path>, protocol: HttpProtocol) -> Result<ClientConfig, BuildHandlerError> {
-    let unusable = |error: rustls::Error| BuildHandlerError::Client { why: error.to_string() };
-    // The one that the program has chosen, if it has.
-    let provider =
-        CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()));
-    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider));
-    let builder = builder.with_safe_default_protocol_versions().map_err(unusable)?;
-    let trusting = if url.scheme() == "http" {
-        // No TLS, so no roots: a machine without any can still call plain HTTP.
-        builder.with_root_certificates(RootCertStore::empty())
-    } else {
-        let further = ca_file.map(authorities).transpose()?.unwrap_or_default();
-        let system = Verifier::new_with_extra_roots(further, provider).map_err(unusable)?;
-        // The only way to any verifier but the built-in one; this one checks chain and name as the system does.
-        builder.dangerous().with_custom_certificate_verifier(Arc::new(system))
-    };
-    let mut config = trusting.with_no_client_auth();
+    let trust = if url.scheme() == "http" { Trust::Nobody } else { Trust::System(ca_file) };
+    let mut config = tls::client(trust).map_err(|error| match error {
+        TlsError::File { path, why } => BuildHandlerError::File { key: "ca-file", path, why },
+        TlsError::Library(error) => BuildHandlerError::Client { why: error.to_string() },
+    })?;
     config.alpn_protocols = vec![match protocol {
         HttpProtocol::Http1 => b"http/1.1".to_vec(),
         HttpProtocol::Http2 => b"h2".to_vec(),
     }];
     Ok(config)
-}
-
-fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, BuildHandlerError> {
-    let file = |why: String| BuildHandlerError::File { key: "ca-file", path: path.to_owned(), why };
-    let pem = std::fs::read(path).map_err(|error| file(error.to_string()))?;
-    match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
-        Ok(all) if all.is_empty() => Err(file("it holds no certificate in PEM form".to_owned())),
-        all => all.map_err(|error| file(error.to_string())),
-    }
 }

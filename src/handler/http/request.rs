@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 use hyper::header::{
-    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, HeaderMap, HeaderName, HeaderValue,
+    ACCEPT, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue,
 };
 use hyper::{Method, Uri};
 use url::Url;
@@ -26,6 +26,8 @@ const CE_TYPE: HeaderName = HeaderName::from_static("ce-type");
 const CE_TIME: HeaderName = HeaderName::from_static("ce-time");
 const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
 const KEY: HeaderName = HeaderName::from_static("redrive-key");
+const KEY_JSON: HeaderName = HeaderName::from_static("redrive-key-json");
+const SCHEMA_ID: HeaderName = HeaderName::from_static("redrive-schema-id");
 const ATTEMPT: HeaderName = HeaderName::from_static("redrive-attempt");
 const EXECUTION: HeaderName = HeaderName::from_static("redrive-execution");
 const VERSION: HeaderName = HeaderName::from_static("redrive-version");
@@ -92,7 +94,10 @@ impl Form {
     /// The request of one execution. Shares the value's bytes.
     pub(super) fn request(&self, delivery: &Delivery) -> Request {
         let mut request = self.head(Method::POST, self.uri.clone(), delivery);
-        set_body(&mut request, delivery.envelope.value.clone().unwrap_or_default());
+        if delivery.json.is_some() {
+            request.headers_mut().entry(CONTENT_TYPE).or_insert(HeaderValue::from_static("application/json"));
+        }
+        set_body(&mut request, delivery.body().cloned().unwrap_or_default());
         request
     }
 
@@ -128,6 +133,12 @@ impl Form {
         }
         if let Some(key) = &envelope.key {
             headers.insert(KEY, value::text(&Bytes::from(STANDARD.encode(key))));
+        }
+        if let Some(key) = delivery.json.as_ref().and_then(|json| json.key.as_ref()) {
+            headers.insert(KEY_JSON, value::text(key));
+        }
+        if let Some(id) = envelope.schema_id {
+            headers.insert(SCHEMA_ID, HeaderValue::from(id));
         }
         headers.insert(ATTEMPT, HeaderValue::from(delivery.attempt));
         headers.insert(EXECUTION, HeaderValue::from(delivery.execution));

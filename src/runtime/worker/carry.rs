@@ -1,7 +1,8 @@
 //! What the core wants done, done.
 
 use crate::core::envelope::DeliveryId;
-use crate::core::event::{AbortCause, Action, Transaction, TransactionResult};
+use crate::core::event::{AbortCause, Action, Delivery, Event, Transaction, TransactionResult};
+use crate::core::outcome::{Finding, Outcome};
 use crate::core::position::{Epoch, Lane, Offset, Partition};
 use crate::fail_point::fail_point;
 use crate::kafka::archivist::Wanted;
@@ -59,12 +60,12 @@ impl Worker {
             }
             Action::Handle(delivery) => {
                 if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
-                    self.outcomes.extend(self.deliveries.begin(delivery));
+                    self.handle(delivery);
                 }
             }
             Action::Verify(delivery) => {
                 if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
-                    self.deliveries.verify(delivery);
+                    self.verify(delivery);
                 }
             }
             Action::Transact(transaction) => self.transact(transaction),
@@ -76,6 +77,25 @@ impl Worker {
             Action::Stop(reason) => return Ok(Step::Stop(reason)),
         }
         Ok(Step::On)
+    }
+
+    fn handle(&mut self, mut delivery: Delivery) {
+        match self.reading.decoder.prepare(&mut delivery) {
+            Ok(epilogue) => self.outcomes.extend(self.deliveries.begin(delivery, epilogue)),
+            Err(failure) => self.outcomes.push((delivery.id, Outcome::Failed(failure))),
+        }
+    }
+
+    fn verify(&mut self, mut delivery: Delivery) {
+        match self.reading.decoder.prepare(&mut delivery) {
+            Ok(epilogue) => self.deliveries.verify(delivery, epilogue),
+            Err(failure) => {
+                self.due.push_back(Event::Verified {
+                    delivery: delivery.id,
+                    finding: Finding::NoAnswer(failure),
+                });
+            }
+        }
     }
 
     fn open(

@@ -42,6 +42,7 @@ impl Worker {
             self.begin_anew(lane)?;
         }
         self.look_for_brokers();
+        self.account.awaits_schemas(self.reading.decoder.hindered());
         Ok(())
     }
 

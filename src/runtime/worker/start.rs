@@ -36,6 +36,8 @@ use crate::telemetry::span::Tracer;
 pub(crate) struct Parts {
     /// The handler of its pipeline.
     pub(crate) handler: AnyHandler,
+    /// The codec of its pipeline.
+    pub(crate) codec: Codec,
     /// Makes its spans, where any are exported.
     pub(crate) tracer: Option<Arc<Tracer>>,
     /// Where handlers run that are not ready at once.
@@ -60,6 +62,7 @@ impl Worker {
     pub(crate) fn start(settings: WorkerSettings, parts: Parts) -> Result<Self, WorkerError> {
         let Parts {
             handler,
+            codec,
             tracer,
             runtime,
             clock,
@@ -97,6 +100,9 @@ impl Worker {
         let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
         let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), looked());
         let sweeper = pipeline.policy.order.forget_after.map(sweeper).transpose()?;
+        let told = notes.clone();
+        // A worker that is gone waits for no schema.
+        codec.watch(move || drop(told.send(Note::Schemas)));
         let wakes = Wakes::new(notes.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
         let tiers = Lanes::new(kafka, pipeline, settings.partitions, wake())?;
@@ -121,7 +127,7 @@ impl Worker {
             recaller,
             sweeper,
             transactor,
-            reading: Reading::new(source, tiers, Codec::new(pipeline)),
+            reading: Reading::new(source, tiers, codec),
             epochs: Owned::new(epochs),
             revoked: None,
             misplaced: BTreeSet::new(),

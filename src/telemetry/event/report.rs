@@ -300,6 +300,7 @@ fn was_attempted(reason: &Reason) -> bool {
         | Reason::VersionGap
         | Reason::PredecessorDead
         | Reason::DecodeFailed
+        | Reason::UnknownSchema
         | Reason::BadControlHeader
         | Reason::BadHeaderName => false,
         Reason::Exhausted

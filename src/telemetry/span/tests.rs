@@ -57,10 +57,11 @@ fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
         value: None,
         version: None,
         gap_due: None,
+        schema_id: None,
         order_key: None,
     });
     let id = DeliveryId { partition, epoch: Epoch(1), lane: Lane::Source, offset };
-    Delivery { id, envelope, attempt: 1, execution: 1, due: None, lateness: None }
+    Delivery { id, envelope, attempt: 1, execution: 1, due: None, lateness: None, json: None }
 }
 
 #[test]

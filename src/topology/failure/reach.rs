@@ -14,7 +14,7 @@ use crate::core::rule::{Condition, Rule, Stage};
 use crate::core::time::{Timestamp, in_words};
 use crate::topology::code::Code;
 use crate::topology::failure::{Placed, Rules};
-use crate::topology::model::{Format, HandlerSpec, Pipeline};
+use crate::topology::model::{HandlerSpec, Pipeline};
 use crate::topology::reading::Reading;
 
 /// A failure as rules see it.
@@ -135,7 +135,7 @@ fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
 /// A hint, where this pipeline cannot fail in this way.
 fn cannot_happen(pipeline: &Pipeline, rule: &Rule, (stage, cause): &Sample) -> Option<&'static str> {
     let Some(cause) = cause else {
-        return (pipeline.decode == Format::Bytes).then_some("add `decode = \"json\"`, or take the rule out");
+        return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or take the rule out");
     };
     if *stage == Stage::Verify {
         let Some(verify) = pipeline.handler.verify() else {

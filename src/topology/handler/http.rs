@@ -15,7 +15,7 @@ use crate::topology::section::{Field, Section};
 use crate::topology::source::any_pointer;
 use crate::topology::value::or;
 
-pub(super) const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3_600);
+pub(crate) const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3_600);
 
 /// The statuses of a final answer (RFC 9110, section 15).
 pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
@@ -115,7 +115,7 @@ fn check_value(reading: &Reading<'_>, field: &Field<'_>, value: &Text) -> Read<(
     Err(reading.report_with_hint(Code::BadHeader, &field.at, message, hint))
 }
 
-fn token(reading: &Reading<'_>, field: &Field<'_>) -> Read<Token> {
+pub(crate) fn token(reading: &Reading<'_>, field: &Field<'_>) -> Read<Token> {
     let text = field.text(reading)?;
     check_value(reading, field, &text)?;
     if text.plain.trim().is_empty() {

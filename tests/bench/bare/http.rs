@@ -17,6 +17,8 @@ const TIMEOUT: Duration = Duration::from_secs(5);
 
 #[tokio::main]
 pub(super) async fn run(url: &str, source: &str, records: u32) -> Result<()> {
+    // reqwest wants one even for plain HTTP.
+    let _ = rustls::crypto::ring::default_provider().install_default();
     let client = Client::builder().no_proxy().timeout(TIMEOUT).build()?;
     let mut callers = JoinSet::new();
     for first in 0..CONCURRENCY {

@@ -170,14 +170,14 @@ impl Drop for Incident {
 }
 
 #[track_caller]
-fn ends(text: &str, code: i32, command: &str) -> (String, String) {
+pub(crate) fn ends(text: &str, code: i32, command: &str) -> (String, String) {
     let (found, stdout, stderr) = redrive(text, &command.split(' ').collect::<Vec<_>>());
     assert_eq!(found, Some(code), "redrive {command}\n{stdout}{stderr}");
     (stdout, stderr)
 }
 
 #[track_caller]
-pub(super) fn lines(text: &str, code: i32, command: &str) -> Vec<Value> {
+pub(crate) fn lines(text: &str, code: i32, command: &str) -> Vec<Value> {
     let (stdout, _) = ends(text, code, &format!("{command} --output json"));
     stdout.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
 }

@@ -2,7 +2,7 @@
 
 mod cases;
 mod fidelity;
-mod incident;
+pub(crate) mod incident;
 mod killed;
 mod pending;
 mod replays;

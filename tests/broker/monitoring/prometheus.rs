@@ -78,6 +78,8 @@ impl Prometheus {
         let process =
             Binary::spawn(command.args(["--log.level=error", "--web.listen-address", at.address()]), None);
         eventually("Prometheus is ready", || at.says("/-/ready", 200, ""));
+        // reqwest wants one even for plain HTTP.
+        let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
         Self { at, client, runtime: Runtime::new().unwrap(), _process: process, _folder: folder }
     }

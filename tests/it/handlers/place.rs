@@ -34,6 +34,7 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         output: Some(TopicName::new("payments.applied")),
         outputs: BTreeMap::new(),
         decode: Format::Bytes,
+        payload: Default::default(),
         handler,
         policy: policy(),
         tiers: Vec::new(),
@@ -139,6 +140,7 @@ pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
         origin_timestamp: Timestamp::from_millis(1_700_000_000_123),
         version: None,
         gap_due: None,
+        schema_id: None,
         order_key: None,
         life: Life::default(),
     }
@@ -157,6 +159,7 @@ pub(crate) fn delivery(envelope: Envelope) -> Delivery {
         execution: 3,
         due: None,
         lateness: None,
+        json: None,
     }
 }
 

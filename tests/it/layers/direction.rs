@@ -11,7 +11,7 @@ const LAYERS: [&[&str]; 9] = [
     &["admin"],
     &["dlq", "lag"],
     &["kafka", "codec", "handler"],
-    &["telemetry", "fail_point"],
+    &["telemetry", "fail_point", "tls"],
     &["topology"],
     &["core"],
 ];

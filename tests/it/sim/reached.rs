@@ -92,6 +92,7 @@ fn of_report(report: &Report) -> Vec<Situation> {
                     Reason::VersionGap => "version-gap",
                     Reason::PredecessorDead => "predecessor-dead",
                     Reason::DecodeFailed => "decode-failed",
+                    Reason::UnknownSchema => "unknown-schema",
                     Reason::BadControlHeader => "bad-control-header",
                     Reason::BadHeaderName => "bad-header-name",
                     Reason::TooLarge => "too-large",

@@ -60,7 +60,7 @@ pub(crate) fn order_key(order: &OrderPolicy, record: &Record) -> Option<Vec<u8>>
     match order.key {
         OrderKey::Record => record.key.as_ref().map(|key| key.to_vec()),
         OrderKey::Partition => Some(Vec::new()),
-        OrderKey::Json(_) => unreachable!("no plan has its keys in values"),
+        OrderKey::Value(_) => unreachable!("no plan has its keys in values"),
     }
 }
 

@@ -232,7 +232,7 @@ fn identity_and_fail_rules_are_read() {
 }
 
 fn at(place: &str) -> Source {
-    Source::Json(place.parse().unwrap())
+    Source::Value(place.parse().unwrap())
 }
 
 #[test]
@@ -247,7 +247,7 @@ fn places_in_json_are_read_where_values_are_json() {
     assert_eq!(pipeline.decode, Format::Json);
     assert_eq!(identity.event_id, Some(header("ce-id")));
     assert_eq!(identity.operation_id, Some(at("/operation/a~1b")));
-    assert_eq!(order.key, OrderKey::Json("".parse().unwrap()));
+    assert_eq!(order.key, OrderKey::Value("".parse().unwrap()));
     assert_eq!(order.versions(), [header("rev"), at("/v")]);
 }
 

@@ -199,6 +199,27 @@ fn a_token_that_cannot_be_read_is_no_failure_of_any_record() {
 }
 
 #[test]
+fn a_schema_that_is_not_there_yet_is_no_failure_of_any_record_and_opens_no_breaker() {
+    let mut deployment = Deployment::new(once(policy(&[])), 1);
+    deployment.answers(Outcome::Failed(failure(Cause::NoSchema)));
+    deployment.send(5);
+    assert!(deployment.run(60_000).len() <= 5 * 121, "twice a second");
+    assert!(!deployment.breaker().is_open());
+    deployment.answers(done());
+    deployment.run(1_000);
+    assert_eq!((deployment.to(Target::Output).len(), deployment.to(Target::DeadLetter).len()), (5, 0));
+}
+
+#[test]
+fn a_record_that_cannot_be_given_to_its_handler_is_a_dead_letter_at_once() {
+    let mut deployment = Deployment::new(policy(&[5]), 1);
+    deployment
+        .answers(Outcome::Failed(failure(Cause::Undecodable(crate::core::class::Reason::UnknownSchema))));
+    deployment.send(1);
+    assert_eq!((deployment.run(60_000).len(), deployment.to(Target::DeadLetter).len()), (1, 1));
+}
+
+#[test]
 fn the_clock_of_gaps_stands_behind_an_open_breaker() {
     let mut guarding = guarding::Guarding::new(guarding::contiguous(60));
     guarding.apply(10);

@@ -9,7 +9,7 @@ use crate::core::record::HeaderName;
 use crate::core::state::Keys;
 
 fn at(place: &str) -> Source {
-    Source::Json(place.parse().unwrap())
+    Source::Value(place.parse().unwrap())
 }
 
 fn in_header(name: &str) -> Source {
@@ -49,7 +49,7 @@ fn guarded(version: Vec<Source>) -> Policy {
 
 fn keyed(version: Vec<Source>) -> Policy {
     let mut policy = guarded(version);
-    policy.order.key = OrderKey::Json("/customer".parse().unwrap());
+    policy.order.key = OrderKey::Value("/customer".parse().unwrap());
     policy
 }
 
@@ -125,7 +125,14 @@ fn an_event_id_that_is_none_is_the_origin_and_an_operation_id_that_is_none_is_a_
 fn a_value_that_cannot_be_decoded_is_a_dead_letter_at_once_whatever_else_it_lacks() {
     let undecodable = |offset| {
         let detail = "byte 3 of 7 should be a digit".to_owned();
-        Record { decoded: Some(Box::new(Err(Undecodable { detail }))), ..record(offset, "a") }
+        Record {
+            decoded: Some(Box::new(Err(Undecodable {
+                detail,
+                reason: Reason::DecodeFailed,
+                schema_id: None,
+            }))),
+            ..record(offset, "a")
+        }
     };
     for policy in [once(policy(&[5])), identified(), keyed(vec![at("/version")])] {
         let told = dead(policy, undecodable(0));
@@ -252,7 +259,7 @@ fn a_record_without_an_order_key_is_a_dead_letter_under_a_guard_and_has_no_order
     );
 
     let mut policy = once(policy(&[5]));
-    policy.order.key = OrderKey::Json("/customer".parse().unwrap());
+    policy.order.key = OrderKey::Value("/customer".parse().unwrap());
     let mut worker = worker(policy);
     let customer = |offset, order_key| read(offset, "same", Decoded { order_key, ..Decoded::default() });
     let tombstone = Record { value: None, ..record(2, "same") };

@@ -37,6 +37,18 @@ fn a_lethal_record_is_a_dead_letter_and_no_other_is() {
 }
 
 #[test]
+fn a_lethal_record_that_first_waits_for_its_schema_in_every_process_is_found() {
+    let (mut deployment, is_known) = (mortal(1, |_| false), std::cell::Cell::new(false));
+    deployment.handler = Box::new(move |delivery| match delivery.envelope.origin.offset.0 {
+        7 if is_known.replace(!is_known.get()) => None,
+        7 => Some(Outcome::Failed(failure(Cause::NoSchema))),
+        _ => Some(done()),
+    });
+    deployment.run(60_000);
+    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["lethal"]);
+}
+
+#[test]
 fn many_lethal_records_are_found_one_after_another() {
     let mut deployment = mortal(2, |delivery| delivery.id.offset.0 % 10 == 0);
     deployment.run(10_000);

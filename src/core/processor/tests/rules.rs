@@ -63,8 +63,10 @@ fn a_rule_matches_where_all_its_parts_hold() {
         (Condition { stage: Some(Stage::Decode), ..any() }, "........x"),
     ] {
         let rules = [rule(when)];
-        let others =
-            [classify_unverified(&rules, &failure(Cause::status(500))), classify_undecodable(&rules)];
+        let others = [
+            classify_unverified(&rules, &failure(Cause::status(500))),
+            classify_undecodable(&rules, Reason::DecodeFailed),
+        ];
         let all = causes.iter().map(|cause| classify(&rules, &failure(cause.clone()))).chain(others);
         assert_eq!(
             all.map(|found| found.rule.map_or('.', |_| 'x')).collect::<String>(),

@@ -1,0 +1,280 @@
+//! JSON as a value of a schema: the way back of [`Schema::to_json`]. No member is dropped, and no decimal rounded.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use serde_json::{Map, Value};
+
+use super::cursor::{DEEPEST, most_values};
+use super::{Field, LARGEST_JSON, Meaning, Schema, Type, TypeId, decimal};
+
+/// A number of JSON that is not whole has come through a double, which keeps so many digits for sure.
+const DIGITS_OF_DOUBLE: usize = 15;
+
+/// Why a document is no value of a schema. Names places, and no value.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{} should be {expected}", if path.is_empty() { "it".to_owned() } else { format!("`{}`", path.join(".")) })]
+pub struct Unfit {
+    /// The fields and items that lead there; `*` for any key of a map.
+    pub path: Vec<String>,
+    /// What the schema has there.
+    pub expected: String,
+}
+
+impl Schema {
+    /// Adds the bytes of a document to `avro`.
+    ///
+    /// # Errors
+    /// Where it is no JSON or does not fit; `avro` then holds a part of it.
+    pub fn write(&self, json: &[u8], avro: &mut Vec<u8>) -> Result<(), Unfit> {
+        let value = serde_json::from_slice(json).map_err(|error| {
+            unfit(format!(
+                "JSON of up to 128 levels, and is none in line {}, column {}",
+                error.line(),
+                error.column()
+            ))
+        })?;
+        Write { schema: self, avro, values_left: most_values(json.len()) }.value(
+            self.root,
+            &value,
+            Spelling::Mapping,
+            0,
+        )
+    }
+}
+
+/// How bytes stand in JSON.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Spelling {
+    /// As in a rendered value.
+    Mapping,
+    /// As in the default of a field: one letter for each.
+    Default,
+}
+
+struct Write<'a> {
+    schema: &'a Schema,
+    avro: &'a mut Vec<u8>,
+    /// Unions are tried branch by branch, and defaults may hold themselves.
+    values_left: usize,
+}
+
+impl Write<'_> {
+    fn value(&mut self, of: TypeId, json: &Value, spelling: Spelling, depth: usize) -> Result<(), Unfit> {
+        let left =
+            self.values_left.checked_sub(1).filter(|_| depth <= DEEPEST && self.avro.len() <= LARGEST_JSON);
+        self.values_left = left.ok_or_else(|| unfit("simpler: it takes too many tries, levels or bytes"))?;
+        let of = self.schema.type_of(of);
+        match (of, json) {
+            (Type::Union(branches), _) => self.branch(branches, json, spelling, depth),
+            (Type::Record { fields, .. }, Value::Object(members)) => {
+                self.record(fields, members, spelling, depth + 1)
+            }
+            (Type::Array(items), Value::Array(all)) => {
+                self.block(all.iter().enumerate(), |this, (place, item)| {
+                    this.value(*items, item, spelling, depth + 1)
+                        .map_err(|unfit| unfit.within(&place.to_string()))
+                })
+            }
+            (Type::Map(values), Value::Object(all)) => self.block(all.iter(), |this, (key, value)| {
+                this.counted(key.as_bytes());
+                this.value(*values, value, spelling, depth + 1).map_err(|unfit| unfit.within("*"))
+            }),
+            _ => self.scalar(of, json, spelling).ok_or_else(|| unfit(in_words(of))),
+        }
+    }
+
+    fn scalar(&mut self, of: &Type, json: &Value, spelling: Spelling) -> Option<()> {
+        match of {
+            Type::Null => json.as_null()?,
+            Type::Boolean => self.avro.push(json.as_bool()?.into()),
+            Type::Int => self.long(i32::try_from(json.as_i64()?).ok()?.into()),
+            Type::Long { .. } => self.long(json.as_i64()?),
+            Type::Float => {
+                let wide = double(json)?;
+                #[expect(clippy::as_conversions, reason = "the nearest float is what a float field means")]
+                let narrow = wide as f32;
+                (narrow.is_finite() == wide.is_finite()).then(|| self.avro.extend(narrow.to_le_bytes()))?;
+            }
+            Type::Double => self.avro.extend(double(json)?.to_le_bytes()),
+            Type::String => self.counted(json.as_str()?.as_bytes()),
+            Type::Bytes(meaning) => self.counted(&bytes(json, *meaning, None, spelling)?),
+            Type::Fixed { size, meaning, .. } => {
+                self.avro.extend(
+                    bytes(json, *meaning, Some(*size), spelling).filter(|bytes| bytes.len() == *size)?,
+                );
+            }
+            Type::Enum { symbols, .. } => self.count(symbols.iter().position(|symbol| json == symbol)?),
+            Type::Array(_) | Type::Map(_) | Type::Union(_) | Type::Record { .. } => return None,
+        }
+        Some(())
+    }
+
+    /// The first branch that fits, those first that take a value as it is.
+    fn branch(
+        &mut self,
+        branches: &[TypeId],
+        json: &Value,
+        spelling: Spelling,
+        depth: usize,
+    ) -> Result<(), Unfit> {
+        let (schema, begin) = (self.schema, self.avro.len());
+        let rank = |branch: TypeId| match (schema.type_of(branch), spelling) {
+            (Type::Double, Spelling::Mapping) => 1,
+            (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, Spelling::Mapping) => 2,
+            _ => 0,
+        };
+        let mut deepest: Option<Unfit> = None;
+        for turn in 0..3 {
+            for (place, branch) in branches.iter().enumerate().filter(|(_, branch)| rank(**branch) == turn) {
+                self.count(place);
+                let Err(unfit) = self.value(*branch, json, spelling, depth) else { return Ok(()) };
+                if self.values_left == 0 {
+                    return Err(unfit);
+                }
+                self.avro.truncate(begin);
+                if unfit.path.len() > deepest.as_ref().map_or(0, |deepest| deepest.path.len()) {
+                    deepest = Some(unfit);
+                }
+            }
+        }
+        let all = || {
+            branches.iter().map(|branch| in_words(schema.type_of(*branch))).collect::<Vec<_>>().join(" or ")
+        };
+        Err(deepest.unwrap_or_else(|| unfit(all())))
+    }
+
+    fn record(
+        &mut self,
+        fields: &[Field],
+        members: &Map<String, Value>,
+        spelling: Spelling,
+        depth: usize,
+    ) -> Result<(), Unfit> {
+        let mut used = 0;
+        for field in fields {
+            let member = members
+                .get(&field.name)
+                .or_else(|| field.aliases.iter().find_map(|alias| members.get(alias)));
+            used += usize::from(member.is_some());
+            let written = match (member, &field.default) {
+                (Some(member), _) => self.value(field.of, member, spelling, depth),
+                (None, Some(default)) => self.value(field.of, default, Spelling::Default, depth),
+                // Many writers of JSON leave nulls out.
+                (None, None) => {
+                    self.value(field.of, &Value::Null, spelling, depth).map_err(|_| unfit("there"))
+                }
+            };
+            written.map_err(|unfit| unfit.within(&field.name))?;
+        }
+        let is_used = |name: &str| {
+            fields.iter().any(|field| {
+                field.name == name || field.is_called(name) && !members.contains_key(&field.name)
+            })
+        };
+        match members.keys().filter(|_| used < members.len()).find(|name| !is_used(name)) {
+            Some(name) => Err(unfit("left out: the schema has no such field")
+                .within(&name.chars().take(64).collect::<String>())),
+            None => Ok(()),
+        }
+    }
+
+    fn block<T>(
+        &mut self,
+        items: impl ExactSizeIterator<Item = T>,
+        mut write: impl FnMut(&mut Self, T) -> Result<(), Unfit>,
+    ) -> Result<(), Unfit> {
+        if items.len() > 0 {
+            self.count(items.len());
+        }
+        for item in items {
+            write(self, item)?;
+        }
+        self.count(0);
+        Ok(())
+    }
+
+    fn counted(&mut self, bytes: &[u8]) {
+        self.count(bytes.len());
+        self.avro.extend_from_slice(bytes);
+    }
+
+    fn count(&mut self, count: usize) {
+        self.long(i64::try_from(count).unwrap_or(i64::MAX));
+    }
+
+    fn long(&mut self, number: i64) {
+        let mut rest = (number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned();
+        while rest >= 0x80 {
+            let [low, ..] = rest.to_le_bytes();
+            self.avro.push(low | 0x80);
+            rest >>= 7;
+        }
+        let [last, ..] = rest.to_le_bytes();
+        self.avro.push(last);
+    }
+}
+
+fn double(json: &Value) -> Option<f64> {
+    match json.as_str() {
+        Some("NaN") => Some(f64::NAN),
+        Some("Infinity") => Some(f64::INFINITY),
+        Some("-Infinity") => Some(f64::NEG_INFINITY),
+        Some(_) | None => json.as_f64(),
+    }
+}
+
+fn bytes(json: &Value, meaning: Meaning, size: Option<usize>, spelling: Spelling) -> Option<Vec<u8>> {
+    match (meaning, json) {
+        _ if spelling == Spelling::Default => {
+            json.as_str()?.chars().map(|letter| letter.try_into().ok()).collect()
+        }
+        (Meaning::Decimal { precision, scale }, Value::Number(number)) => {
+            let precision = if number.is_f64() { precision.min(DIGITS_OF_DOUBLE) } else { precision };
+            decimal::bytes(&number.to_string(), (precision, scale), size)
+        }
+        (Meaning::Decimal { precision, scale }, _) => {
+            decimal::bytes(json.as_str()?, (precision, scale), size)
+        }
+        (Meaning::Uuid, _) => {
+            let digits = json.as_str()?.replace('-', "");
+            let is_whole = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+            Some(u128::from_str_radix(&digits, 16).ok().filter(|_| is_whole)?.to_be_bytes().to_vec())
+        }
+        (Meaning::None, _) => STANDARD.decode(json.as_str()?).ok(),
+    }
+}
+
+fn in_words(of: &Type) -> String {
+    let words = match of {
+        Type::Null => "null",
+        Type::Boolean => "a boolean",
+        Type::Int => "a whole number of 32 bits",
+        Type::Long { .. } => "a whole number of 64 bits",
+        Type::Float | Type::Double => "a number",
+        Type::String => "a string",
+        Type::Array(_) => "a list",
+        Type::Map(_) | Type::Record { .. } | Type::Union(_) => "an object",
+        Type::Enum { name, .. } => return format!("a symbol of `{name}`"),
+        Type::Bytes(Meaning::Decimal { precision, scale })
+        | Type::Fixed { meaning: Meaning::Decimal { precision, scale }, .. } => {
+            return format!(
+                "a decimal of up to {precision} digits, {scale} of them behind the point, best as a string"
+            );
+        }
+        Type::Fixed { meaning: Meaning::Uuid, .. } => "a UUID",
+        Type::Fixed { size, .. } => return format!("{size} bytes in base64"),
+        Type::Bytes(_) => "base64",
+    };
+    words.to_owned()
+}
+
+fn unfit(expected: impl Into<String>) -> Unfit {
+    Unfit { path: Vec::new(), expected: expected.into() }
+}
+
+impl Unfit {
+    fn within(mut self, step: &str) -> Self {
+        self.path.insert(0, step.to_owned());
+        self
+    }
+}

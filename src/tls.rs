@@ -1,0 +1,56 @@
+//! Whom redrive trusts when it calls by HTTPS: handlers, collectors of spans, schema registries.
+
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+
+use rustls::crypto::{CryptoProvider, ring};
+use rustls::pki_types::CertificateDer;
+use rustls::pki_types::pem::PemObject;
+use rustls::{ClientConfig, RootCertStore};
+use rustls_platform_verifier::Verifier;
+
+/// The authorities that a client believes.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Trust<'a> {
+    /// None: it calls by plain HTTP, which a machine without any can do too.
+    Nobody,
+    /// The system's, and those of a file in PEM form.
+    System(Option<&'a Path>),
+}
+
+/// Why there is no TLS; the topology or the machine must be put right.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum TlsError {
+    #[error("ca-file `{}` cannot be used: {why}", path.display())]
+    File { path: PathBuf, why: String },
+    #[error(transparent)]
+    Library(#[from] rustls::Error),
+}
+
+/// The settings of a client without a certificate of its own.
+pub(crate) fn client(trust: Trust<'_>) -> Result<ClientConfig, TlsError> {
+    // The one that the program has chosen, if it has.
+    let provider =
+        CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()));
+    let builder =
+        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+    let trusting = match trust {
+        Trust::Nobody => builder.with_root_certificates(RootCertStore::empty()),
+        Trust::System(ca_file) => {
+            let further = ca_file.map(authorities).transpose()?.unwrap_or_default();
+            let system = Verifier::new_with_extra_roots(further, provider)?;
+            // The only way to any verifier but the built-in one; this one checks chain and name as the system does.
+            builder.dangerous().with_custom_certificate_verifier(Arc::new(system))
+        }
+    };
+    Ok(trusting.with_no_client_auth())
+}
+
+fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    let file = |why: String| TlsError::File { path: path.to_owned(), why };
+    let pem = std::fs::read(path).map_err(|error| file(error.to_string()))?;
+    match CertificateDer::pem_slice_iter(&pem).collect::<Result<Vec<_>, _>>() {
+        Ok(all) if all.is_empty() => Err(file("it holds no certificate in PEM form".to_owned())),
+        all => all.map_err(|error| file(error.to_string())),
+    }
+}

@@ -1,0 +1,102 @@
+//! Payloads with schemas, through the codec alone, against a registry that does as it is told.
+
+mod avro;
+mod formats;
+mod outages;
+#[path = "../support/registry.rs"]
+mod registry;
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use bytes::Bytes;
+use redrive::codec::{Awaited, Codec, Registry};
+use redrive::core::decoded::{Decoded, Found, Undecodable};
+use redrive::core::position::{Lane, Offset};
+use redrive::core::record::Record;
+use redrive::core::time::Timestamp;
+use redrive::topology::environment::Process;
+use redrive::topology::model::Topology;
+
+/// A codec with records that it has not read yet.
+struct Lab {
+    codec: Codec,
+    records: Vec<Record>,
+    awaited: Awaited,
+}
+
+impl Lab {
+    /// Of a pipeline with these keys, and a registry with those.
+    fn new(keys: &str, urls: &[&str], of_registry: &str) -> Self {
+        let registry = format!("[schema-registry]\nurls = {urls:?}\ntimeout = \"1s\"\n{of_registry}");
+        let text = format!(
+            "app = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n{}\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
+             handler.passthrough = {{}}\nretry.tiers = [\"5s\"]\n{keys}",
+            if urls.is_empty() { "" } else { &registry },
+        );
+        let topology =
+            Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
+        let registry = topology.schema_registry.as_ref().map(|settings| Registry::open(settings).unwrap());
+        let codec = Codec::new(&topology.pipelines[0], registry.as_ref()).unwrap();
+        Self { codec, records: Vec::new(), awaited: Awaited::default() }
+    }
+
+    /// What becomes of the records that can be read now.
+    fn turn(&mut self) -> Vec<Option<Result<Decoded, Undecodable>>> {
+        let ready = self.codec.decode(Lane::Source, &mut self.records, &mut self.awaited);
+        if ready == self.records.len() {
+            self.awaited = Awaited::default();
+        }
+        self.records.drain(..ready).map(|record| record.decoded.map(|decoded| *decoded)).collect()
+    }
+
+    /// What becomes of all records.
+    fn finish(&mut self) -> Vec<Result<Decoded, Undecodable>> {
+        let mut all = Vec::new();
+        until("all are read", || {
+            all.extend(self.turn().into_iter().flatten());
+            self.records.is_empty()
+        });
+        all
+    }
+
+    fn read(&mut self, record: Record) -> Result<Decoded, Undecodable> {
+        self.records.push(record);
+        self.finish().remove(0)
+    }
+
+    /// The words of the registry, once it holds a record up.
+    fn hindered(&mut self, record: Record) -> String {
+        self.records.push(record);
+        until("it is held up", || {
+            assert_eq!(self.turn(), []);
+            self.awaited.hindrance().is_some()
+        });
+        self.awaited.hindrance().unwrap()
+    }
+}
+
+fn until(what: &str, mut is: impl FnMut() -> bool) {
+    let is_so = (0..6_000).any(|_| {
+        is() || {
+            sleep(Duration::from_millis(5));
+            false
+        }
+    });
+    assert!(is_so, "not within 30 s: {what}");
+}
+
+fn record(value: Vec<u8>) -> Record {
+    let (offset, timestamp, value) = (Offset(0), Timestamp::from_millis(0), Some(value.into()));
+    Record { offset, timestamp, key: None, value, headers: Vec::new(), unnamed_headers: 0, decoded: None }
+}
+
+fn text(text: &'static str) -> Option<Found> {
+    Some(Found::Text(Bytes::from_static(text.as_bytes())))
+}
+
+/// Reason and detail.
+fn told(decoded: Result<Decoded, Undecodable>) -> String {
+    let Undecodable { reason, detail, .. } = decoded.unwrap_err();
+    format!("{reason}: {detail}")
+}
