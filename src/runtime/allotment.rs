@@ -4,9 +4,8 @@
 //! limit is a worker's is the core's to say.
 
 use std::collections::BTreeMap;
+use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-
-use crossbeam_channel::Sender;
 
 use crate::core::limits::{Limits, Spread};
 use crate::runtime::inbox::Note;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
-
-use crossbeam_channel::{Receiver, Sender};
 
 use crate::core::envelope::DeliveryId;
 use crate::core::limits::{Limits, Spread};
@@ -87,6 +86,9 @@ impl Wake for Wakes {
 }
 
 /// The receiving end, owned by the worker's thread.
+///
+/// The standard library's: crossbeam's yields the core four times before it says that nothing is there, even to whoever does not
+/// wait. A worker asks between its batches, and on a busy machine would lose four time slices for each.
 pub(crate) type Inbox = Receiver<Note>;
 
 /// Both ends. Notes are as many as handlers run, and one each of the others: the channel needs no bound of its own.
@@ -101,7 +103,7 @@ pub(crate) struct Channel {
 impl Channel {
     /// An empty channel.
     pub(crate) fn new() -> Self {
-        let (notes, inbox) = crossbeam_channel::unbounded();
+        let (notes, inbox) = channel();
         Self { notes, inbox }
     }
 }
@@ -116,7 +118,7 @@ mod tests {
 
     #[test]
     fn many_wakes_are_one_note() {
-        let (notes, inbox) = crossbeam_channel::unbounded();
+        let (notes, inbox) = channel();
         let wakes = Wakes::new(notes);
         wakes.lane(LANE);
         wakes.lane(OTHER);
@@ -130,7 +132,7 @@ mod tests {
 
     #[test]
     fn a_wake_after_the_note_was_taken_sends_the_next() {
-        let (notes, inbox) = crossbeam_channel::unbounded();
+        let (notes, inbox) = channel();
         let wakes = Wakes::new(notes);
         wakes.lane(LANE);
         assert!(matches!(inbox.try_recv(), Ok(Note::Wake)));

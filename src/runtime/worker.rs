@@ -5,9 +5,8 @@
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
+use std::sync::mpsc::RecvTimeoutError;
 use std::time::Duration;
-
-use crossbeam_channel::RecvTimeoutError;
 
 use crate::core::envelope::DeliveryId;
 use crate::core::event::{Event, StopReason, TransactionId, TransactionResult};
