@@ -36,7 +36,7 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
     ));
     let mut add = |axis, name: &str, point| match axis {
         Some(axis) if !axes.contains(&axis) => Ok(()),
-        Some(_) | None => measure(stage, &mut table, name, point).context(name.to_owned()),
+        Some(_) | None => measure(stage, &mut table, &[(name, point)]),
     };
     add(None, "base", BASE)?;
     for workers in [2, 4] {
@@ -49,22 +49,37 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
     for tiers in [3, 16] {
         add(Some(Part::Tiers), &format!("{tiers} tiers"), Point { tiers, ..BASE })?;
     }
-    // Last: the broker is busy for a while with deleting so many. The lanes are source, control, replay and a tier.
-    let widest = "600 partitions × 4 lanes";
+
     add(Some(Part::Partitions), "60 partitions", Point { partitions: 60, ..BASE })?;
-    add(Some(Part::Partitions), widest, Point { partitions: 600, ..BASE })?;
 
     if axes.contains(&Part::Waiting) {
         table.difference(&waiting(load::ALL), &waiting(load::THOUSANDTH), &[(IdleRssMb, AtMost(10.0))]);
     }
     if axes.contains(&Part::Partitions) {
+        // Last: the broker is busy for a while with deleting so many. The lanes are source, control, replay and a tier.
+        let (beside, widest) = ("base, in turn with 600", "600 partitions × 4 lanes");
+        measure(stage, &mut table, &[(beside, BASE), (widest, Point { partitions: 600, ..BASE })])?;
         table.want(widest, &[(IdleCpuPercent, AtMost(10.0)), (IdleRssMb, AtMost(250.0))]);
-        table.ratio(widest, "base", &[(CpuSecondsPerMillion, AtMost(1.5))]);
+        table.ratio(widest, beside, &[(CpuSecondsPerMillion, AtMost(1.5))]);
     }
     Ok(table)
 }
 
-fn measure(stage: &Stage, table: &mut Table, name: &str, point: Point) -> Result<()> {
+/// The points take turns, since a machine is not equally fast for minutes.
+fn measure(stage: &Stage, table: &mut Table, points: &[(&str, Point)]) -> Result<()> {
+    let set = |(name, point): &(&str, Point)| set_up(stage, *point).context(name.to_string());
+    let topics: Vec<_> = points.iter().map(set).collect::<Result<_>>()?;
+    for _ in 0..stage.rounds {
+        for ((name, _), (source, output)) in points.iter().zip(&topics) {
+            output.clear()?;
+            table.add(name, run(stage, source, output).context(name.to_string())?);
+        }
+    }
+    Ok(())
+}
+
+/// The source and the output of a point.
+fn set_up(stage: &Stage, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
     let (source, output) = (stage.topic(point.partitions)?, stage.topic(point.partitions)?);
     let tiers = (1..=point.tiers).map(|hours| format!("{hours}h")).collect();
     let shape = Shape { tiers, workers: point.workers, ..Shape::default() };
@@ -77,11 +92,7 @@ fn measure(stage: &Stage, table: &mut Table, name: &str, point: Point) -> Result
         process.end()?;
     }
     stage.declare(&source, &output, &shape)?;
-    for _ in 0..stage.rounds {
-        output.clear()?;
-        table.add(name, run(stage, &source, &output)?);
-    }
-    Ok(())
+    Ok((source, output))
 }
 
 /// A process that has its tasks and is idle gets all records at once.
