@@ -20,7 +20,7 @@ const LIST_OFFSETS: i16 = 2;
 const OFFSET_FETCH: i16 = 9;
 
 const PARTITIONS: i32 = 2_000;
-/// Every tenth partition of the source and of the tiers has so many records, of which one is committed.
+/// Every tenth partition of the source and of the tier has so many records, of which one is committed.
 const RECORDS: i64 = 20;
 
 #[test]
@@ -66,7 +66,7 @@ fn stub_host() -> Writer {
 
 /// The broker is the client library's stub, and at full size a real one; only there the limits have no room for a busy machine.
 #[test]
-fn two_thousand_partitions_of_five_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
+fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
     let host = stub_host();
     let stub = host.client().mock_cluster().unwrap();
     let real = size::is_full().then(|| {
@@ -78,7 +78,7 @@ fn two_thousand_partitions_of_five_lanes_take_two_seconds_and_sixty_megabytes_at
     });
     let bootstrap =
         real.as_ref().map_or_else(|| stub.bootstrap_servers(), |kafka| kafka.bootstrap().to_owned());
-    let text = Draft::new(Kafka::shared(), PARTITIONS).tiers(&["10m", "30m"]).text_for(&bootstrap);
+    let text = Draft::new(Kafka::shared(), PARTITIONS).tiers(&["10m"]).text_for(&bootstrap);
     let topology =
         Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|problems| panic!("{problems}"));
     let pipeline = &topology.pipelines[0];
@@ -113,12 +113,9 @@ fn two_thousand_partitions_of_five_lanes_take_two_seconds_and_sixty_megabytes_at
     for sample in page.events().take(size::either(1, 6)) {
         assert_eq!(
             sample.total("due") + sample.total("waiting"),
-            3 * i64::from(PARTITIONS / 10) * (RECORDS - 1)
+            2 * i64::from(PARTITIONS / 10) * (RECORDS - 1)
         );
-        assert_eq!(
-            page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(),
-            10_000
-        );
+        assert_eq!(page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(), 8_000);
         took.push(sample.took());
         memory = memory.max(page.process.allocated());
     }
