@@ -16,6 +16,8 @@ use crate::topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 /// shorter than the session.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(300);
 
+/// A member hears of a rebalance with its next heartbeat, and a task that moves stands still for up to two.
+const LONGEST_HEARTBEAT: Duration = Duration::from_millis(500);
 /// Of a source with more partitions less is fetched ahead of each, down to an eighth: a fetch of small records takes three
 /// times its size in memory, and the client has no bound for all split queues together.
 const FEW_PARTITIONS: usize = 32;
@@ -77,7 +79,7 @@ pub(super) fn source_consumer(
         Protocol::Classic => layers
             .ours("partition.assignment.strategy", "cooperative-sticky")
             .ours("session.timeout.ms", &millis(session))
-            .ours("heartbeat.interval.ms", &millis(session / 5)),
+            .ours("heartbeat.interval.ms", &millis((session / 5).min(LONGEST_HEARTBEAT))),
         // The client refuses the three above: they are the brokers' (KIP-848).
         Protocol::Consumer => layers.ours("group.protocol", "consumer"),
     }

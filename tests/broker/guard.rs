@@ -273,7 +273,7 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
     })
 }
 
-/// With heartbeats five times a session, tasks move within about a second.
+/// Tasks move within about a second.
 pub(crate) const SHORT_SESSION: &str = "\"2s\"";
 
 #[test]
