@@ -21,6 +21,9 @@ const LONGEST_HEARTBEAT: Duration = Duration::from_millis(500);
 /// Of a source with more partitions less is fetched ahead of each, down to an eighth: a fetch of small records takes three
 /// times its size in memory, and the client has no bound for all split queues together.
 const FEW_PARTITIONS: usize = 32;
+/// Up to so many it is a quarter: with less a transaction has more partitions, and for each of its requests a producer looks at
+/// all partitions that it knows.
+const MANY_PARTITIONS: usize = 1_024;
 
 /// How often a client tells its statistics. They name every partition of its topics, so it does that seldom.
 const STATISTICS: &str = "statistics.interval.ms";
@@ -54,7 +57,7 @@ pub(super) fn source_consumer(
     name: &str,
     partitions: usize,
 ) -> ClientConfig {
-    let less = partitions.div_ceil(FEW_PARTITIONS).clamp(1, 8);
+    let less = if partitions > MANY_PARTITIONS { 8 } else { partitions.div_ceil(FEW_PARTITIONS).clamp(1, 4) };
     let session = pipeline.workers.session_timeout;
     // It has two names, and a default must stand under the one that the user sets.
     let other = "fetch.message.max.bytes";
@@ -66,6 +69,8 @@ pub(super) fn source_consumer(
         // A partition with a backlog among others that have none gets one fetch in this time (see `lanes`). Measured:
         // 20 ms keep a worker busy, and 50 ms cost a hundredth of a core with 600 idle partitions.
         .default("fetch.wait.max.ms", &(10 * (less + 1)).min(50).to_string())
+        // While queues are full the client looks at all partitions so often.
+        .default("fetch.queue.backoff.ms", &(5 * less).min(25).to_string())
         .default(fetch_bytes, &((1 << 20) / less).to_string())
         .default("queued.max.messages.kbytes", "4096")
         .user(kafka)
