@@ -1,6 +1,6 @@
 //! The HTTP listener for machines and people: is it alive, is it ready, how is it doing.
 //!
-//! Owns `/live`, `/ready`, `/metrics` and the page. It only reads what workers have noted in [`health::Health`] and counted in
+//! Owns `/live`, `/ready`, `/metrics`, `/scale` and the page. It only reads what workers have noted in [`health::Health`] and counted in
 //! [`Metrics`], and the last lag of a [`Feed`]; it asks no broker and no worker, so a probe is answered in any state.
 //! What does ask the brokers has a listener of its own: `operations`.
 
@@ -29,6 +29,7 @@ pub mod health;
 pub(crate) mod operations;
 mod page;
 pub mod probe;
+mod scale;
 
 /// Reads the stopwatch.
 pub type Stopwatch = Arc<dyn Fn() -> Monotonic + Send + Sync>;
@@ -126,6 +127,7 @@ fn routes(sources: Sources) -> Router {
         .route("/metrics", get(metrics))
         .route("/metrics/process", get(process_metrics))
         .merge(page::routes(sources.lag.clone()))
+        .merge(scale::routes(sources.lag.clone()))
         .with_state(sources)
 }
 

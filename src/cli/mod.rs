@@ -21,6 +21,7 @@ use crate::topology::model::{Pipeline, Topology};
 
 mod answer;
 mod asker;
+mod canary;
 mod check;
 mod counter;
 mod dlq;
@@ -56,6 +57,7 @@ enum Command {
     Check(check::CheckArgs),
     Topics(topics::TopicsArgs),
     Run(run::RunArgs),
+    Canary(canary::CanaryArgs),
     Lag(lag::LagArgs),
     /// Show the state of pipelines with their workers, pauses, breakers and rates. Exit code 1 where a person is needed
     Status(survey::SurveyArgs),
@@ -220,6 +222,9 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
             dlq::replay::resend(args, topology, FileFlag(file), &mut io::stdout().lock())
         }),
         Command::Run(args) => run::run(args, named()?),
+        Command::Canary(args) => {
+            compiled(named()?, |topology| canary::run(args, topology, &mut io::stdout().lock()))
+        }
     }
 }
 

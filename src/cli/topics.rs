@@ -7,10 +7,12 @@ use anyhow::Context;
 use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
-use crate::kafka::admin;
+use crate::cli::talk;
 use crate::kafka::admin::plan::{
     Change, HOLD_HINT, Plan, Step, Verdict, Warning, drained_in_words, held_in_words,
 };
+use crate::kafka::admin::{self, AdminError, VerifyError};
+use crate::runtime::RunError;
 use crate::topology::model::Topology;
 
 mod grow;
@@ -26,6 +28,9 @@ pub(crate) struct TopicsArgs {
 enum TopicsCommand {
     /// List what is to be created, grown or refused. Exit code 0: nothing to do, 1: changes, 2: refused.
     Plan {
+        /// Exit code 0 wherever `redrive run` would start: also where a source has grown, or no broker answers.
+        #[arg(long)]
+        before_run: bool,
         #[command(flatten)]
         view: View,
     },
@@ -58,7 +63,8 @@ enum Output {
 pub(crate) fn run(args: &TopicsArgs, topology: &Topology, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     match &args.command {
         TopicsCommand::Grow(args) => grow::run(args, topology, out),
-        TopicsCommand::Plan { view } | TopicsCommand::Apply { dry_run: true, view } => {
+        TopicsCommand::Plan { before_run: true, view } => before_run(topology, view.output, out),
+        TopicsCommand::Plan { before_run: false, view } | TopicsCommand::Apply { dry_run: true, view } => {
             let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
             Ok(planned(plan.verdict()))
@@ -81,6 +87,21 @@ pub(crate) fn run(args: &TopicsArgs, topology: &Topology, out: &mut dyn Write) -
             }
         }
     }
+}
+
+/// A check before the start must not keep a process down that would have worked, or waited for its brokers.
+fn before_run(topology: &Topology, output: Output, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+    let plan = admin::plan(topology);
+    plan.iter().try_for_each(|plan| print(plan, output, out))?;
+    match plan.map_err(VerifyError::Admin).and_then(|plan| admin::lets_run(topology, &plan)) {
+        Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
+            talk(format_args!(
+                "warning: `redrive run` will wait for the brokers, and look at the topics then: {error}"
+            ));
+        }
+        verified => verified.map_err(RunError::from)?,
+    }
+    Ok(ExitCode::SUCCESS)
 }
 
 /// What apply came to, for people: scripts read the exit code.

@@ -11,7 +11,7 @@ use crate::core::position::TopicName;
 use crate::core::time::in_words;
 use crate::kafka::settings::SettingsError;
 use crate::kafka::stopwatch::Stopwatch;
-use crate::topology::model::{Pipeline, Protocol, Topology};
+use crate::topology::model::{Pipeline, Protocol, TopicSettings, Topology};
 
 mod brokers;
 pub(crate) mod drained;
@@ -118,6 +118,7 @@ pub(crate) struct VerifiedPipeline {
 /// Compares the topology with the brokers' topics.
 pub(crate) fn plan(topology: &Topology) -> Result<Plan, AdminError> {
     let brokers = Brokers::connect(topology)?;
+    brokers.greet(any_source(topology))?;
     let Looked { mut plan, .. } = look(&brokers, topology)?;
     for step in plan.steps_mut() {
         let Change::Drain { partitions, waiting } = &mut step.change else { continue };
@@ -163,6 +164,43 @@ pub(crate) fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> 
         }
         thread::sleep(Duration::from_millis(100));
     }
+}
+
+/// Whether `redrive run` would start on the topics of this plan; else its words.
+pub(crate) fn lets_run(topology: &Topology, plan: &Plan) -> Result<(), VerifyError> {
+    if plan.verdict() != plan::Verdict::Nothing {
+        verify(&Brokers::connect(topology)?, topology)?;
+    }
+    Ok(())
+}
+
+/// Makes a topic of one partition that is none of a pipeline's own, where it is missing. Comes back when the brokers show it.
+pub(crate) fn provide(
+    topology: &Topology,
+    topic: &TopicName,
+    settings: TopicSettings,
+    retention: Duration,
+) -> Result<(), AdminError> {
+    let brokers = Brokers::connect(topology)?;
+    brokers.greet(Some(topic))?;
+    let is_missing = || Ok::<_, AdminError>(matches!(brokers.look(topic)?, plan::Found::Missing));
+    if is_missing()? {
+        let mut config = BTreeMap::from([("retention.ms".to_owned(), retention.as_millis().to_string())]);
+        config.extend(settings.min_isr.map(|least| ("min.insync.replicas".to_owned(), least.to_string())));
+        let new = plan::New { partitions: 1, replication: settings.replication, config };
+        brokers.create(topic.as_str(), &new, brokers::Trial::No)?;
+    }
+    let clock = Stopwatch::start();
+    while is_missing()? {
+        if clock.left_of(KNOWN_WITHIN).is_none() {
+            return Err(AdminError::NotSeen {
+                topics: format!("`{topic}`"),
+                seconds: KNOWN_WITHIN.as_secs(),
+            });
+        }
+        thread::sleep(Duration::from_millis(100));
+    }
+    Ok(())
 }
 
 /// What `redrive run` asks before it starts: every topic is there and as it must be.

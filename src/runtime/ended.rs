@@ -7,6 +7,7 @@ use crate::admin::operations::OpenError;
 use crate::codec::CodecError;
 use crate::handler::BuildHandlerError;
 use crate::kafka::admin::{AdminError, VerifyError};
+use crate::kafka::desk::DeskError;
 use crate::kafka::error::ClientError;
 use crate::kafka::transaction::TransactorError;
 use crate::runtime::worker::WorkerError;
@@ -124,6 +125,20 @@ impl From<OpenError> for RunError {
 impl From<AdminError> for RunError {
     fn from(error: AdminError) -> Self {
         VerifyError::Admin(error).into()
+    }
+}
+
+impl From<DeskError> for RunError {
+    fn from(error: DeskError) -> Self {
+        let ended = match error {
+            DeskError::Admin(error) => return error.into(),
+            DeskError::Fatal { .. } => Ended::Fatal,
+            DeskError::Topic { .. }
+            | DeskError::NotWritten { .. }
+            | DeskError::Transaction { .. }
+            | DeskError::Fenced { .. } => Ended::NeedsPerson,
+        };
+        Self { ended, detail: error.to_string() }
     }
 }
 

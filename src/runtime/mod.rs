@@ -23,6 +23,7 @@ use crate::topology::model::{Pipeline, Topology};
 
 mod account;
 mod allotment;
+pub(crate) mod canary;
 pub(crate) mod clock;
 mod decoder;
 mod deliveries;

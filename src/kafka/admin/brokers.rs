@@ -64,6 +64,20 @@ impl Brokers {
         asked.map(drop).map_err(|error| self.unreachable(error))
     }
 
+    /// Waits until any broker answers. A login that is refused is told at once.
+    pub(super) fn greet(&self, topic: Option<&TopicName>) -> Result<(), AdminError> {
+        let clock = Stopwatch::start();
+        loop {
+            // Ever longer, for brokers that are far away.
+            match self.reach(topic, clock.elapsed().clamp(PAUSE * 5, ANSWER_WITHIN / 5)) {
+                Err(AdminError::Unreachable { .. }) if clock.left_of(ANSWER_WITHIN).is_some() => {
+                    thread::sleep(PAUSE)
+                }
+                answer => return answer,
+            }
+        }
+    }
+
     /// What the brokers show of a topic. One that is just being made is waited for.
     pub(super) fn look(&self, topic: &TopicName) -> Result<Found, AdminError> {
         let clock = Stopwatch::start();

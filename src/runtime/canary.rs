@@ -1,0 +1,223 @@
+//! The canary: proves that this program, with the login of a topology, gets a record through a tier on its brokers.
+//!
+//! Owns one pipeline of the app, with its source and output. Reads and writes no topic of the topology's own pipelines.
+
+use std::time::Duration;
+use std::{fmt, thread};
+
+use crossbeam_channel::{Sender, unbounded};
+
+use crate::core::position::{Offset, Partition, TopicName};
+use crate::core::record::Record;
+use crate::handler::Handlers;
+use crate::kafka::admin;
+use crate::kafka::admin::plan::Verdict;
+use crate::kafka::desk::{self, DeskError};
+use crate::kafka::gauge::Isolation;
+use crate::kafka::logs::Logs;
+use crate::kafka::scribe::Scribe;
+use crate::runtime::clock::Clock;
+use crate::runtime::ended::from_system;
+use crate::runtime::{Ended, RunError, Shutdown, run};
+use crate::topology::environment::Process;
+use crate::topology::model::{Pipeline, Protocol, Topology};
+
+const NAME: &str = "redrive-canary";
+/// Its topics have no other.
+const PARTITION: Partition = Partition(0);
+/// Of its source and output: enough to look at one that failed.
+const RETENTION: Duration = Duration::from_secs(86_400);
+/// Between two looks at the group's offsets, and the longest wait for a record.
+const PAUSE: Duration = Duration::from_millis(100);
+
+/// For the worker of one that has failed: with the default timeout it ends within a minute.
+const LEAVE_WITHIN: Duration = Duration::from_secs(4);
+
+/// A topology of the canary's pipeline alone.
+#[derive(Clone, Debug)]
+pub(crate) struct Canary {
+    text: String,
+    topology: Topology,
+    pipeline: Pipeline,
+}
+
+/// What is waited for, in this order.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Step {
+    Prepared,
+    Sent,
+    Waited,
+    Delivered,
+    Committed,
+    Left,
+}
+
+impl Step {
+    const ALL: [Self; 6] =
+        [Self::Prepared, Self::Sent, Self::Waited, Self::Delivered, Self::Committed, Self::Left];
+}
+
+impl fmt::Display for Step {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Prepared => "its topics are there",
+            Self::Sent => "it is in its source",
+            Self::Waited => "it has failed, and waits in its tier",
+            Self::Delivered => "it is retried, and in its output",
+            Self::Committed => "no lag is left",
+            Self::Left => "its worker has ended in order",
+        })
+    }
+}
+
+type Progress = Sender<Result<(), RunError>>;
+
+impl Canary {
+    /// With the app and the brokers of a topology, and the replicas of its first pipeline.
+    pub(crate) fn beside(given: &Topology) -> Result<Self, RunError> {
+        let refused = |detail| RunError { ended: Ended::BadConfiguration, detail };
+        if given.pipelines.iter().any(|pipeline| pipeline.name == NAME) {
+            return Err(refused(format!(
+                "pipeline `{NAME}` has the name of the canary's\nhint: call it otherwise"
+            )));
+        }
+        let (app, bootstrap) = (&given.app, &given.kafka.bootstrap);
+        let protocol = match given.kafka.protocol {
+            Protocol::Classic => "classic",
+            Protocol::Consumer => "consumer",
+        };
+        let text = format!(
+            r#"app = "{app}"
+kafka = {{ bootstrap = {bootstrap:?}, protocol = "{protocol}" }}
+http = {{ listen = "127.0.0.1:0", admin-listen = "off" }}
+
+[pipeline.{NAME}]
+source = "{app}.{NAME}.source"
+start = "earliest"
+output = "{app}.{NAME}.output"
+handler.passthrough.fail = [{{ attempts = 1, reason = "canary" }}]
+retry = {{ tiers = ["1s"], crash-limit = "off" }}
+limits = {{ breaker = "off", flood = "off" }}
+workers.transaction-timeout = "5s"
+"#
+        );
+        let mut topology = Topology::compile(&text, "the canary's topology", &Process)
+            .map_err(|problems| refused(problems.to_string()))?;
+        topology.kafka = given.kafka.clone();
+        let (Some(pipeline), Some(first)) = (topology.pipelines.first_mut(), given.pipelines.first()) else {
+            return Err(refused("the topology has no pipeline".to_owned()));
+        };
+        pipeline.topics = first.topics;
+        Ok(Self { text, pipeline: pipeline.clone(), topology })
+    }
+
+    /// Its topology, without the properties of the client.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
+    /// Makes those of its topics that are missing.
+    pub(crate) fn prepare(&self) -> Result<(), RunError> {
+        let Self { topology, pipeline, .. } = self;
+        for topic in pipeline.output.iter().chain([&pipeline.source]) {
+            admin::provide(topology, topic, pipeline.topics, RETENTION)?;
+        }
+        let plan = admin::plan(topology)?;
+        if plan.verdict() == Verdict::Refused {
+            // It names what is refused.
+            admin::lets_run(topology, &plan)?;
+        }
+        Ok(admin::apply(topology, &plan)?)
+    }
+
+    /// Sends one, and tells each step with the time since the first began.
+    ///
+    /// # Errors
+    ///
+    /// The first thing that goes wrong, or the step that was not reached `within` the time. A thread that waits for brokers
+    /// is then left behind.
+    pub(crate) fn send(self, within: Duration, mut tell: impl FnMut(Step, Duration)) -> Result<(), RunError> {
+        let ((progress, heard), shutdown, clock) = (unbounded(), Shutdown::new(), Clock::start());
+        let (began, told) = (clock.mono(), shutdown.clone());
+        let group = self.pipeline.group.clone();
+        let follow = move || drop(self.follow(&progress, &told).map_err(|error| progress.send(Err(error))));
+        thread::Builder::new().name("canary".to_owned()).spawn(follow).map_err(from_system)?;
+        let elapsed = || clock.mono().since(began);
+        let result = Step::ALL.into_iter().try_for_each(|step| {
+            heard.recv_timeout(within.saturating_sub(elapsed())).map_err(|_| RunError {
+                ended: Ended::NeedsPerson,
+                detail: format!(
+                    "the canary has not come this far within `{}` s: {step}\nhint: are the brokers up, and may this login read \
+                     and write the topics, the group and the transactional ids that begin with `{group}`? If the log says that \
+                     its task waits for a person, delete those topics",
+                    within.as_secs()
+                ),
+            })??;
+            tell(step, elapsed());
+            Ok(())
+        });
+        shutdown.drain();
+        if result.is_err() {
+            // A member that has not left keeps the next canary waiting for a session.
+            let _ = heard.recv_timeout(LEAVE_WITHIN);
+        }
+        result
+    }
+
+    /// Tells of each [`Step`] in turn; its worker tells of the last.
+    fn follow(&self, progress: &Progress, shutdown: &Shutdown) -> Result<(), RunError> {
+        let Self { topology, pipeline, .. } = self;
+        let reached = || drop(progress.send(Ok(())));
+        self.prepare()?;
+        reached();
+
+        // Two canaries at once are two members of the group, and either handles both records.
+        let name = format!("{:016x}", desk::random());
+        let (own, instance, ends, told) =
+            (topology.clone(), name.clone(), progress.clone(), shutdown.clone());
+        let work = move || drop(ends.send(run(&own, &Handlers::new(), &instance, &told)));
+        thread::Builder::new().name("canary-worker".to_owned()).spawn(work).map_err(from_system)?;
+
+        let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
+        let end = |topic| Ok::<_, DeskError>(logs.ranges(topic)?.first().map_or(Offset(0), |range| range.to));
+        let tiers = || pipeline.tiers.iter().map(|tier| &tier.topic.name);
+        let way = tiers().chain(&pipeline.output).map(|topic| Ok((topic, end(topic)?)));
+        let way: Vec<(&TopicName, Offset)> = way.collect::<Result<_, DeskError>>()?;
+
+        let record = Record {
+            offset: Offset(0),
+            timestamp: Clock::start().now().wall,
+            key: Some(name.clone().into()),
+            value: Some(NAME.into()),
+            headers: Vec::new(),
+            unnamed_headers: 0,
+            decoded: Default::default(),
+        };
+        Scribe::plain(&topology.kafka, pipeline)?.write(vec![(&pipeline.source, PARTITION, record)])?;
+        reached();
+
+        for (topic, from) in way {
+            until_seen(&logs, topic, from, name.as_bytes())?;
+            reached();
+        }
+        for topic in tiers().chain([&pipeline.source]) {
+            let committed = || logs.committed(topic, [PARTITION].into_iter());
+            while committed()?.get(&PARTITION).map(|(offset, _)| *offset) < Some(end(topic)?) {
+                thread::sleep(PAUSE);
+            }
+        }
+        reached();
+        shutdown.drain();
+        Ok(())
+    }
+}
+
+fn until_seen(logs: &Logs, topic: &TopicName, from: Offset, key: &[u8]) -> Result<(), DeskError> {
+    logs.follow(topic, [(PARTITION, from)].into_iter())?;
+    let mut is_seen = false;
+    while !is_seen {
+        logs.hear(topic, PAUSE, |record| is_seen |= record.key.as_deref() == Some(key))?;
+    }
+    logs.leave();
+    Ok(())
+}
