@@ -4,7 +4,7 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help setup demo test verify soak bench bench-quick clean
+.PHONY: help setup demo test verify test-chart image chart soak bench bench-quick clean
 
 cargo_demo = cargo build --locked --features broker-tests --bin redrive --example demo
 bench_target = $${CARGO_TARGET_DIR:-target}/bench
@@ -28,8 +28,19 @@ test: ## the whole gate, with the tests on a real Kafka
 verify: ## the gate without a broker
 	@scripts/gate no-broker
 
-soak: ## the simulation with 34,000 seeds, the broker tests at full size, ten minutes of fuzzing, and a million records under chaos; SOAK_MINUTES bounds that
+test-chart: ## the part of the gate that renders the chart; REDRIVE_HELM=3 takes Helm 3
+	@scripts/setup chart
+	tests/chart/.venv/bin/python -m unittest discover --start-directory tests/chart
+
+image: ## build the container image, start it and check it; IMAGE=NAME:TAG names it
+	@scripts/image $(IMAGE)
+
+chart: ## pack the Helm chart
+	@scripts/package $${CARGO_TARGET_DIR:-target}/chart
+
+soak: ## the chart with Helm 3, the simulation with 34,000 seeds, the broker tests at full size, ten minutes of fuzzing, and a million records under chaos; SOAK_MINUTES bounds that
 	@scripts/setup test
+	@REDRIVE_HELM=3 $(MAKE) --no-print-directory test-chart
 	$(cargo_soak)
 	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
 	cargo run --quiet --locked --features broker-tests --example fuzz -- $(FUZZ)

@@ -69,6 +69,7 @@ mod clocks;
 mod control;
 mod coordinators_move;
 mod dead_letters;
+mod deployed;
 mod end_to_end;
 mod exhausted;
 mod expired;

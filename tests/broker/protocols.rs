@@ -68,17 +68,7 @@ fn killed_and_started(kind: impl FnOnce(Draft) -> Draft) -> (f64, f64) {
     scene.send(size::records(2_000), Plan::mixed);
     scene.next_commit();
     let outputs = Watermarks::of(scene.kafka, scene.output());
-    scene.at_work("a transaction is open in a process that is stopped", |_| {
-        if !(0..100).any(|_| outputs.is_open()) {
-            return false;
-        }
-        process.freeze();
-        let open = outputs.stays_open();
-        if !open {
-            process.thaw();
-        }
-        open
-    });
+    scene.freeze_within_a_transaction(&process, &outputs);
     let before = scene.kafka.read(scene.output()).len();
     process.kill();
 

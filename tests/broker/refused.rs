@@ -7,7 +7,7 @@ use crate::support::Kafka;
 use crate::topology::Draft;
 
 /// Has the broker's one listener want a user and a password.
-const WANTS_LOGIN: [&str; 4] = [
+pub(crate) const WANTS_LOGIN: [&str; 4] = [
     "listener.security.protocol.map=CLIENT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
     "sasl.mechanism.inter.broker.protocol=PLAIN",
     "listener.name.client.sasl.enabled.mechanisms=PLAIN",

@@ -5,10 +5,13 @@
 use std::ffi::CString;
 use std::ptr;
 
+use rdkafka::ClientConfig;
 use rdkafka::bindings as c;
 use rdkafka::bindings::rd_kafka_AclOperation_t as Operation;
 use rdkafka::bindings::rd_kafka_AclPermissionType_t as Permission;
-use rdkafka::bindings::rd_kafka_ResourcePatternType_t::RD_KAFKA_RESOURCE_PATTERN_LITERAL as LITERAL;
+use rdkafka::bindings::rd_kafka_ResourcePatternType_t::{
+    RD_KAFKA_RESOURCE_PATTERN_LITERAL as LITERAL, RD_KAFKA_RESOURCE_PATTERN_PREFIXED as PREFIXED,
+};
 use rdkafka::bindings::rd_kafka_ResourceType_t as Resource;
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
@@ -63,8 +66,35 @@ pub(crate) fn leave_only(kafka: &Kafka, right: Right, name: &str) {
     rule(kafka, resource, name, operation, Permission::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW);
 }
 
+/// From now on one user may do this to whatever begins with a prefix.
+pub(crate) fn grant(
+    admin: &ClientConfig,
+    user: &str,
+    (resource, prefix): (Resource, &str),
+    operation: Operation,
+) {
+    bind(
+        admin,
+        user,
+        (resource, PREFIXED, prefix),
+        operation,
+        Permission::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW,
+    );
+}
+
 fn rule(kafka: &Kafka, resource: Resource, name: &str, operation: Operation, permission: Permission) {
-    let client: BaseConsumer = kafka.config().create().expect("a client");
+    bind(&kafka.config(), "*", (resource, LITERAL, name), operation, permission);
+}
+
+fn bind(
+    admin: &ClientConfig,
+    user: &str,
+    (resource, pattern, name): (Resource, c::rd_kafka_ResourcePatternType_t, &str),
+    operation: Operation,
+    permission: Permission,
+) {
+    let client: BaseConsumer = admin.create().expect("a client");
+    let user = CString::new(format!("User:{user}")).expect("a name");
     let name = CString::new(name).expect("a name");
     let mut words = [0; 200];
     // SAFETY: all strings and the client outlive the calls; everything made here is destroyed here, in the order that the
@@ -74,8 +104,8 @@ fn rule(kafka: &Kafka, resource: Resource, name: &str, operation: Operation, per
         let mut acl = c::rd_kafka_AclBinding_new(
             resource,
             name.as_ptr(),
-            LITERAL,
-            c"User:*".as_ptr(),
+            pattern,
+            user.as_ptr(),
             c"*".as_ptr(),
             operation,
             permission,

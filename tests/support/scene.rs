@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
+use crate::watermarks::Watermarks;
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
@@ -112,6 +113,11 @@ impl Scene {
         self.sent += count;
     }
 
+    /// The text of its topology.
+    pub(crate) fn text(&self) -> &str {
+        &self.text
+    }
+
     /// Starts a process.
     pub(crate) fn run(&self, instance: u32) -> Binary {
         Binary::run(&self.text, instance)
@@ -202,6 +208,21 @@ impl Scene {
                 }
             }
             false
+        });
+    }
+
+    /// Stops a process, at work, while it has a transaction open on `outputs`.
+    pub(crate) fn freeze_within_a_transaction(&mut self, process: &Binary, outputs: &Watermarks) {
+        self.at_work("a transaction is open in a process that is stopped", |_| {
+            if !(0..100).any(|_| outputs.is_open()) {
+                return false;
+            }
+            process.freeze();
+            let open = outputs.stays_open();
+            if !open {
+                process.thaw();
+            }
+            open
         });
     }
 

@@ -45,7 +45,9 @@ pub(super) fn read(root: &Path) -> Tree {
         for entry in fs::read_dir(&folder).unwrap() {
             let path = entry.unwrap().path();
             let name = path.file_name().unwrap().to_string_lossy().into_owned();
-            if path.is_symlink() || matches!(name.as_str(), ".git" | ".cache" | "node_modules" | "my-kafka") {
+            if path.is_symlink()
+                || matches!(name.as_str(), ".git" | ".cache" | ".venv" | "node_modules" | "my-kafka")
+            {
                 continue;
             }
             if path.is_dir() {

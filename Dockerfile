@@ -1,0 +1,34 @@
+# `make image` builds this, starts it, and checks it. Pin the two bases by digest with --build-arg where you need that.
+ARG BUILDER=rust:1.95-bookworm
+ARG BASE=debian:bookworm-slim
+
+FROM ${BUILDER} AS build
+# The Kafka client has OIDC only where cmake builds it.
+# hadolint ignore=DL3008
+RUN apt-get update && apt-get install -y --no-install-recommends cmake && rm -rf /var/lib/apt/lists/*
+WORKDIR /redrive
+COPY . .
+RUN --mount=type=cache,id=redrive-crates,target=/usr/local/cargo/registry \
+    --mount=type=cache,id=redrive-target,target=/redrive/target \
+    cargo build --locked --release --features oidc --bin redrive \
+    && strip -o /usr/local/bin/redrive target/release/redrive
+
+FROM ${BASE}
+ARG VERSION
+ARG REVISION
+ARG CREATED
+LABEL org.opencontainers.image.title="redrive" \
+      org.opencontainers.image.description="A Kafka-native retry-topic stream processor: every record gets exactly one durable fate." \
+      org.opencontainers.image.licenses="Apache-2.0" \
+      org.opencontainers.image.version="${VERSION}" \
+      org.opencontainers.image.revision="${REVISION}" \
+      org.opencontainers.image.created="${CREATED}"
+COPY --from=build /etc/ssl/certs/ca-certificates.crt /etc/ssl/certs/
+COPY LICENSE /usr/share/doc/redrive/
+COPY --from=build /usr/local/bin/redrive /usr/local/bin/
+ENV REDRIVE_TOPOLOGY=/etc/redrive/topology/topology.toml SSL_CERT_FILE=/etc/ssl/certs/ca-certificates.crt
+# A number, so that Kubernetes can tell that it is not root. redrive writes no file.
+USER 65532:65532
+EXPOSE 9400
+ENTRYPOINT ["redrive"]
+CMD ["run"]

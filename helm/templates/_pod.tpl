@@ -1,0 +1,110 @@
+{{/* The ConfigMap, and the Secret where there is one. Takes what `redrive.metadata` takes. */}}
+{{- define "redrive.configuration" -}}
+apiVersion: v1
+kind: ConfigMap
+{{ include "redrive.metadata" . }}
+{{ dict "data" (dict "topology.toml" (include "redrive.topology" .root)) | toYaml }}
+{{- with .root.Values.secrets.values }}
+---
+apiVersion: v1
+kind: Secret
+{{ include "redrive.metadata" $ }}
+data:
+  {{- range $name, $value := . }}
+  {{ quote $name }}: {{ b64enc $value | quote }}
+  {{- end }}
+{{- end }}
+{{- end -}}
+
+{{/* What the specs of all pods have. Takes `root`, `account`, and as `configuration` the name of the ConfigMap and Secret. */}}
+{{- define "redrive.pod" -}}
+{{- $values := .root.Values -}}
+serviceAccountName: {{ quote .account }}
+automountServiceAccountToken: false
+enableServiceLinks: false
+{{- range $key, $value := dict "securityContext" $values.podSecurityContext "nodeSelector" $values.nodeSelector "tolerations" $values.tolerations "priorityClassName" $values.priorityClassName }}
+{{- with $value }}
+{{ dict $key . | toYaml }}
+{{- end }}
+{{- end }}
+{{- with $values.image.pullSecrets }}
+imagePullSecrets:
+  {{- range . }}
+  - name: {{ quote . }}
+  {{- end }}
+{{- end }}
+volumes:
+  - name: topology
+    configMap:
+      name: {{ quote .configuration }}
+  {{- range $index, $name := $values.secrets.files }}
+  - name: secret-{{ $index }}
+    secret:
+      secretName: {{ quote $name }}
+  {{- end }}
+  {{- with $values.extraVolumes }}
+  {{- toYaml . | nindent 2 }}
+  {{- end }}
+{{- end -}}
+
+{{/* A container of redrive. Takes what `redrive.pod` takes, `name`, `args` and `resources`, and perhaps `secretEnv` and `isWorker`. */}}
+{{- define "redrive.container" -}}
+{{- $values := .root.Values -}}
+- name: {{ .name }}
+  {{- with $values.image }}
+  image: {{ print .repository (ternary (print "@" .digest) (print ":" (.tag | default $.root.Chart.AppVersion)) (ne .digest "")) | quote }}
+  imagePullPolicy: {{ .pullPolicy }}
+  {{- end }}
+  args:
+    {{- toYaml .args | nindent 4 }}
+  {{- $env := dict "REDRIVE_LOG_LEVEL" (dict "value" $values.log.level) "REDRIVE_LOG_FORMAT" (dict "value" $values.log.format) }}
+  {{- $_ := set $env "REDRIVE_TOPOLOGY" (dict "value" "/etc/redrive/topology/topology.toml") }}
+  {{- if .isWorker }}
+  {{- $_ := set $env "REDRIVE_INSTANCE" (dict "valueFrom" (dict "fieldRef" (dict "fieldPath" "metadata.labels['apps.kubernetes.io/pod-index']"))) }}
+  {{- end }}
+  {{- range $name, $_ := $values.secrets.values }}
+  {{- $_ := set $env $name (dict "valueFrom" (dict "secretKeyRef" (dict "name" $.configuration "key" $name))) }}
+  {{- end }}
+  {{- range $name, $key := merge dict (.secretEnv | default dict | deepCopy) $values.secrets.env }}
+  {{- $_ := set $env $name (dict "valueFrom" (dict "secretKeyRef" $key)) }}
+  {{- end }}
+  {{- $extra := list }}
+  {{- range $values.extraEnv }}
+  {{- if not (hasKey ($.secretEnv | default dict) .name) }}
+  {{- $_ := unset $env .name }}
+  {{- $extra = append $extra . }}
+  {{- end }}
+  {{- end }}
+  env:
+    {{- range $name, $source := $env }}
+    - name: {{ quote $name }}
+      {{- toYaml $source | nindent 6 }}
+    {{- end }}
+    {{- range $extra }}
+    - name: {{ quote .name }}
+      {{- if .valueFrom }}
+      valueFrom:
+        {{- toYaml .valueFrom | nindent 8 }}
+      {{- else }}
+      value: {{ ternary (int64 .value) .value (kindIs "float64" .value) | quote | default `""` }}
+      {{- end }}
+    {{- end }}
+  {{- range $key, $value := dict "envFrom" $values.extraEnvFrom "resources" .resources "securityContext" $values.securityContext }}
+  {{- with $value }}
+  {{- dict $key . | toYaml | nindent 2 }}
+  {{- end }}
+  {{- end }}
+  terminationMessagePolicy: FallbackToLogsOnError
+  volumeMounts:
+    - name: topology
+      mountPath: /etc/redrive/topology
+      readOnly: true
+    {{- range $index, $name := $values.secrets.files }}
+    - name: secret-{{ $index }}
+      mountPath: /etc/redrive/secrets/{{ $name }}
+      readOnly: true
+    {{- end }}
+    {{- with $values.extraVolumeMounts }}
+    {{- toYaml . | nindent 4 }}
+    {{- end }}
+{{- end -}}

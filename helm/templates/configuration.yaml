@@ -1,0 +1,1 @@
+{{ include "redrive.configuration" (dict "root" . "component" "worker") }}

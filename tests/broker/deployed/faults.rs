@@ -1,0 +1,107 @@
+//! What the kubelet and people are told of trouble, and how soon.
+
+use rdkafka::producer::{BaseProducer, Producer};
+use serde_json::json;
+
+use super::assert_within;
+use super::release::Release;
+use crate::process::eventually;
+use crate::refused::WANTS_LOGIN;
+use crate::rights::{Right, take};
+use crate::scene::{Plan, Scene};
+use crate::stopwatch::Stopwatch;
+use crate::support::{Kafka, PATIENCE};
+use crate::topology::Draft;
+use crate::unauthorised::strict;
+
+const SECONDS: f64 = 15.0;
+
+#[test]
+fn a_wrong_password_ends_every_container_as_bad_configuration() {
+    let kafka = Kafka::start_with(&WANTS_LOGIN);
+    let draft = Draft::new(&kafka, 1)
+        .property("security.protocol", "\"SASL_PLAINTEXT\"")
+        .property("sasl.mechanism", "\"PLAIN\"")
+        .property("sasl.username", "\"admin\"")
+        .property("sasl.password", "{ env = \"KAFKA_PASSWORD\" }");
+    let with = |password| {
+        Release::of(
+            &draft.text(&kafka),
+            &[],
+            json!({ "secrets": { "values": { "KAFKA_PASSWORD": password } } }),
+        )
+    };
+    with("right").test().is(0, "no lag is left");
+
+    let release = with("hunter2");
+    let run = |release: &Release| release.exec(&["run"]);
+    for container in [Release::hook, Release::init_containers, Release::test, run] {
+        let (clock, ending) = (Stopwatch::start(), container(&release));
+        ending.is(2, "the brokers refuse the login");
+        assert!(!ending.words.contains("hunter2"), "{ending:?}");
+        assert_within("a wrong password is told", clock.seconds(), SECONDS);
+    }
+}
+
+#[test]
+fn without_brokers_a_pod_is_not_ready_lives_tells_the_scaler_nothing_and_may_start() {
+    let scene = Scene::on(Kafka::leaked(&[]), |draft| draft);
+    let release = Release::of(scene.text(), &[], json!({}));
+    let (mut pod, scale) = (release.start(0), format!("/scale/{}", scene.pipeline.name));
+    release.until_ready(&pod);
+    eventually("the scaler is answered", || pod.probes.says(&scale, 200, "due"));
+    scene.kafka.kill();
+
+    let clock = Stopwatch::start();
+    eventually("it is not ready, and says why", || {
+        release.probe(&pod, "readinessProbe") == Some(503) && pod.words.said().contains("no broker answers")
+    });
+    assert_within("a lost broker is told", clock.seconds(), SECONDS);
+    release.init_containers().is(0, "will wait for the brokers");
+    eventually("the scaler gets no number", || pod.probes.says(&scale, 503, ""));
+    assert!(pod.process.runs() && release.probe(&pod, "livenessProbe") == Some(200));
+}
+
+#[test]
+fn a_fenced_producer_is_made_anew_and_counted_and_the_pod_stays_ready() {
+    let mut scene = Scene::set("500ms");
+    let release = Release::of(scene.text(), &[], json!({}));
+    let pod = release.start(0);
+    // One that is fenced at its start takes that for another process with its instance.
+    scene.at_work("it is settled", |scene| scene.transactions() > 12);
+    let id = format!("{}.0.0.0", scene.pipeline.group);
+    let other: BaseProducer = scene.kafka.config().set("transactional.id", id).create().unwrap();
+    other.init_transactions(PATIENCE).unwrap();
+
+    let clock = Stopwatch::start();
+    scene.at_work("it is counted and logged", |_| {
+        let metrics = pod.probes.ask("/metrics/process").unwrap().text;
+        let mut reinits = metrics.lines().filter(|line| line.starts_with("redrive_producer_reinits_total"));
+        reinits.any(|line| line.contains("fenced") && !line.ends_with(" 0"))
+            && pod.words.said().contains("fenced")
+    });
+    assert_within("a fenced producer is told", clock.seconds(), SECONDS);
+    scene.drain();
+    assert_eq!(release.probe(&pod, "readinessProbe"), Some(200));
+    assert_eq!(pod.process.end().code(), Some(0));
+    let report = scene.audit();
+    assert!(report.is_clean(), "{report}");
+}
+
+#[test]
+fn a_fatal_error_of_the_client_ends_the_container_with_its_reason() {
+    let mut scene = Scene::on(strict(), |draft| draft.tiers(&["500ms"]));
+    let release = Release::of(scene.text(), &[], json!({}));
+    let mut pod = release.start(0);
+    release.until_ready(&pod);
+    for slot in [0, 1] {
+        take(scene.kafka, Right::UseTransactionalId, &format!("{}.0.0.{slot}", scene.pipeline.group));
+    }
+    let clock = Stopwatch::start();
+    scene.send(200, Plan::mixed);
+    assert_eq!(pod.process.wait().code(), Some(3), "{}", pod.words.said());
+    assert_within("a fatal error is told", clock.seconds(), SECONDS);
+    let words = pod.words.said();
+    let last = words.lines().rfind(|line| line.contains("the process ends")).expect(&words);
+    assert!(last.contains("cannot be used") && last.contains(r#""exit_code":3"#), "{words}");
+}

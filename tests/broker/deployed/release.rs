@@ -1,0 +1,186 @@
+//! A release that Helm has rendered, and as much of a kubelet as it takes to run its containers here.
+
+use std::fs;
+use std::io::Write;
+use std::process::{Command, Stdio};
+
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use serde_json::{Value, json};
+use tempfile::TempDir;
+
+use crate::binary::{Binary, Words};
+use crate::probe::Probes;
+use crate::process::eventually;
+
+const CHART: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/chart");
+
+pub(super) struct Release {
+    objects: Vec<Value>,
+    /// The root of all containers.
+    root: TempDir,
+}
+
+/// A pod of the StatefulSet.
+pub(super) struct Pod {
+    pub(super) process: Binary,
+    pub(super) probes: Probes,
+    pub(super) words: Words,
+}
+
+/// How the containers of a pod ended: the first exit code that is not 0, and all that they printed.
+#[derive(Debug)]
+pub(super) struct Ending {
+    pub(super) code: i32,
+    pub(super) words: String,
+}
+
+impl Ending {
+    #[track_caller]
+    pub(super) fn is(&self, code: i32, words: &str) {
+        assert!(self.code == code && self.words.contains(words), "{}: {}", self.code, self.words);
+    }
+}
+
+impl Release {
+    /// Of the text of a draft, and further values; `files` are the chart's own files of values.
+    pub(super) fn of(topology: &str, files: &[&str], mut values: Value) -> Self {
+        // Pods have an address each, and processes a port.
+        values["topology"] = json!(
+            topology.replace(r#"listen = "127.0.0.1:0""#, "listen.env = \"LISTEN\"\nadmin-listen = \"off\"")
+        );
+        let mut render = Command::new(format!("{CHART}/.venv/bin/python"));
+        render.arg(format!("{CHART}/render.py")).stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut render = render.spawn().expect("Python for the chart; hint: scripts/setup chart");
+        write!(render.stdin.take().unwrap(), "{}", json!({ "files": files, "values": values })).unwrap();
+        let objects =
+            serde_json::from_slice(&render.wait_with_output().unwrap().stdout).expect("it is rendered");
+        Self { objects, root: TempDir::new().unwrap() }
+    }
+
+    pub(super) fn object(&self, kind: &str) -> &Value {
+        self.objects.iter().find(|object| object["kind"] == kind).expect(kind)
+    }
+
+    /// The hook before an install, when nothing but hooks is there.
+    pub(super) fn hook(&self) -> Ending {
+        self.complete(
+            &self.object("Job")["spec"]["template"]["spec"],
+            &["containers"],
+            "pre-install,pre-upgrade,pre-rollback",
+        )
+    }
+
+    /// The pod of `helm test`.
+    pub(super) fn test(&self) -> Ending {
+        self.complete(&self.object("Pod")["spec"], &["initContainers", "containers"], "")
+    }
+
+    pub(super) fn init_containers(&self) -> Ending {
+        self.complete(self.workers(), &["initContainers"], "")
+    }
+
+    /// Starts a pod, after its init containers.
+    pub(super) fn start(&self, ordinal: u32) -> Pod {
+        self.init_containers().is(0, "");
+
+        let ((words, stderr), probes) = (Words::kept(), Probes::somewhere());
+        let mut command = self.command(self.workers(), &self.workers()["containers"][0], "", ordinal);
+        let process = Binary::spawn(command.env("LISTEN", probes.address()).stderr(stderr), None);
+        Pod { process, probes, words }
+    }
+
+    /// What one of the probes of the StatefulSet gets.
+    pub(super) fn probe(&self, pod: &Pod, probe: &str) -> Option<u16> {
+        let path = text(&self.workers()["containers"][0][probe]["httpGet"]["path"]);
+        pod.probes.ask(path).map(|said| said.status)
+    }
+
+    pub(super) fn until_ready(&self, pod: &Pod) {
+        eventually("the pod is ready", || self.probe(pod, "readinessProbe") == Some(200));
+    }
+
+    pub(super) fn grace_seconds(&self) -> f64 {
+        self.workers()["terminationGracePeriodSeconds"].as_f64().unwrap()
+    }
+
+    /// As `kubectl exec` does.
+    pub(super) fn exec(&self, args: &[&str]) -> Ending {
+        let mut pod = self.workers().clone();
+        pod["containers"][0]["args"] = json!(args);
+        self.complete(&pod, &["containers"], "")
+    }
+
+    fn workers(&self) -> &Value {
+        &self.object("StatefulSet")["spec"]["template"]["spec"]
+    }
+
+    fn complete(&self, pod: &Value, lists: &[&str], hook: &str) -> Ending {
+        let mut words = String::new();
+        for container in lists.iter().flat_map(|list| items(&pod[list])) {
+            let output = self.command(pod, container, hook, 0).output().unwrap();
+            words += &String::from_utf8_lossy(&[output.stdout, output.stderr].concat());
+            if !output.status.success() {
+                return Ending { code: output.status.code().unwrap(), words };
+            }
+        }
+        Ending { code: 0, words }
+    }
+
+    /// It finds only the objects of that `hook`; with none, those of the release.
+    fn command(&self, pod: &Value, container: &Value, hook: &str, ordinal: u32) -> Command {
+        let data = |kind: &str, name: &Value| {
+            let is_there =
+                |it: &Value| it["metadata"]["annotations"]["helm.sh/hook"].as_str().unwrap_or("") == hook;
+            let found = self
+                .objects
+                .iter()
+                .find(|it| it["kind"] == kind && it["metadata"]["name"] == *name && is_there(it));
+            &found.unwrap_or_else(|| panic!("there is no {kind} {name}"))["data"]
+        };
+        let inside = |path: &str| format!("{}{path}", self.root.path().display());
+        for mount in items(&container["volumeMounts"]) {
+            let volume = items(&pod["volumes"]).find(|volume| volume["name"] == mount["name"]).unwrap();
+            let folder = inside(text(&mount["mountPath"]));
+            fs::create_dir_all(&folder).unwrap();
+            for (name, content) in data("ConfigMap", &volume["configMap"]["name"]).as_object().unwrap() {
+                // At one stroke, since other containers read it.
+                let mut file = tempfile::NamedTempFile::new_in(&folder).unwrap();
+                file.write_all(text(content).as_bytes()).unwrap();
+                file.persist(format!("{folder}/{name}")).unwrap();
+            }
+        }
+        let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
+        command
+            .args(items(&container["args"]).map(text))
+            .env_clear()
+            .env("LISTEN", "127.0.0.1:0")
+            .stdin(Stdio::null());
+        for variable in items(&container["env"]) {
+            let (secret, field) =
+                (&variable["valueFrom"]["secretKeyRef"], &variable["valueFrom"]["fieldRef"]);
+            let value = match variable["value"].as_str() {
+                Some(path) if path.starts_with('/') => inside(path),
+                Some(value) => value.to_owned(),
+                None if secret.is_object() => {
+                    let encoded = text(&data("Secret", &secret["name"])[text(&secret["key"])]);
+                    String::from_utf8(BASE64_STANDARD.decode(encoded).unwrap()).unwrap()
+                }
+                None => {
+                    assert_eq!(field["fieldPath"], "metadata.labels['apps.kubernetes.io/pod-index']");
+                    ordinal.to_string()
+                }
+            };
+            command.env(text(&variable["name"]), value);
+        }
+        command
+    }
+}
+
+fn items(list: &Value) -> impl Iterator<Item = &Value> {
+    list.as_array().into_iter().flatten()
+}
+
+pub(super) fn text(value: &Value) -> &str {
+    value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
+}

@@ -1,0 +1,135 @@
+//! Pods that are replaced under load.
+
+use std::collections::BTreeSet;
+use std::thread;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::assert_within;
+use super::release::{Pod, Release};
+use crate::group::members;
+use crate::process::eventually;
+use crate::scene::{KEYS, Plan, Scene};
+use crate::stopwatch::Stopwatch;
+use crate::topology::Draft;
+use crate::watermarks::Watermarks;
+
+/// With the session that a topology has by default.
+fn scene() -> Scene {
+    Scene::with(|draft| draft.tiers(&["500ms"]).workers("session-timeout", "\"15s\""))
+}
+
+/// The longest that a record has waited for the handler: in the source since it was written, in the tier since it was due.
+fn longest_stall(scene: &Scene) -> f64 {
+    let source = scene.kafka.read(scene.pipeline.source.as_str());
+    let written = |id: &str| {
+        let mut numbers = id.rsplit('/').map(|number| number.parse::<i64>().unwrap());
+        let (offset, partition) = (numbers.next().unwrap(), numbers.next().unwrap());
+        let place =
+            source.binary_search_by_key(&(partition, offset), |found| (found.partition.into(), found.offset));
+        source[place.unwrap()].timestamp.unwrap()
+    };
+    let starts = scene.handler.starts();
+    let firsts = starts.iter().filter(|start| start.execution == 1);
+    let millis =
+        firsts.map(|start| start.at - start.due.unwrap_or_else(|| written(&start.event_id))).max().unwrap();
+    Duration::from_millis(millis.unsigned_abs()).as_secs_f64()
+}
+
+/// The transactional ids of its group that the broker has ever known.
+fn transactional_ids(scene: &Scene) -> BTreeSet<String> {
+    let entries = scene.kafka.read_uncommitted("__transaction_state");
+    // A version and a length, then the id.
+    let ids = entries.into_iter().filter_map(|entry| String::from_utf8(entry.key?.split_off(4)).ok());
+    ids.filter_map(|id| Some(id.strip_prefix(&scene.pipeline.group)?.strip_prefix('.')?.to_owned())).collect()
+}
+
+/// As the controller of a StatefulSet does it.
+fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
+    for ordinal in (0..3).rev() {
+        let (old, clock) = (pods.remove(0), Stopwatch::start());
+        assert_eq!(old.process.end().code(), Some(0), "{}", old.words.said());
+        assert!(clock.seconds() < release.grace_seconds());
+        assert!(has_left(), "it has left its group");
+        pods.push(release.start(ordinal));
+        release.until_ready(&pods[2]);
+        let ready = release.object("StatefulSet")["spec"]["minReadySeconds"].as_u64().unwrap();
+        thread::sleep(Duration::from_secs(ready));
+    }
+}
+
+fn rolls_without_a_stall(files: &[&str]) {
+    let mut scene = scene();
+    let release = Release::of(scene.text(), files, json!({}));
+    let mut pods: Vec<Pod> = (0..3).rev().map(|ordinal| release.start(ordinal)).collect();
+    pods.iter().for_each(|pod| release.until_ready(pod));
+    let (kafka, group) = (scene.kafka, scene.pipeline.group.clone());
+    // A static member may stay in it until it is back.
+    let has_left = || !files.is_empty() || members(kafka, &group).len() == 2;
+    thread::scope(|scope| {
+        let rolling = scope.spawn(|| roll(&release, &mut pods, has_left));
+        while !rolling.is_finished() {
+            scene.send(KEYS, Plan::mixed);
+            thread::sleep(Duration::from_millis(100));
+        }
+    });
+    scene.drain();
+    pods.into_iter().for_each(|pod| assert_eq!(pod.process.end().code(), Some(0)));
+
+    let report = scene.audit();
+    assert!(report.is_clean() && report.repeated == 0, "{report}");
+    let ids = ["0.0.0", "0.0.1", "1.0.0", "1.0.1", "2.0.0", "2.0.1"];
+    assert_eq!(transactional_ids(&scene), ids.map(str::to_owned).into());
+    assert_within(&format!("the longest stall with {files:?}"), longest_stall(&scene), 3.0);
+}
+
+#[test]
+fn a_pod_that_is_told_to_end_under_load_aborts_nothing_and_leaves_its_group() {
+    let mut scene = scene();
+    let (release, kafka) = (Release::of(scene.text(), &[], json!({})), scene.kafka);
+    let pod = release.start(0);
+    scene.send(20_000, Plan::mixed);
+    eventually("it is at work", || scene.handler.calls() > 2_000);
+    let clock = Stopwatch::start();
+    assert_eq!(pod.process.end().code(), Some(0), "{}", pod.words.said());
+    assert!(clock.seconds() < release.grace_seconds() && !scene.is_drained());
+    assert!(members(kafka, &scene.pipeline.group).is_empty());
+    for topic in [scene.output(), scene.tier(), scene.dead_letters()] {
+        assert_eq!(
+            kafka.read_uncommitted(topic).len(),
+            kafka.read(topic).len(),
+            "nothing in {topic} is aborted"
+        );
+    }
+}
+
+/// The others may abort one: the broker refuses offsets of the generation before. Its records are written again, not handled again.
+#[test]
+fn a_rolling_restart_repeats_nothing_and_stalls_no_lane() {
+    rolls_without_a_stall(&[]);
+}
+
+#[test]
+fn so_does_one_of_static_members() {
+    rolls_without_a_stall(&["values-ha.yaml"]);
+}
+
+#[test]
+fn a_container_that_is_killed_and_started_ends_its_own_open_transaction() {
+    let patient =
+        |draft: Draft| draft.workers("session-timeout", "\"60s\"").workers("transaction-timeout", "\"50s\"");
+    let mut scene = Scene::with(|draft| patient(draft.tiers(&["500ms"])));
+    let release = Release::of(scene.text(), &["values-ha.yaml"], json!({}));
+    let (pod, outputs) = (release.start(1), Watermarks::of(scene.kafka, scene.output()));
+    scene.freeze_within_a_transaction(&pod.process, &outputs);
+    pod.process.kill();
+
+    let (clock, pod) = (Stopwatch::start(), release.start(1));
+    eventually("the last stable offset moves on", || !outputs.is_open());
+    assert_within("unpinned", clock.seconds(), 5.0);
+    scene.drain();
+    assert_eq!(pod.process.end().code(), Some(0));
+    let report = scene.audit();
+    assert!(report.is_clean(), "{report}");
+}

@@ -1,0 +1,70 @@
+"""The files of the chart that are made from values.schema.json."""
+
+import json
+import textwrap
+
+import yaml
+
+from render import CHART
+
+SCHEMA = json.loads((CHART / "values.schema.json").read_text())
+
+HEAD = """\
+# The chart redrive
+
+<!-- Made from values.schema.json: REDRIVE_REGENERATE=1 make test-chart -->
+
+One release runs one topology. It needs Kubernetes 1.28 and Helm 3.19, or later ones. `docs/operations.md` of redrive tells how to
+install, upgrade and scale it.
+
+```sh
+helm install shop ./helm --set-file topology=shop.toml --set image.repository=REGISTRY/redrive
+helm test shop --logs
+```
+
+## Values
+
+A key that is not listed here is refused.
+
+| key | default | meaning |
+|---|---|---|
+"""
+
+
+def values(schema=SCHEMA, path=()):
+    """Each key with its path, a table before its own keys."""
+    for key, value in schema["properties"].items():
+        yield (*path, key), value
+        if "default" not in value:
+            yield from values(value, (*path, key))
+
+
+def readme():
+    def row(path, value):
+        default = f"`{json.dumps(value['default'])}`" if "default" in value else ""
+        choice = " One of " + ", ".join(f"`{word}`" for word in value["enum"]) + "." if "enum" in value else ""
+        return f"| `{'.'.join(path)}` | {default} | {value['description']}{choice} |\n"
+
+    return HEAD + "".join(row(path, value) for path, value in values())
+
+
+def defaults():
+    text = "# Made from values.schema.json: REDRIVE_REGENERATE=1 make test-chart\n"
+    for path, value in values():
+        comment = "".join(f"# {line}\n" for line in textwrap.wrap(value["description"], 110, break_on_hyphens=False))
+        entry = yaml.dump({path[-1]: value["default"]}, Dumper=Indented, sort_keys=False) if "default" in value else path[-1] + ":\n"
+        text += "\n" * (len(path) == 1) + textwrap.indent(comment + entry, "  " * (len(path) - 1))
+    return text
+
+
+class Indented(yaml.SafeDumper):
+    """Indents lists, writes texts of several lines as they are, and knows no aliases."""
+
+    def increase_indent(self, flow=False, indentless=False):
+        return super().increase_indent(flow, False)
+
+    def ignore_aliases(self, data):
+        return True
+
+    def represent_scalar(self, tag, value, style=None):
+        return super().represent_scalar(tag, value, "|" if "\n" in value else style)

@@ -1,0 +1,32 @@
+# What Helm must say, and the arguments of `text` in render.py for which it does.
+"additional properties 'replicaCount'": {values: {replicaCount: 3}}
+"at '/keda': additional properties 'enable'": {values: {keda: {enable: true}}}
+"at '/networkPolicy/egress/kafka/0': additional properties 'port'": {values: {networkPolicy: {egress: {kafka: [{port: 9092}]}}}}
+"at '/networkPolicy/egress/kafka/0': minProperties": {values: {networkPolicy: {egress: {kafka: [{}]}}}}
+"at '/resources': additional properties 'limit'": {values: {resources: {limit: {}}}}
+"at '/secrets/env/A': missing property 'key'": {values: {secrets: {env: {A: {name: a}}}}}
+"at '/replicas': got string, want integer": {values: {replicas: "3"}}
+"at '/topology': got object, want string": {values: {topology: {app: shop}}}
+"at '/image/tag': got number, want string": {values: {image: {tag: 1.1}}}
+"at '/image/digest'": {values: {image: {digest: latest}}}
+"at '/keda/minReplicas'": {values: {keda: {minReplicas: 0}}}
+"at '/log/format'": {values: {log: {format: yaml}}}
+"topology: there is none": {values: {topology: ""}}
+"topology: it is no TOML that Helm reads: toml: line": {values: {topology: "app = 'shop'\n[pipeline.orders\nsource = 1\n"}}
+"topology: it has no `[pipeline.NAME]`": {values: {topology: "app = 'shop'"}}
+"ports.http: nothing answers at 9400": {values: {topology: "http.listen = '127.0.0.1:9400'\n[pipeline.a]\nsource = 'a'"}}
+"ports.admin: nothing answers at 9401": {values: {ports: {admin: 9401}}}
+"staticMembership: `defaults.workers`": {values: {staticMembership: true, topology: "defaults.workers.drain = '1s'\n[pipeline.a]\nsource = 'a'"}}
+"terminationGracePeriodSeconds: 29 is less": {values: {terminationGracePeriodSeconds: 29}}
+"terminationGracePeriodSeconds: `pipeline.a.workers.drain`": {values: {topology: "[pipeline.a]\nworkers.drain.env = 'DRAIN'"}}
+"hpa.enabled: not together": {values: {hpa: {enabled: true}, keda: {enabled: true}}}
+"hpa.minReplicas: 7 is more": {values: {hpa: {enabled: true, minReplicas: 7}}}
+"keda.pipelines: the topology has no pipeline `order`": {values: {keda: {enabled: true, pipelines: [order]}}}
+"podMonitor.enabled: not together": {values: {podMonitor: {enabled: true}, serviceMonitor: {enabled: true}}}
+"prometheusRule.disabled: there is no alert `Lag`": {values: {prometheusRule: {enabled: true, disabled: [Lag]}}}
+"networkPolicy.egress.kafka: there is no rule": {values: {networkPolicy: {enabled: true}}}
+"networkPolicy.ingress.keda": {values: {keda: {enabled: true}, networkPolicy: &open {enabled: true, egress: {kafka: [{ports: [{port: 9092}]}]}}}}
+"networkPolicy.ingress.prometheus": {values: {podMonitor: {enabled: true}, networkPolicy: *open}}
+"extraEnv: with REDRIVE_INSTANCE": {values: {extraEnv: [{name: REDRIVE_INSTANCE, value: 1}]}}
+"kubeVersion: >=1.28.0-0": {kubernetes: 1.27.0}
+"sidecars: they need Kubernetes 1.29": {kubernetes: 1.28.0, values: {sidecars: [{name: handler}]}}
