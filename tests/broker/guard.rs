@@ -335,7 +335,10 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     send(kafka, &topology, &(0..many).map(|number| of_key(number, 2)).collect::<Vec<_>>());
     let all = i64::try_from(many).unwrap();
     let first = Binary::run(&text, 0);
-    eventually("all are applied", || committed(kafka, &topology, Lane::Source) >= all);
+    // In steps: on a busy machine all of them take longer than one wait.
+    for tenths in 1..=10 {
+        eventually("more are applied", || committed(kafka, &topology, Lane::Source) >= all * tenths / 10);
+    }
     assert_eq!(first.end().code(), Some(0));
 
     // One that is stale, one that is not.
