@@ -214,6 +214,7 @@ impl Scene {
     /// Stops a process, at work, while it has a transaction open on `outputs`.
     pub(crate) fn freeze_within_a_transaction(&mut self, process: &Binary, outputs: &Watermarks) {
         self.at_work("a transaction is open in a process that is stopped", |_| {
+            // Looked for first: a process that is stopped at any moment is rarely in the middle of one.
             if !(0..100).any(|_| outputs.is_open()) {
                 return false;
             }
