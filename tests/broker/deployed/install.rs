@@ -2,7 +2,6 @@
 
 use std::thread;
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use serde_json::{Value, json};
 
 use super::release::{Release, text};
@@ -11,6 +10,7 @@ use crate::process::eventually;
 use crate::readback;
 use crate::scene::{Plan, Scene};
 
+use crate::source_grows::grow;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
@@ -52,10 +52,7 @@ fn a_source_that_has_grown_keeps_no_pod_from_starting() {
     let draft = draft(kafka).order("guard = \"latest\"\nversion.header = \"rev\"");
     let release = Release::of(&draft.text(kafka), &[], json!({}));
     release.hook().is(0, "done");
-    let (admin, source): (AdminClient<_>, _) = (kafka.config().create().unwrap(), draft.source_topic());
-    let more = NewPartitions::new(&source, 4);
-    let grown = admin.create_partitions([&more], &AdminOptions::new());
-    tokio::runtime::Runtime::new().unwrap().block_on(grown).unwrap();
+    grow(kafka, &draft.source_topic(), 4);
     eventually("the plan is not empty", || release.exec(&["topics", "plan"]).code != 0);
     release.until_ready(&release.start(0));
 }
