@@ -155,8 +155,8 @@ impl Document {
             Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
                 Kind::Json(schema) => in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded)),
                 Kind::Avro(schema) => {
-                    let checked = schema.check(body).map_err(|not| not.to_string());
-                    checked.map(|()| plan.in_typed(|place| schema.find(body, place)))
+                    let outline = schema.outline(body).map_err(|not| not.to_string());
+                    outline.map(|outline| plan.in_typed(|place| schema.find(body, &outline, place)))
                 }
                 Kind::Protobuf(schema) => {
                     schema.read(frame).map(|message| plan.in_typed(|place| message.find(place)))

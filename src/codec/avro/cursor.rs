@@ -9,6 +9,10 @@ pub(super) const DEEPEST: usize = 512;
 /// [`VALUES_A_BYTE`] more for each byte.
 const FREE_VALUES: usize = 100_000;
 const VALUES_A_BYTE: usize = 4;
+/// So many fields have their place in an [`Outline`].
+const OUTLINED: usize = 32;
+
+const TEXT: &str = "a length, and so many bytes of UTF-8";
 
 /// Why bytes are no value of a schema, and where that shows. Says nothing of the bytes themselves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
@@ -54,15 +58,40 @@ pub(super) struct Cursor<'a> {
     values_left: usize,
 }
 
+/// Where the first fields of a value begin, if that is a record: checking notes it, so that finding need not go there again.
+#[derive(Clone, Copy, Debug)]
+pub(in crate::codec) struct Outline([usize; OUTLINED]);
+
+impl Outline {
+    /// The last noted field that is not behind this one, and the number of bytes before it.
+    pub(super) fn nearest(&self, field: usize) -> Option<(usize, usize)> {
+        let noted = field.min(OUTLINED - 1);
+        self.0.get(noted).map(|start| (noted, *start))
+    }
+}
+
 impl Schema {
     /// Whether these bytes are one value of it, and nothing more.
     ///
     /// # Errors
     /// Where they are not, or are beyond the bounds of depth and work.
     pub fn check(&self, bytes: &[u8]) -> Result<(), NotAvro> {
-        let mut cursor = Cursor::new(self, bytes);
-        cursor.skip(self.root, 0)?;
-        cursor.end()
+        self.outline(bytes).map(drop)
+    }
+
+    /// As [`Self::check`].
+    pub(in crate::codec) fn outline(&self, bytes: &[u8]) -> Result<Outline, NotAvro> {
+        let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; OUTLINED]);
+        let root = cursor.begin(self.root, 0)?;
+        if let Type::Record { fields, .. } = root {
+            for (place, field) in fields.iter().enumerate() {
+                starts.get_mut(place).into_iter().for_each(|start| *start = cursor.at());
+                cursor.skip(field.of, 1)?;
+            }
+        } else {
+            cursor.skip_begun(root, 0)?;
+        }
+        cursor.end().map(|()| Outline(starts))
     }
 }
 
@@ -72,6 +101,7 @@ pub(super) const fn most_values(bytes: usize) -> usize {
 }
 
 /// Takes a `long` off the front of some bytes.
+#[inline]
 pub(in crate::codec) fn zigzag(bytes: &mut &[u8]) -> Option<i64> {
     let (mut number, mut shift) = (0_u64, 0);
     let mut rest = *bytes;
@@ -96,8 +126,14 @@ impl<'a> Cursor<'a> {
     }
 
     /// Reads what begins here, within `depth` others; of a union, its branch.
-    #[inline]
     pub(super) fn item(&mut self, of: TypeId, depth: usize) -> Result<Item<'a>, NotAvro> {
+        let of = self.begin(of, depth)?;
+        self.item_begun(of)
+    }
+
+    /// Counts the value that begins here, and tells its type; of a union, that of its branch.
+    #[inline(always)]
+    fn begin(&mut self, of: TypeId, depth: usize) -> Result<&'a Type, NotAvro> {
         self.values_left = self
             .values_left
             .checked_sub(1)
@@ -109,6 +145,11 @@ impl<'a> Cursor<'a> {
         if let Type::Union(branches) = of {
             of = self.schema.type_of(*self.one_of(branches, "a branch of its union")?);
         }
+        Ok(of)
+    }
+
+    #[inline(always)]
+    fn item_begun(&mut self, of: &'a Type) -> Result<Item<'a>, NotAvro> {
         Ok(match of {
             Type::Null => Item::Null,
             Type::Boolean => Item::Boolean(self.take("a boolean", |rest| match rest.split_off_first()? {
@@ -154,25 +195,62 @@ impl<'a> Cursor<'a> {
 
     /// A string, or the key of a map.
     pub(super) fn text(&mut self) -> Result<&'a str, NotAvro> {
-        self.take("a length, and so many bytes of UTF-8", |rest| str::from_utf8(counted(rest)?).ok())
+        self.take(TEXT, |rest| str::from_utf8(counted(rest)?).ok())
     }
 
-    /// Checks a whole value.
+    /// Checks a whole value. Only one that holds others costs a call.
+    #[inline(always)]
     pub(super) fn skip(&mut self, of: TypeId, depth: usize) -> Result<(), NotAvro> {
-        let (item, mut block) = (self.item(of, depth)?, Block::default());
-        if let Item::Record(fields) = item {
-            for field in fields {
-                self.skip(field.of, depth + 1)?;
-            }
-        } else if let Item::Array(inner) | Item::Map(inner) = item {
-            while self.has_more(&mut block)? {
-                if matches!(item, Item::Map(_)) {
-                    self.text()?;
-                }
-                self.skip(inner, depth + 1)?;
-            }
+        let of = self.begin(of, depth)?;
+        self.skip_begun(of, depth)
+    }
+
+    #[inline(always)]
+    fn skip_begun(&mut self, of: &'a Type, depth: usize) -> Result<(), NotAvro> {
+        if matches!(of, Type::String) {
+            return self.skip_text();
+        }
+        if let Type::Record { fields, .. } = of {
+            return self.skip_fields(fields, depth + 1);
+        }
+        if let Type::Array(inner) | Type::Map(inner) = of {
+            return self.skip_blocks(*inner, matches!(of, Type::Map(_)), depth + 1);
+        }
+        self.item_begun(of).map(drop)
+    }
+
+    pub(super) fn skip_fields(&mut self, fields: &[Field], depth: usize) -> Result<(), NotAvro> {
+        for field in fields {
+            self.skip(field.of, depth)?;
         }
         Ok(())
+    }
+
+    fn skip_blocks(&mut self, of: TypeId, has_keys: bool, depth: usize) -> Result<(), NotAvro> {
+        let mut block = Block::default();
+        while self.has_more(&mut block)? {
+            if has_keys {
+                self.skip_text()?;
+            }
+            self.skip(of, depth)?;
+        }
+        Ok(())
+    }
+
+    /// Most texts are short and ASCII, which is told in a fraction of the time.
+    #[inline(always)]
+    fn skip_text(&mut self) -> Result<(), NotAvro> {
+        let is_text = |bytes: &&[u8]| bytes.is_ascii() || str::from_utf8(bytes).is_ok();
+        self.take(TEXT, |rest| counted(rest).filter(is_text)).map(drop)
+    }
+
+    /// Goes on behind so many bytes of the value, which are not before where it stands.
+    pub(super) fn leap_to(&mut self, at: usize) -> Option<()> {
+        self.rest.split_off(..at.checked_sub(self.at())?).map(drop)
+    }
+
+    const fn at(&self) -> usize {
+        self.length - self.rest.len()
     }
 
     pub(super) fn end(&self) -> Result<(), NotAvro> {
@@ -180,7 +258,7 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) const fn flaw(&self, expected: &'static str) -> NotAvro {
-        NotAvro { at: self.length - self.rest.len(), length: self.length, expected }
+        NotAvro { at: self.at(), length: self.length, expected }
     }
 
     fn bytes(
@@ -215,6 +293,7 @@ impl<'a> Cursor<'a> {
     }
 }
 
+#[inline]
 fn counted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
     let length = usize::try_from(zigzag(rest)?).ok()?;
     rest.split_off(..length)

@@ -4,7 +4,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use bytes::Bytes;
 
-use super::cursor::{Block, Cursor, Item};
+use super::cursor::{Block, Cursor, Item, Outline};
 use super::{Meaning, Schema, TypeId};
 use crate::codec::frame::Uuid;
 use crate::codec::plan::Typed;
@@ -15,9 +15,13 @@ const DECIMAL: &str = "a decimal (its digits depend on the scale of its schema)"
 
 impl Schema {
     /// Of a value that was checked. `None` where there is nothing, or a null: that is how Avro leaves something out.
-    pub(in crate::codec) fn find(&self, value: &Bytes, place: &Pointer) -> Option<Typed> {
+    pub(in crate::codec) fn find(&self, value: &Bytes, outline: &Outline, place: &Pointer) -> Option<Typed> {
         let mut cursor = Cursor::new(self, value);
-        let of = place.steps().iter().try_fold(self.root, |of, step| enter(&mut cursor, of, step))?;
+        let mut outline = Some(outline);
+        let of = place
+            .steps()
+            .iter()
+            .try_fold(self.root, |of, step| enter(&mut cursor, of, step, outline.take()))?;
         Some(match cursor.item(of, 0).ok()? {
             Item::Null => return None,
             Item::Whole { number, per_milli } => {
@@ -45,15 +49,19 @@ pub(super) fn in_letters(bytes: &[u8], meaning: Meaning) -> String {
     }
 }
 
-/// Goes to where a step leads within the value that begins here, and tells its type.
-fn enter(cursor: &mut Cursor<'_>, of: TypeId, step: &Step) -> Option<TypeId> {
+/// Goes to where a step leads within the value that begins here, and tells its type. Only the whole value has an outline.
+fn enter(cursor: &mut Cursor<'_>, of: TypeId, step: &Step, outline: Option<&Outline>) -> Option<TypeId> {
     let (item, mut block) = (cursor.item(of, 0).ok()?, Block::default());
     if let Item::Record(fields) = item {
         let named = fields.iter().position(|field| field.name == *step.name);
-        let (before, from) =
-            fields.split_at(named.or_else(|| fields.iter().position(|field| field.is_called(&step.name)))?);
-        before.iter().try_for_each(|field| cursor.skip(field.of, 0)).ok()?;
-        return from.first().map(|field| field.of);
+        let meant = named.or_else(|| fields.iter().position(|field| field.is_called(&step.name)))?;
+        let mut from = 0;
+        if let Some((nearest, start)) = outline.and_then(|outline| outline.nearest(meant)) {
+            cursor.leap_to(start)?;
+            from = nearest;
+        }
+        cursor.skip_fields(fields.get(from..meant)?, 0).ok()?;
+        return fields.get(meant).map(|field| field.of);
     }
     let (Item::Array(inner) | Item::Map(inner)) = item else { return None };
     let mut place = 0;

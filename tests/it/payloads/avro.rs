@@ -109,6 +109,23 @@ fn a_path_leads_through_unions_records_aliases_arrays_and_maps() {
 }
 
 #[test]
+fn each_field_of_a_wide_record_is_found_also_in_a_union() {
+    let registry = Stub::start();
+    let fields: Vec<_> = (0..70).map(|at| json!({ "name": format!("f{at}"), "type": "string" })).collect();
+    let wide = json!({ "type": "record", "name": "Wide", "fields": fields });
+    registry.has(1, &wide.to_string());
+    registry.has(2, &json!(["null", wide]).to_string());
+    let value: Vec<u8> = (0..70).flat_map(|at| counted(format!("é{at}"))).collect();
+    for at in [0, 1, 30, 31, 32, 33, 69] {
+        let keys = format!("decode = \"avro\"\nidentity.event-id.avro = \"f{at}\"");
+        let mut lab = Lab::new(&keys, &[&registry.url], "");
+        for value in [framed(1, &value), framed(2, &[long(1), value.clone()].concat())] {
+            assert_eq!(lab.read(record(value)).unwrap().event_id, Some(Found::Text(format!("é{at}").into())));
+        }
+    }
+}
+
+#[test]
 fn a_timestamp_is_a_version_in_milliseconds_a_null_is_none_and_a_decimal_says_why_it_is_none() {
     let version = |paths: &[&str], changed| found("state", paths, changed).version.unwrap();
     assert_eq!(version(&["changed", "made"], Some(1_999_999)), (0, Found::Version(Version(1_999))));
