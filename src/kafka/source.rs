@@ -28,6 +28,9 @@ use crate::topology::model::{Kafka, Pipeline};
 
 const CLIENT: &str = "source";
 
+/// Nothing tells that it has.
+const LOOK_WHETHER_LEFT: Duration = Duration::from_millis(10);
+
 /// Between two tries to join under a name that is taken; each makes a client anew.
 const NAME_TAKEN_PAUSE: Duration = Duration::from_secs(1);
 /// How much later than its session the brokers may give a dead member up.
@@ -292,14 +295,14 @@ impl Source {
     /// Leaves the group and ends the consumer, within about `patience`. Everything must have been committed: what the
     /// group still asks is answered at once.
     pub(crate) fn leave(mut self, patience: Duration) -> Result<(), ClientError> {
-        let everything = std::mem::take(&mut self.held);
         self.reader.end(|_| true)?;
         self.reader.consumer().context().end();
         self.reader.consumer().unsubscribe();
         fail_point!(Leaving);
-        if !everything.is_empty() {
-            // Gives control back early when the group's last change was served, by the context.
-            let _ = self.reader.consumer().poll(patience);
+        // The client leaves some time after the group's last change was served, and once it is being closed a static member does not.
+        let (consumer, begun) = (self.reader.consumer(), Stopwatch::start());
+        while matches!(raw::membership(consumer), Membership::Member(_)) && begun.elapsed() < patience {
+            let _ = consumer.poll(LOOK_WHETHER_LEFT);
         }
         Ok(())
     }

@@ -65,8 +65,7 @@ fn rolls_without_a_stall(files: &[&str]) {
     let mut pods: Vec<Pod> = (0..3).rev().map(|ordinal| release.start(ordinal)).collect();
     pods.iter().for_each(|pod| release.until_ready(pod));
     let (kafka, group) = (scene.kafka, scene.pipeline.group.clone());
-    // A static member may stay in it until it is back.
-    let has_left = || !files.is_empty() || members(kafka, &group).len() == 2;
+    let has_left = || members(kafka, &group).len() == 2;
     thread::scope(|scope| {
         let rolling = scope.spawn(|| roll(&release, &mut pods, has_left));
         while !rolling.is_finished() {
