@@ -15,7 +15,7 @@ use crate::core::control::LONGEST_NAME;
 use crate::dlq::DlqError;
 use crate::kafka::admin::AdminError;
 use crate::kafka::desk::DeskError;
-use crate::runtime::RunError;
+use crate::runtime::{Ended, RunError};
 use crate::topology::environment::Process;
 use crate::topology::model::{Pipeline, Topology};
 
@@ -282,20 +282,8 @@ fn code(error: &anyhow::Error) -> u8 {
         Some(DlqError::Kafka(error)) => Some(error),
         None => error.downcast_ref::<DeskError>(),
     };
-    let admin = match desk {
-        Some(DeskError::Admin(error)) => Some(error),
-        Some(DeskError::Fatal { .. }) => return 3,
-        Some(
-            DeskError::Topic { .. }
-            | DeskError::NotWritten { .. }
-            | DeskError::Transaction { .. }
-            | DeskError::Fenced { .. },
-        ) => return 1,
-        None => error.downcast_ref::<AdminError>(),
-    };
-    match admin {
-        Some(AdminError::Settings(_) | AdminError::Authentication { .. }) => 2,
-        Some(AdminError::Unreachable { .. } | AdminError::Refused { .. } | AdminError::NotSeen { .. }) => 1,
+    match desk.map(Ended::from).or_else(|| error.downcast_ref::<AdminError>().map(Ended::from)) {
+        Some(ended) => ended.code(),
         None if error.is::<BadInput>() => 2,
         None => 1,
     }

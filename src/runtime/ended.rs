@@ -122,6 +122,30 @@ impl From<OpenError> for RunError {
     }
 }
 
+impl From<&AdminError> for Ended {
+    fn from(error: &AdminError) -> Self {
+        match error {
+            AdminError::Settings(_) | AdminError::Authentication { .. } => Self::BadConfiguration,
+            AdminError::Unreachable { .. } | AdminError::Refused { .. } | AdminError::NotSeen { .. } => {
+                Self::NeedsPerson
+            }
+        }
+    }
+}
+
+impl From<&DeskError> for Ended {
+    fn from(error: &DeskError) -> Self {
+        match error {
+            DeskError::Admin(error) => error.into(),
+            DeskError::Fatal { .. } => Self::Fatal,
+            DeskError::Topic { .. }
+            | DeskError::NotWritten { .. }
+            | DeskError::Transaction { .. }
+            | DeskError::Fenced { .. } => Self::NeedsPerson,
+        }
+    }
+}
+
 impl From<AdminError> for RunError {
     fn from(error: AdminError) -> Self {
         VerifyError::Admin(error).into()
@@ -130,29 +154,15 @@ impl From<AdminError> for RunError {
 
 impl From<DeskError> for RunError {
     fn from(error: DeskError) -> Self {
-        let ended = match error {
-            DeskError::Admin(error) => return error.into(),
-            DeskError::Fatal { .. } => Ended::Fatal,
-            DeskError::Topic { .. }
-            | DeskError::NotWritten { .. }
-            | DeskError::Transaction { .. }
-            | DeskError::Fenced { .. } => Ended::NeedsPerson,
-        };
-        Self { ended, detail: error.to_string() }
+        Self { ended: (&error).into(), detail: error.to_string() }
     }
 }
 
 impl From<VerifyError> for RunError {
     fn from(error: VerifyError) -> Self {
         let ended = match &error {
-            VerifyError::Admin(AdminError::Settings(_) | AdminError::Authentication { .. }) => {
-                Ended::BadConfiguration
-            }
-            VerifyError::Topics { .. }
-            | VerifyError::Session { .. }
-            | VerifyError::Admin(
-                AdminError::Unreachable { .. } | AdminError::Refused { .. } | AdminError::NotSeen { .. },
-            ) => Ended::NeedsPerson,
+            VerifyError::Admin(error) => error.into(),
+            VerifyError::Topics { .. } | VerifyError::Session { .. } => Ended::NeedsPerson,
         };
         Self { ended, detail: error.to_string() }
     }
