@@ -244,7 +244,7 @@ impl Processor {
             self.dead(id, envelope, verdict, detail.to_owned(), now)
         };
         if order.key_of(&envelope).is_none() {
-            let detail = no_key(&order.key, decoded);
+            let detail = no_key(&order.key, &envelope, decoded);
             return dead(envelope, Reason::NoKey, &detail);
         }
         let (sources, next) = match &order.guard {

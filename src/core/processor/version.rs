@@ -68,10 +68,13 @@ pub(super) fn no_version(sources: &[Source], envelope: &Envelope, decoded: Optio
 }
 
 /// Why a record has no key of its order, for people.
-pub(super) fn no_key(key: &OrderKey, decoded: Option<&Decoded>) -> String {
+pub(super) fn no_key(key: &OrderKey, envelope: &Envelope, decoded: Option<&Decoded>) -> String {
     match key {
         OrderKey::Record | OrderKey::Partition => {
             "the order goes by the key, and the record has none".to_owned()
+        }
+        OrderKey::Value(pointer) if envelope.value.is_none() => {
+            format!("the order goes by `{pointer}` of the value, and the record is a tombstone")
         }
         OrderKey::Value(pointer) => match decoded.and_then(|decoded| decoded.order_key.as_ref()) {
             None => format!("the order goes by `{pointer}` of the value, and the record has none"),

@@ -75,11 +75,11 @@ fn worker(policy: Policy) -> Worker {
 
 /// What becomes of a record that no handler sees: reason, class and detail of its dead letter.
 fn dead(policy: Policy, record: Record) -> [String; 3] {
-    let mut worker = worker(policy);
+    let (mut worker, value) = (worker(policy), record.value.clone());
     worker.fetch(Lane::Source, vec![record]);
     assert!(worker.deliveries.is_empty(), "no handler sees it");
     let letter = worker.transactions.remove(0).writes.remove(0);
-    assert_eq!((letter.target, letter.value.as_deref()), (Target::DeadLetter, Some(&b"v"[..])));
+    assert_eq!((letter.target, letter.value), (Target::DeadLetter, value));
     ["redrive-reason", "redrive-class", "redrive-detail"].map(|name| header(&letter.headers, name).unwrap())
 }
 
@@ -253,6 +253,8 @@ fn a_record_without_an_order_key_is_a_dead_letter_under_a_guard_and_has_no_order
     };
     let goes_by = "the order goes by `/customer` of the value,";
     assert_eq!(detail(None), format!("{goes_by} and the record has none"));
+    let [.., of_tombstone] = dead(keyed(vec![at("/v")]), Record { value: None, ..record(0, "a") });
+    assert_eq!(of_tombstone, format!("{goes_by} and the record is a tombstone"));
     assert_eq!(
         detail(Some(Found::Other(Bytes::from_static(b"1.5")))),
         format!("{goes_by} which is `1.5`, not a text or a whole number")
