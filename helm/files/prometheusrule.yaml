@@ -112,7 +112,7 @@ spec:
             severity: critical
           annotations:
             summary: "{{ $labels.app }}/{{ $labels.pipeline }} has lost the evidence of {{ $value }} cases"
-            description: "The dead letters of unfinished cases are older than their retention."
+            description: "The evidence of unfinished cases is older than its retention."
             runbook_url: docs/runbooks/evidence-lost.md
         # Not by state, or a claim would end one alert and begin another.
         - alert: RedriveCaseTooOld

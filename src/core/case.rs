@@ -71,7 +71,7 @@ pub enum State {
     WontFix,
     /// Closed: its work is not wanted any more.
     Cancelled,
-    /// It is not finished, and retention has deleted its dead letter. Never written: time alone leads here.
+    /// It is not finished, and retention has deleted its dead letter or the record that this refers to. Never written: time alone leads here.
     EvidenceLost,
 }
 

@@ -19,7 +19,7 @@ use crate::dlq::{DlqError, Office};
 #[derive(Debug, Serialize)]
 pub(crate) struct Dossier {
     pub(crate) case: String,
-    /// In words, with whoever has it; `evidence-lost` where it awaits a person and its dead letter is gone.
+    /// In words, with whoever has it; `evidence-lost` where it awaits a person and its dead letter, or what that refers to, is gone.
     pub(crate) state: String,
     pub(crate) claim_version: u32,
     /// `None` where retention has deleted it.
@@ -63,7 +63,8 @@ impl Office {
                 "there is no case `{id}`\nhint: redrive dlq ls --state any"
             )));
         };
-        let is_lost = letter.is_none() && matches!(case.state, State::Open | State::Claimed);
+        let is_lost = letter.as_ref().is_none_or(|letter| letter.is_lost)
+            && matches!(case.state, State::Open | State::Claimed);
         let mut timeline = vec![Moment {
             at: case.born.as_millis(),
             place: id.origin.to_string(),

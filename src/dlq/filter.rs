@@ -224,9 +224,10 @@ impl Filter {
             && self.origin.as_ref().is_none_or(|origins| origins.holds(&id.origin))
     }
 
-    /// Whether a case is meant by what has happened to it.
-    pub(super) fn takes_case(&self, case: &Case) -> bool {
-        self.states.contains(&case.state_at(self.now))
+    /// Whether a case is meant by what has happened to it. One whose source record `is_lost` is still open or claimed, too.
+    pub(super) fn takes_case(&self, case: &Case, is_lost: bool) -> bool {
+        (self.states.contains(&case.state_at(self.now))
+            || is_lost && self.states.contains(&State::EvidenceLost))
             && self.terms.owner.as_deref().is_none_or(|owner| case.owner(self.now) == Some(owner))
             && self.terms.replayed_by.as_deref().is_none_or(|replay| case.replay() == Some(replay))
     }

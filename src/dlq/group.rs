@@ -52,7 +52,7 @@ impl Office {
         self.scan(shelf, filter, |letter| {
             let [by_state, by_class, by_reason, by_detail, by_origin, by_schema] = &mut counted;
             let seen = (&letter.id, letter.record.timestamp);
-            count(by_state, letter.case.state_at(now).as_str(), seen);
+            count(by_state, letter.state_at(now).as_str(), seen);
             count(by_class, letter.class(), seen);
             count(by_reason, letter.reason(), seen);
             let detail = letter.detail(mask);
@@ -107,13 +107,17 @@ fn count(groups: &mut HashMap<String, Group>, name: &str, (id, at): (&CaseId, Ti
     }
 }
 
-/// A detail with `#` for every word that has a digit in it: numbers, ids, times.
+/// A detail with `#` for every word that has a digit in it: numbers, ids, times. `UTF-8` is a word of redrive's own details.
 fn fingerprint(detail: &str) -> String {
     let is_apart = |letter: char| !(letter.is_alphanumeric() || matches!(letter, '-' | '_'));
     let mut print = String::with_capacity(detail.len());
     for piece in detail.split_inclusive(is_apart) {
         let word = piece.trim_end_matches(is_apart);
-        print.push_str(if word.bytes().any(|byte| byte.is_ascii_digit()) { "#" } else { word });
+        print.push_str(if word.bytes().any(|byte| byte.is_ascii_digit()) && word != "UTF-8" {
+            "#"
+        } else {
+            word
+        });
         print.push_str(piece.strip_prefix(word).unwrap_or_default());
     }
     print.truncate(print.floor_char_boundary(LONGEST_FINGERPRINT));
@@ -130,6 +134,7 @@ mod tests {
             fingerprint("order ord-17 of `9f3c-aa`: 12.50 € über limit"),
             "order # of `#`: #.# € über limit"
         );
+        assert_eq!(fingerprint("byte 7 should be UTF-8"), "byte # should be UTF-8");
         assert_ne!(fingerprint("no such customer"), fingerprint("no such article"));
         assert!(fingerprint(&"ü".repeat(500)).len() <= LONGEST_FINGERPRINT);
     }

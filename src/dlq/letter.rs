@@ -4,7 +4,7 @@ use std::str::FromStr;
 
 use bytes::Bytes;
 
-use crate::core::case::{Case, CaseId};
+use crate::core::case::{Case, CaseId, State};
 use crate::core::headers::{self, name};
 use crate::core::mask::Mask;
 use crate::core::position::{Offset, Origin, Partition, TopicName};
@@ -20,6 +20,8 @@ pub(crate) struct Letter {
     pub(crate) record: Record,
     pub(crate) id: CaseId,
     pub(crate) case: Case,
+    /// Its case awaits a person, and the source record that it refers to is deleted.
+    pub(crate) is_lost: bool,
 }
 
 impl Letter {
@@ -35,7 +37,7 @@ impl Letter {
         let id = parsed(&record, &name::CASE)
             .unwrap_or_else(|| CaseId { origin: origin().unwrap_or_else(|| place.clone()), number: 1 });
         let born = parsed(&record, &name::ORIGIN_TIMESTAMP).map_or(record.timestamp, Timestamp::from_millis);
-        Self { place, id, case: Case::open(record.timestamp, born), record }
+        Self { place, id, case: Case::open(record.timestamp, born), record, is_lost: false }
     }
 
     /// A record of a topic that is not redrive's: what it says in `redrive-*` headers is not believed.
@@ -70,6 +72,11 @@ impl Letter {
         all.extend((!account.has_payload).then(|| header(name::PAYLOAD_REF, &id.origin)));
         all.push(header(name::CASE, id));
         Self::new(topic, partition, Record { headers: all, ..record })
+    }
+
+    /// The state of its case, as people are told it.
+    pub(crate) fn state_at(&self, now: Timestamp) -> State {
+        if self.is_lost { State::EvidenceLost } else { self.case.state_at(now) }
     }
 
     /// The value of one of its headers, where that is text.

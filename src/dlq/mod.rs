@@ -23,6 +23,7 @@ pub(crate) mod group;
 pub(crate) mod import;
 pub(crate) mod letter;
 pub(crate) mod pending;
+mod referred;
 pub(crate) mod replay;
 pub(crate) mod select;
 pub(crate) mod trace;

@@ -13,6 +13,7 @@ use crate::core::time::Timestamp;
 use crate::dlq::filter::Filter;
 use crate::dlq::foreign::System;
 use crate::dlq::letter::Letter;
+use crate::dlq::referred::Referred;
 use crate::dlq::{DlqError, Office};
 
 /// Partitions are read together while their cases have no more entries than this: 30 MB at most.
@@ -61,7 +62,7 @@ impl Office {
     pub(crate) fn newest(&self, shelf: &Shelf, filter: &Filter, rows: usize) -> Result<Page, DlqError> {
         let mut left = self.shelved(shelf, filter)?;
         let (mut changed, mut cases_left) = (Changed::default(), self.case_ranges(shelf)?);
-        let (mut page, mut reached) = (Page::default(), BTreeMap::new());
+        let (mut page, mut reached, mut referred) = (Page::default(), BTreeMap::new(), Referred::new(self));
         let mut step = u64::try_from(rows).unwrap_or(LOOK_BACK).clamp(64, LOOK_BACK);
         loop {
             page.unread = left.iter().map(length).sum();
@@ -88,7 +89,8 @@ impl Office {
                 ControlFlow::Continue(())
             })?;
             self.read_back(&mut changed, &mut cases_left, &oldest)?;
-            page.letters.extend(found.into_iter().filter_map(|letter| changed.judged(letter, filter)));
+            page.letters
+                .extend(found.into_iter().filter_map(|letter| changed.judged(letter, filter, &mut referred)));
             page.letters.sort_by_key(|letter| Reverse((letter.record.timestamp, letter.place.offset)));
             page.more += u64::try_from(page.letters.len().saturating_sub(rows)).unwrap_or(0);
             page.letters.truncate(rows);
@@ -140,7 +142,8 @@ impl Office {
         }
         let cases: BTreeMap<Partition, OffsetRange> =
             cases.into_iter().map(|range| (range.partition, range)).collect();
-        let (mut rest, mut flow) = (ranges.as_slice(), ControlFlow::Continue(()));
+        let (mut rest, mut flow, mut referred) =
+            (ranges.as_slice(), ControlFlow::Continue(()), Referred::new(self));
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
             let fits = |range: &&OffsetRange| {
@@ -155,7 +158,7 @@ impl Office {
             self.letters(shelf, together, |letter| {
                 if let Some(letter) = filter
                     .takes_evidence(&letter, &self.pipeline.policy.dead_letters.mask)
-                    .then(|| changed.judged(letter, filter))
+                    .then(|| changed.judged(letter, filter, &mut referred))
                     .flatten()
                 {
                     flow = each(letter);
@@ -309,11 +312,14 @@ impl Changed {
     }
 
     /// A dead letter with its case, where that is meant.
-    fn judged(&self, mut letter: Letter, filter: &Filter) -> Option<Letter> {
+    fn judged(&self, mut letter: Letter, filter: &Filter, referred: &mut Referred<'_>) -> Option<Letter> {
         if let Some(case) = self.0.get(&letter.place.partition).and_then(|docket| docket.case(&letter.id)) {
             letter.case = Case { opened: letter.case.opened, born: letter.case.born, ..case };
         }
-        filter.takes_case(&letter.case).then_some(letter)
+        // Whoever may not see the source is still shown the dead letters.
+        letter.is_lost = matches!(letter.case.state, State::Open | State::Claimed)
+            && referred.is_gone(&letter).unwrap_or(false);
+        filter.takes_case(&letter.case, letter.is_lost).then_some(letter)
     }
 }
 

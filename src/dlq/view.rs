@@ -113,7 +113,7 @@ impl Office {
 
 impl Line {
     fn of(letter: &Letter, rendered: &Rendered, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
-        let (Letter { id, case, record, place }, none) = (letter, Mask::default());
+        let (Letter { id, case, record, place, .. }, none) = (letter, Mask::default());
         let mask = if sight == Sight::Plain { &none } else { mask };
         let Rendered { key: key_json, value: json, why_not } = rendered;
         let secrets = mask.secrets(json.as_deref().or(record.value.as_deref()), &record.headers);
@@ -148,7 +148,7 @@ impl Line {
             };
         Self {
             case: id.to_string(),
-            state: case.state_at(now).as_str().to_owned(),
+            state: letter.state_at(now).as_str().to_owned(),
             claim_version: case.version,
             owner: case.owner(now).map(str::to_owned),
             lease_until: case.owner(now).and(case.lease_end()).map(Timestamp::as_millis),

@@ -98,8 +98,14 @@ pub(crate) struct CaseNews {
     /// By the word of a state: how many, and when the oldest was opened.
     #[serde(skip_serializing_if = "is_default")]
     pub(crate) states: BTreeMap<String, (u64, i64)>,
+    /// Of those that only refer to their source record, the oldest: its timestamp, the word of their state, and how many.
     #[serde(skip_serializing_if = "is_default")]
-    pub(crate) oldest_reference: Option<i64>,
+    pub(crate) references: Vec<(i64, String, u64)>,
+}
+
+impl CaseNews {
+    /// A bulletin tells of all tasks of its worker, and stays small.
+    pub(crate) const MOST_REFERENCES: usize = 16;
 }
 
 /// See [`crate::core::status::KeyStatus`].

@@ -4,6 +4,7 @@ use crate::core::case::State;
 use crate::core::position::Lane;
 use crate::core::time::Timestamp;
 use crate::kafka::gauge::{Reading, Retention};
+use crate::lag::bulletin::CaseNews;
 use crate::lag::crew::Crew;
 use crate::lag::report::Cases;
 use crate::topology::model::Pipeline;
@@ -14,6 +15,15 @@ pub(super) fn of(crew: &Crew<'_>, pipeline: &Pipeline, reading: &Reading, now: T
         reading.tasks().map(|task| crew.owner(task)?.1.cases.as_ref()).collect::<Option<_>>()?;
     let (policy, age) =
         (&pipeline.policy.dead_letters, |since| now.since(Timestamp::from_millis(since)).as_secs_f64());
+    let source_kept = match reading.retention.get(&Lane::Source) {
+        Some(Retention::Age(kept)) => Some(kept.as_secs_f64()),
+        Some(Retention::Size | Retention::Never) | None => None,
+    };
+    let left_of = |born| source_kept.map(|kept| kept - age(born));
+    let news: Vec<_> = news
+        .into_iter()
+        .map(|news| without_source(news, |born| left_of(born).is_some_and(|left| left < 0.0)))
+        .collect();
     let mut cases =
         Cases { owner: policy.owner.clone(), runbook: policy.runbook.clone(), ..Cases::default() };
     for state in State::ALL {
@@ -25,15 +35,25 @@ pub(super) fn of(crew: &Crew<'_>, pipeline: &Pipeline, reading: &Reading, now: T
     let awaiting = [State::Open, State::Claimed]
         .into_iter()
         .filter_map(|state| cases.oldest_seconds.get(state.as_str()));
-    let referred = match reading.retention.get(&Lane::Source) {
-        Some(Retention::Age(kept)) => news
-            .iter()
-            .filter_map(|news| news.oldest_reference)
-            .min()
-            .map(|born| kept.as_secs_f64() - age(born)),
-        Some(Retention::Size | Retention::Never) | None => None,
-    };
+    let referred = news.iter().flat_map(|news| &news.references).filter_map(|(born, ..)| left_of(*born));
     cases.evidence_expires_seconds =
         awaiting.map(|age| policy.retention.as_secs_f64() - age).chain(referred).reduce(f64::min);
     (!news.is_empty()).then_some(cases)
+}
+
+/// What a task tells, with those cases as `evidence-lost` that await a person and refer to a source record that `is_gone`.
+fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> CaseNews {
+    let (lost, references) = news
+        .references
+        .iter()
+        .cloned()
+        .partition::<Vec<_>, _>(|(born, state, _)| is_gone(*born) && state != State::Replaying.as_str());
+    let mut states = news.states.clone();
+    for (_, state, cases) in lost {
+        let Some((count, opened)) = states.remove(&state) else { continue };
+        states.extend((count > cases).then(|| (state, (count - cases, opened))));
+        let (sum, oldest) = states.entry(State::EvidenceLost.as_str().to_owned()).or_insert((0, opened));
+        (*sum, *oldest) = (sum.saturating_add(cases), opened.min(*oldest));
+    }
+    CaseNews { states, references }
 }

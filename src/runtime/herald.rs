@@ -127,12 +127,16 @@ fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
             held,
             oldest_held: oldest_held.map(Timestamp::as_millis),
         }),
-        cases: status.cases.map(|Tally { states, oldest_reference }| CaseNews {
+        cases: status.cases.map(|Tally { states, references }| CaseNews {
             states: states
                 .into_iter()
                 .map(|(state, count)| (state.as_str().to_owned(), (count.cases, count.oldest.as_millis())))
                 .collect(),
-            oldest_reference: oldest_reference.map(Timestamp::as_millis),
+            references: references
+                .into_iter()
+                .take(CaseNews::MOST_REFERENCES)
+                .map(|((born, state), cases)| (born.as_millis(), state.as_str().to_owned(), cases))
+                .collect(),
         }),
         ..TaskNews::default()
     }

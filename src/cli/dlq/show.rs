@@ -55,6 +55,9 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
     let (topic, letter) = (args.shelf.foreign(), letter.as_ref());
     match (topic, letter.map(|line| (line.state.as_str(), &line.replay_id))) {
         (Some(topic), _) => counter.next(out, "dlq import-from", &[topic.to_owned()])?,
+        (None, _) if state == "evidence-lost" => {
+            counter.next(out, "dlq close --as failed --note NOTE", &[case])?
+        }
         (None, Some(("open" | "claimed", _))) => counter.next(out, "dlq replay", &[case])?,
         (None, Some(("failed", Some(_)))) => {
             let origin = case.rsplit_once('#').map(|(origin, _)| format!("--origin={origin}"));
@@ -63,9 +66,7 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
         (None, Some((_, Some(replay)))) => {
             counter.next(out, "dlq jobs show", std::slice::from_ref(replay))?
         }
-        (None, None) if state == "evidence-lost" => {
-            counter.next(out, "dlq close --as failed --note NOTE", &[case])?
-        }
+
         (None, _) => counter.next(out, "dlq groups", &[])?,
     }
     Ok(ExitCode::SUCCESS)

@@ -22,8 +22,8 @@ pub struct Docket {
 pub struct Tally {
     /// Of each state that has any.
     pub states: BTreeMap<State, Count>,
-    /// The timestamp of the oldest source record that an unfinished case refers to; up to a minute early.
-    pub oldest_reference: Option<Timestamp>,
+    /// How many unfinished cases only refer to their source record: by its timestamp, up to a minute early, and their state.
+    pub references: BTreeMap<(Timestamp, State), u64>,
 }
 
 /// The cases of one state.
@@ -132,8 +132,10 @@ impl Docket {
             let state = if is_lost { State::EvidenceLost } else { state };
             let count = tally.states.entry(state).or_insert(Count { cases: 0, oldest });
             *count = Count { cases: count.cases.saturating_add(*cases), oldest: count.oldest.min(oldest) };
-            let reference = kind.reference.filter(|_| state != State::EvidenceLost).map(Seconds::time);
-            tally.oldest_reference = tally.oldest_reference.into_iter().chain(reference).min();
+            if let Some(born) = kind.reference.filter(|_| state != State::EvidenceLost) {
+                let referring = tally.references.entry((born.time(), state)).or_default();
+                *referring = referring.saturating_add(*cases);
+            }
         }
         tally
     }

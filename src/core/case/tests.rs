@@ -168,13 +168,19 @@ fn a_tally_follows_changes_leases_retention_and_what_is_forgotten() {
     docket.set(&id("a/0/5#1"), &case(State::Claimed, Some("ada")));
     docket.set(&id("a/0/5#2"), &Case { changed: at(9), ..case(State::Recovered, Some("fix")) });
     let counts = |docket: &Docket, kept_since, now| {
-        let Tally { states, oldest_reference } = docket.tally(at(kept_since), at(now));
+        let Tally { states, references } = docket.tally(at(kept_since), at(now));
         let states: Vec<_> = states.iter().map(|(state, count)| format!("{} {state}", count.cases)).collect();
-        (states.join(", "), oldest_reference)
+        (states.join(", "), references.into_iter().collect::<Vec<_>>())
     };
-    assert_eq!(counts(&docket, 2, 62), ("1 open, 1 claimed, 1 recovered".to_owned(), Some(at(0))));
-    assert_eq!(counts(&docket, 2, 63), ("2 open, 1 recovered".to_owned(), Some(at(0))));
-    assert_eq!(counts(&docket, 3, 62), ("1 recovered, 2 evidence-lost".to_owned(), None));
+    assert_eq!(
+        counts(&docket, 2, 62),
+        (
+            "1 open, 1 claimed, 1 recovered".to_owned(),
+            vec![((at(0), State::Open), 1), ((at(0), State::Claimed), 1)]
+        )
+    );
+    assert_eq!(counts(&docket, 2, 63), ("2 open, 1 recovered".to_owned(), vec![((at(0), State::Open), 2)]));
+    assert_eq!(counts(&docket, 3, 62), ("1 recovered, 2 evidence-lost".to_owned(), vec![]));
     docket.forget(at(9));
-    assert_eq!(counts(&docket, 2, 62), ("1 recovered".to_owned(), None));
+    assert_eq!(counts(&docket, 2, 62), ("1 recovered".to_owned(), vec![]));
 }

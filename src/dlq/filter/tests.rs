@@ -85,7 +85,10 @@ fn a_pattern_cannot_spell_out_what_is_masked_in_a_detail() {
 fn a_claim_counts_until_its_lease_ends() {
     let case = Change::Claim(Duration::from_secs(60)).of(&letter().case, "ada", Duration::MAX, NOW).unwrap();
     let takes = |given: Value, seconds| {
-        terms(&given).read(&[State::Open], NOW.plus(Duration::from_secs(seconds))).unwrap().takes_case(&case)
+        terms(&given)
+            .read(&[State::Open], NOW.plus(Duration::from_secs(seconds)))
+            .unwrap()
+            .takes_case(&case, false)
     };
     assert!(takes(json!({ "owner": "ada" }), 59) && !takes(json!({ "owner": "ada" }), 60));
     assert!(!takes(json!({ "owner": "grace" }), 0));

@@ -9,11 +9,12 @@ use crate::core::case::{Case, State};
 use crate::core::class::{Class, Reason};
 use crate::core::forecast::approximate;
 use crate::core::headers::name;
-use crate::core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
+use crate::core::position::{Offset, OffsetRange, Partition, TopicName};
 use crate::core::replay::ReplayResult;
 use crate::core::time::Timestamp;
 use crate::dlq::filter::{AWAITING, Filter, Terms};
 use crate::dlq::letter::Letter;
+use crate::dlq::referred::Referred;
 use crate::dlq::replay::{Kind, Order, Rules};
 use crate::dlq::select::Shelf;
 use crate::dlq::versions::Versions;
@@ -101,8 +102,7 @@ struct Planner<'a> {
     versions: Versions<'a>,
     /// Whether a job goes on: it takes nothing that it has left out when it began.
     goes_on: bool,
-    /// Where the topics begin in which values stand. Asked for when one is needed: not everybody may see them.
-    starts: BTreeMap<TopicName, BTreeMap<Partition, Offset>>,
+    referred: Referred<'a>,
     /// Of a resend: where the pipeline stands in the source, and the records there that are dead letters.
     committed: Option<BTreeMap<Partition, Offset>>,
     dead: BTreeSet<(Partition, Offset)>,
@@ -149,7 +149,7 @@ impl Office {
             dead: BTreeSet::new(),
             failed: Ok(()),
             versions: self.versions()?,
-            starts: BTreeMap::new(),
+            referred: Referred::new(self),
             committed: None,
             groups: BTreeMap::new(),
             candidates: Vec::new(),
@@ -270,14 +270,14 @@ impl Planner<'_> {
             .as_ref()
             .and_then(|(key, _)| self.versions.applied(key, task))
             .is_some_and(|(known_to, _)| known_to != task);
-        let is_named_only = self.order.kind == Kind::Replay && letter.text(&name::PAYLOAD_REF).is_some();
-        let is_lost = match is_named_only.then(|| self.is_kept(&letter.id.origin)).transpose() {
-            Ok(kept) => kept == Some(false),
-            Err(error) => {
-                self.failed = Err(error);
-                return ControlFlow::Break(());
-            }
-        };
+        let is_lost =
+            match (self.order.kind == Kind::Replay).then(|| self.referred.is_gone(&letter)).transpose() {
+                Ok(is_gone) => is_gone == Some(true),
+                Err(error) => {
+                    self.failed = Err(error);
+                    return ControlFlow::Break(());
+                }
+            };
         if let Some(why) =
             self.obstacle(&letter).or(is_lost.then_some(EVIDENCE_LOST)).or(has_moved.then_some("moved"))
         {
@@ -314,20 +314,6 @@ impl Planner<'_> {
 
     fn has_changed(&self, case: &Case) -> bool {
         self.goes_on && case.version > 1 && case.changed > self.now
-    }
-
-    fn is_kept(&mut self, Origin { topic, partition, offset }: &Origin) -> Result<bool, DlqError> {
-        if !self.starts.contains_key(topic) {
-            let logs = &self.office.logs;
-            let ranges = if logs.partitions(topic)?.is_some() { logs.ranges(topic)? } else { Vec::new() };
-            self.starts
-                .insert(topic.clone(), ranges.iter().map(|range| (range.partition, range.from)).collect());
-        }
-        Ok(self
-            .starts
-            .get(topic)
-            .and_then(|starts| starts.get(partition))
-            .is_some_and(|start| start <= offset))
     }
 
     fn obstacle(&self, letter: &Letter) -> Option<&'static str> {

@@ -36,7 +36,7 @@ fn task(states: &[(&str, u64, i64)]) -> Value {
 /// A task with one open case of 100 s, which refers to a source record of this age.
 fn referring(age: i64) -> Value {
     let mut task = task(&[("open", 1, 100)]);
-    task["cases"]["oldest_reference"] = json!(ago(age));
+    task["cases"]["references"] = json!([[ago(age), "open", 1]]);
     task
 }
 
@@ -118,10 +118,30 @@ fn evidence_expires_with_the_oldest_case_that_is_open_or_claimed() {
 }
 
 #[test]
+fn a_case_whose_source_record_has_expired_has_lost_its_evidence() {
+    let mut first = task(&[("open", 3, 100), ("claimed", 1, 50), ("replaying", 1, 20)]);
+    first["cases"]["references"] = json!([
+        [ago(900), "claimed", 1],
+        [ago(800), "replaying", 1],
+        [ago(700), "open", 2],
+        [ago(500), "open", 1]
+    ]);
+    let counts = |source| {
+        let cases = cases(&first, &task(&[]), Some(source));
+        (
+            ["open", "claimed", "replaying", "evidence-lost"].map(|state| cases.states[state]),
+            cases.oldest_seconds.contains_key("claimed"),
+        )
+    };
+    assert_eq!(counts(TEN_MINUTES), ([1, 0, 1, 3], false));
+    assert_eq!(counts(Retention::Never), ([3, 1, 1, 0], true));
+}
+
+#[test]
 fn a_source_record_that_a_case_refers_to_may_expire_before_its_dead_letter() {
     let expires = |age, source| cases(&referring(150), &referring(age), source).evidence_expires_seconds;
     assert_eq!(expires(200, Some(TEN_MINUTES)), Some(400.0));
-    assert_eq!(expires(700, Some(TEN_MINUTES)), Some(-100.0));
+    assert_eq!(expires(700, Some(TEN_MINUTES)), Some(450.0), "what is lost expires no more");
     let a_day = Retention::Age(Duration::from_secs(86_400));
     for source in [Some(a_day), Some(Retention::Never), Some(Retention::Size), None] {
         assert_eq!(expires(700, source), Some(3_500.0), "{source:?}");

@@ -273,9 +273,15 @@ fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept
     crate::positions::delete_before(kafka, &large, 0, 1);
     incident.ails(NONE_FAILS);
     assert_eq!(incident.json(0, "dlq replay --all")["left_out"], json!({ "evidence-lost": 1 }));
+    let lost = incident.json(0, "dlq ls --state evidence-lost");
+    assert_eq!((&lost["case"], &lost["state"]), (&json!(format!("{large}/0/0#1")), &json!("evidence-lost")));
+    assert!(incident.says(0, "dlq groups").contains("evidence-lost"));
+    assert!(incident.says(0, &format!("dlq show {large}/0/0#1")).contains("dlq close"));
     incident.says(0, "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes");
     let output = incident.outputs().remove(0);
     assert_eq!((output.key.unwrap(), output.value.unwrap()), (b"kept".to_vec(), b"2".to_vec()));
+    incident.says(0, "dlq close --state evidence-lost --as failed --note gone --ticket OPS-1 --yes");
+    assert_eq!(incident.json(0, "dlq ls --state failed")["case"], lost["case"]);
 }
 
 #[test]
