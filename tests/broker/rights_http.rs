@@ -311,3 +311,30 @@ fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_r
         ["claim", "replay", "job", "job", "go-on", "end"].map(|what| format!("olga {what} obeyed"))
     );
 }
+
+#[test]
+fn an_edit_is_replayed_and_a_job_is_given_another_rate_and_cancelled() {
+    let (shop, worker) = Shop::with(20);
+    assert_eq!(worker.end().code(), Some(0));
+    let _worker = shop.run(&shop.texts[1]);
+    let job = |answer: (u16, Value)| {
+        assert_eq!(answer.0, 202, "{}", answer.1);
+        format!("jobs/{}", answer.1["id"].as_str().unwrap())
+    };
+    let outputs = || shop.kafka.read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str());
+
+    let edit = json!({ "case": shop.case(0), "value": "mended", "ticket": "T", "yes": true });
+    let edit = job(shop.post("ada", "edit", &edit));
+    eventually("the edit is recovered", || shop.get("vic", &edit)["success"] == true);
+    assert_eq!(outputs().remove(0).value.unwrap(), b"mended");
+
+    let replay = json!({ "options": { "all": true, "rate": "1/1m" }, "ticket": "T", "yes": true });
+    let replay = job(shop.post("olga", "replay", &replay));
+    assert_eq!(shop.post("olga", &format!("{replay}/rate"), &json!({ "rate": "1/10s" })).0, 200);
+    eventually("it has that rate", || shop.get("vic", &replay)["rate"] == 0.1);
+    assert_eq!(shop.post("olga", &format!("{replay}/cancel"), &json!({})).0, 200);
+    eventually("it is cancelled", || shop.get("vic", &replay)["state"] == "cancelled");
+    let sent = shop.get("vic", &replay)["sent"].as_u64().unwrap();
+    assert!(sent < 19);
+    eventually("what was sent is handled", || u64::try_from(outputs().len()) == Ok(1 + sent));
+}
