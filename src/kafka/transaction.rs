@@ -17,11 +17,17 @@ use crate::core::position::{CommitMark, Offset, Partition, TopicName};
 use crate::kafka::epochs::Epochs;
 use crate::kafka::group::GroupMetadata;
 use crate::kafka::settings::SettingsError;
+use crate::kafka::stopwatch::Stopwatch;
 use crate::telemetry::Telemetry;
 use crate::topology::model::{Kafka, Pipeline};
 
 /// Between two tries to learn an outcome, of which the first failed at once.
 const PAUSE: Duration = Duration::from_secs(1);
+
+/// So long the thread is waited for at the end. The client's call that sends offsets heeds no bound while it looks for the
+/// group's coordinator, so it does not return as long as no broker is there (librdkafka 2.12).
+const END_WITHIN: Duration = Duration::from_secs(15);
+const LOOK_WHETHER_ENDED: Duration = Duration::from_millis(2);
 
 mod fault;
 mod marks;
@@ -175,7 +181,7 @@ impl Transactor {
         self.order(Job::ReadBack(transaction, partitions));
     }
 
-    /// Carries out what was ordered and ends. A read-back that does not succeed is given up.
+    /// Carries out what was ordered and ends. A read-back that does not succeed is given up, and so is a call that does not return.
     pub(crate) fn end(self) {
         drop(self);
     }
@@ -192,9 +198,16 @@ impl Drop for Transactor {
     fn drop(&mut self) {
         self.ending.store(true, Ordering::Relaxed);
         self.jobs = None;
-        if let Some(thread) = self.thread.take() {
-            // A panic there was reported by the panic hook.
-            let _panicked = thread.join();
+        let begun = Stopwatch::start();
+        // A panic there was reported by the panic hook.
+        while self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
+            if begun.elapsed() > END_WITHIN {
+                tracing::warn!(
+                    "a call of the Kafka client has not returned and is left behind; its transaction is whole or nothing"
+                );
+                return;
+            }
+            thread::sleep(LOOK_WHETHER_ENDED);
         }
     }
 }

@@ -32,3 +32,22 @@ fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
 }
+
+#[test]
+fn a_process_that_is_told_to_end_does_not_wait_for_ever_for_such_a_call() {
+    let mut scene =
+        Scene::with(|draft| draft.tiers(&["300ms"]).drain("1s").workers("transaction-timeout", "\"2s\""));
+    let folder = tempfile::tempdir().unwrap();
+    let parked = folder.path().join("parked");
+    let (process, words) = scene.run_heard_to(0, &format!("before-commit:3=park({})", parked.display()));
+    scene.send(200, Plan::mixed);
+    eventually("the transactor stands", || parked.exists());
+    assert_eq!(process.end().code(), Some(1), "{}", words.said());
+    assert!(words.said().contains("has not returned and is left behind"), "{}", words.said());
+
+    let next = scene.run(0);
+    scene.drain();
+    assert_eq!(next.end().code(), Some(0));
+    let report = scene.audit();
+    assert!(report.is_clean(), "{report}");
+}
