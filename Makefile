@@ -11,6 +11,9 @@ bench_target = $${CARGO_TARGET_DIR:-target}/bench
 cargo_bench = cargo build --locked --features broker-tests --bin redrive --example bench --release --target-dir $(bench_target)
 run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/examples/bench
 cargo_soak = cargo build --locked --features broker-tests --bin redrive --example soak
+test_full = REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests
+# At full size these hold redrive to times that it cannot keep beside another test on a small machine.
+alone = deployed::restarts lag::backlog lag::cost outages::an_outage_under_load
 
 help: ## this list
 	@sed -n 's/^\([a-z-]*\):.*## /\1\t/p' Makefile | while IFS=$$'\t' read -r name text; do printf 'make %-12s %s\n' "$$name" "$$text"; done
@@ -42,7 +45,8 @@ soak: ## the chart with Helm 3, the simulation with 34,000 seeds, the broker tes
 	@scripts/setup test
 	@REDRIVE_HELM=3 $(MAKE) --no-print-directory test-chart
 	$(cargo_soak)
-	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests --test it --test memory --test broker
+	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} $(test_full) --test it --test memory --test broker -- $(addprefix --skip ,$(alone))
+	$(test_full) --test broker -- --test-threads 1 $(alone)
 	cargo run --quiet --locked --features broker-tests --example fuzz -- $(FUZZ)
 	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
 
