@@ -118,14 +118,18 @@ impl Kafka {
         topic.config.extend(config);
         let created = block_on(self.admin().create_topics([&topic], &options())).expect("create the topic");
         assert!(created.iter().all(Result::is_ok), "create {name}: {created:?}");
-        // The controller has made it; the broker that others ask learns of it a moment later.
+        self.until_known(name, partitions);
+    }
+
+    /// The controller makes and removes a topic; the broker that others ask learns of it a moment later.
+    fn until_known(&self, name: &str, partitions: i32) {
         for _ in 0..PATIENCE.as_millis() / 10 {
             if self.knows(name, partitions) {
                 return;
             }
             thread::sleep(Duration::from_millis(10));
         }
-        panic!("{name} is not known within {PATIENCE:?}");
+        panic!("{name} does not have {partitions} partitions within {PATIENCE:?}");
     }
 
     pub(crate) fn knows(&self, topic: &str, partitions: i32) -> bool {
@@ -139,6 +143,7 @@ impl Kafka {
     pub(crate) fn delete(&self, name: &str) {
         let deleted = block_on(self.admin().delete_topics(&[name], &options())).expect("delete the topic");
         assert!(deleted.iter().all(Result::is_ok), "delete {name}: {deleted:?}");
+        self.until_known(name, 0);
     }
 
     /// Writes records without a transaction, to the given partition or where the key belongs.
