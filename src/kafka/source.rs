@@ -42,8 +42,6 @@ pub(crate) struct Source {
     reader: Reader,
     member: Member,
     topic: TopicName,
-    /// What the group gave us, whether begun or not.
-    held: BTreeSet<Partition>,
     admission: Admission,
     /// What nobody was told of yet.
     name_taken: Option<NameTaken>,
@@ -149,7 +147,6 @@ impl Source {
             reader,
             member,
             topic: pipeline.source.clone(),
-            held: BTreeSet::new(),
             admission,
             name_taken: None,
             asked_back: AskedBack::Nothing,
@@ -173,9 +170,8 @@ impl Source {
         let mut changes = Vec::new();
         while let Some(change) = self.reader.consumer().context().take_change() {
             match &change {
-                GroupChange::Assigned(partitions) => {
+                GroupChange::Assigned(_) => {
                     self.admission = Admission::Granted;
-                    self.held.extend(partitions);
                     let answered = self.reader.consumer().incremental_assign(&TopicPartitionList::new());
                     answered.map_err(|source| ClientError::Call {
                         client: CLIENT,
@@ -183,10 +179,7 @@ impl Source {
                         source,
                     })?;
                 }
-                GroupChange::Revoked(partitions) | GroupChange::Lost(partitions) => {
-                    self.held.retain(|held| !partitions.contains(held));
-                    self.asked_back = AskedBack::Some;
-                }
+                GroupChange::Revoked(_) | GroupChange::Lost(_) => self.asked_back = AskedBack::Some,
             }
             changes.push(change);
         }
