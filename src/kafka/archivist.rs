@@ -5,11 +5,9 @@
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 
 use crate::core::case::{Docket, Step};
 use crate::core::envelope::DeliveryId;
@@ -21,6 +19,7 @@ use crate::kafka::error::ClientError;
 use crate::kafka::gauge::Isolation;
 use crate::kafka::logs::Logs;
 use crate::kafka::lookup::{Found, LONG, TRY};
+use crate::kafka::side_thread::{Ending, SideThread};
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
 
@@ -29,11 +28,7 @@ const IDLE: Duration = Duration::from_secs(1);
 
 /// The thread that reads.
 #[derive(Debug)]
-pub(crate) struct Archivist {
-    wishes: Option<Sender<Wanted>>,
-    ending: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
+pub(crate) struct Archivist(SideThread<Wanted>);
 
 /// What is to be read, for as long as the epoch is current.
 #[derive(Clone, Copy, Debug)]
@@ -48,7 +43,7 @@ struct Work {
     kafka: Kafka,
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
-    ending: Arc<AtomicBool>,
+    ending: Ending,
     logs: Option<Logs>,
     cases: BTreeMap<Partition, Epoch>,
     records: Vec<DeliveryId>,
@@ -62,35 +57,25 @@ impl Archivist {
         epochs: Arc<Epochs>,
         answer: impl Fn(Found) + Send + 'static,
     ) -> Result<Self, ClientError> {
-        let ((wishes, inbox), ending) = (crossbeam_channel::unbounded(), Arc::default());
-        let work = Work {
-            kafka: kafka.clone(),
-            pipeline: Arc::clone(pipeline),
-            epochs,
-            ending: Arc::clone(&ending),
-            logs: None,
-            cases: BTreeMap::new(),
-            records: Vec::new(),
-        };
-        let spawned = thread::Builder::new()
-            .name(format!("{}-cases", pipeline.name))
-            .spawn(move || work.run(&inbox, &answer));
-        let thread = spawned.map_err(|source| ClientError::Thread { client: "cases", source })?;
-        Ok(Self { wishes: Some(wishes), ending, thread: Some(thread) })
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let started = SideThread::start(format!("{}-cases", pipeline.name), move |inbox, ending| {
+            let work = Work {
+                kafka,
+                pipeline,
+                epochs,
+                ending,
+                logs: None,
+                cases: BTreeMap::new(),
+                records: Vec::new(),
+            };
+            work.run(&inbox, &answer);
+        });
+        started.map(Self).map_err(|source| ClientError::Thread { client: "cases", source })
     }
 
     /// Has something read.
     pub(crate) fn read(&self, wanted: Wanted) {
-        // The thread ends before its handle only by a panic, which ends the process.
-        let _ = self.wishes.as_ref().map(|wishes| wishes.send(wanted));
-    }
-}
-
-impl Drop for Archivist {
-    fn drop(&mut self) {
-        self.wishes = None;
-        self.ending.store(true, Ordering::Relaxed);
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.0.order(wanted);
     }
 }
 
@@ -136,7 +121,7 @@ impl Work {
             Some(logs) => logs,
             none => none.insert(
                 Logs::open(&self.kafka, &self.pipeline, Isolation::Committed)?
-                    .until(Arc::clone(&self.ending), TRY * 4),
+                    .until(self.ending.clone(), TRY * 4),
             ),
         };
         while let Some(at) = self.records.last().copied() {

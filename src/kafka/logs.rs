@@ -5,8 +5,6 @@
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
-use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use std::{fmt, thread};
 
@@ -27,6 +25,7 @@ use crate::kafka::mooring::Moored;
 use crate::kafka::onlooker::found;
 use crate::kafka::raw::{self, Topic};
 use crate::kafka::settings;
+use crate::kafka::side_thread::Ending;
 use crate::kafka::state_log::is_refusal;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
@@ -51,7 +50,7 @@ pub(crate) struct Logs {
     pipeline: Pipeline,
     /// For one question to the brokers. The first one also connects.
     patience: Duration,
-    ending: Arc<AtomicBool>,
+    ending: Ending,
 }
 
 impl Logs {
@@ -59,11 +58,18 @@ impl Logs {
     pub(crate) fn open(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Self, DeskError> {
         let (consumer, patience) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
         let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
-        Ok(Self { consumer, impatient: OnceCell::new(), kafka, pipeline, patience, ending: Arc::default() })
+        Ok(Self {
+            consumer,
+            impatient: OnceCell::new(),
+            kafka,
+            pipeline,
+            patience,
+            ending: Ending::default(),
+        })
     }
 
-    /// No call waits longer than `patience` once `ending` is set.
-    pub(crate) fn until(self, ending: Arc<AtomicBool>, patience: Duration) -> Self {
+    /// No call waits longer than `patience` once `ending` has begun.
+    pub(super) fn until(self, ending: Ending, patience: Duration) -> Self {
         Self { ending, patience, ..self }
     }
 
@@ -192,7 +198,7 @@ impl Logs {
                 let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
                     .map(|list| self.consumer.incremental_unassign(&list));
             }
-            if self.ending.load(Ordering::Relaxed)
+            if self.ending.has_begun()
                 || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_WITHIN).is_none())
             {
                 break Err(
@@ -331,7 +337,7 @@ impl Logs {
     }
 
     fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
-        self.ending.load(Ordering::Relaxed) || since.left_of(bound).is_none()
+        self.ending.has_begun() || since.left_of(bound).is_none()
     }
 
     fn failed(&self, topic: &TopicName, error: &KafkaError) -> DeskError {

@@ -7,11 +7,10 @@
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::mem::{Discriminant, discriminant};
-use std::thread::JoinHandle;
+use std::thread;
 use std::time::Duration;
-use std::{io, thread};
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender, TryRecvError};
+use crossbeam_channel::{Receiver, RecvTimeoutError, TryRecvError};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::KafkaError;
 
@@ -22,6 +21,7 @@ use crate::kafka::error::ClientError;
 use crate::kafka::mooring::Moored;
 use crate::kafka::reader::LaneId;
 use crate::kafka::settings;
+use crate::kafka::side_thread::SideThread;
 use crate::kafka::start::{self, LogRange, Resolver};
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
@@ -50,10 +50,7 @@ pub(super) const LONG: Duration = Duration::from_secs(30);
 
 /// The thread that asks.
 #[derive(Debug)]
-pub(crate) struct Lookup {
-    orders: Option<Sender<Order>>,
-    thread: Option<JoinHandle<()>>,
-}
+pub(crate) struct Lookup(SideThread<Order>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Question {
@@ -63,6 +60,7 @@ enum Question {
     Reach,
 }
 
+#[derive(Debug)]
 enum Order {
     Ask(Question),
     Forget(Partition),
@@ -108,7 +106,6 @@ impl Lookup {
     ) -> Result<Self, ClientError> {
         let config = settings::lane_consumer(kafka, pipeline);
         let consumer = settings::create(&config, Context::new("lookup"), kafka)?;
-        let (orders, inbox) = crossbeam_channel::unbounded();
         let asker = Asker {
             consumer,
             kafka: kafka.clone(),
@@ -119,49 +116,34 @@ impl Lookup {
             states: RefCell::default(),
             watched: RefCell::new(Watched::new()),
         };
-        let spawned = thread::Builder::new()
-            .name(format!("{}-lookup", pipeline.name))
-            .spawn(move || asker.run(&inbox, &answer));
-        let thread = spawned.map_err(|source: io::Error| ClientError::Thread { client: "lookup", source })?;
-        Ok(Self { orders: Some(orders), thread: Some(thread) })
+        SideThread::start(format!("{}-lookup", pipeline.name), move |inbox, _| asker.run(&inbox, &answer))
+            .map(Self)
+            .map_err(|source| ClientError::Thread { client: "lookup", source })
     }
 
     /// Asks where the lanes of a task go on.
     pub(crate) fn restore(&self, partition: Partition, epoch: Epoch) {
-        self.order(Order::Ask(Question::Task { partition, epoch }));
+        self.0.order(Order::Ask(Question::Task { partition, epoch }));
     }
 
     /// Asks where a lane goes on that found nothing at `next`.
     pub(crate) fn lost_position(&self, id: LaneId, topic: TopicName, next: Offset, epoch: Epoch) {
-        self.order(Order::Ask(Question::Position { id, topic, next, epoch }));
+        self.0.order(Order::Ask(Question::Position { id, topic, next, epoch }));
     }
 
     /// Asks where a lane ends now, records of open transactions included.
     pub(crate) fn find_end(&self, id: LaneId, epoch: Epoch) {
-        self.order(Order::Ask(Question::End { id, epoch }));
+        self.0.order(Order::Ask(Question::End { id, epoch }));
     }
 
     /// Asks for any answer of a broker.
     pub(crate) fn reach(&self) {
-        self.order(Order::Ask(Question::Reach));
+        self.0.order(Order::Ask(Question::Reach));
     }
 
     /// Drops all questions about a task.
     pub(crate) fn forget(&self, partition: Partition) {
-        self.order(Order::Forget(partition));
-    }
-
-    fn order(&self, order: Order) {
-        // The thread ends before its lookup only after it has said why.
-        let _ = self.orders.as_ref().map(|orders| orders.send(order));
-    }
-}
-
-impl Drop for Lookup {
-    fn drop(&mut self) {
-        self.orders = None;
-        // It ends within one try. A panic there has been told by the panic hook.
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.0.order(Order::Forget(partition));
     }
 }
 

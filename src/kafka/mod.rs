@@ -32,6 +32,7 @@ pub(crate) mod reader;
 pub(crate) mod recall;
 pub(crate) mod scribe;
 mod settings;
+mod side_thread;
 pub(crate) mod source;
 pub(crate) mod start;
 pub(crate) mod state_log;

@@ -4,10 +4,9 @@
 
 use std::collections::VecDeque;
 use std::sync::Arc;
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
+use crossbeam_channel::{Receiver, RecvTimeoutError};
 use rdkafka::consumer::Consumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
@@ -20,6 +19,7 @@ use crate::kafka::epochs::Epochs;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::{Client, Found, LONG, TRY, ends_reading};
 use crate::kafka::settings;
+use crate::kafka::side_thread::SideThread;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
 
@@ -34,10 +34,7 @@ const FAR_BYTES: usize = 1 << 20;
 
 /// The thread that reads.
 #[derive(Debug)]
-pub(crate) struct Recaller {
-    jobs: Option<Sender<Job>>,
-    thread: Option<JoinHandle<()>>,
-}
+pub(crate) struct Recaller(SideThread<Job>);
 
 #[derive(Debug)]
 struct Job {
@@ -57,19 +54,12 @@ impl Recaller {
         epochs: Arc<Epochs>,
         answer: impl Fn(Found) + Send + 'static,
     ) -> Result<Self, ClientError> {
-        let (jobs, inbox) = crossbeam_channel::unbounded();
-        let mut work = Work {
-            kafka: kafka.clone(),
-            pipeline: Arc::clone(pipeline),
-            epochs,
-            inbox,
-            jobs: VecDeque::new(),
-        };
-        let spawned = thread::Builder::new()
-            .name(format!("{}-recall", pipeline.name))
-            .spawn(move || work.run(&answer).unwrap_or_else(|error| answer(Found::Failed(error))));
-        let thread = spawned.map_err(|source| ClientError::Thread { client: "recall", source })?;
-        Ok(Self { jobs: Some(jobs), thread: Some(thread) })
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let started = SideThread::start(format!("{}-recall", pipeline.name), move |inbox, _| {
+            let mut work = Work { kafka, pipeline, epochs, inbox, jobs: VecDeque::new() };
+            work.run(&answer).unwrap_or_else(|error| answer(Found::Failed(error)));
+        });
+        started.map(Self).map_err(|source| ClientError::Thread { client: "recall", source })
     }
 
     /// Has the entries at these rising offsets read, for as long as the epoch is current. Answered by [`Found::Entries`].
@@ -81,16 +71,7 @@ impl Recaller {
             entries: Vec::new(),
             untold: Some(Stopwatch::start()),
         };
-        // The thread ends before its handle only after it has said why.
-        let _ = self.jobs.as_ref().map(|jobs| jobs.send(job));
-    }
-}
-
-impl Drop for Recaller {
-    fn drop(&mut self) {
-        self.jobs = None;
-        // A panic there has been told by the panic hook.
-        let _ = self.thread.take().map(JoinHandle::join);
+        self.0.order(job);
     }
 }
 

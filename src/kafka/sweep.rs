@@ -5,11 +5,8 @@
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
-use crossbeam_channel::Sender;
 use rdkafka::consumer::Consumer;
 use rdkafka::error::{KafkaError, KafkaResult};
 use rdkafka::message::{BorrowedMessage, Message};
@@ -22,6 +19,7 @@ use crate::kafka::epochs::Epochs;
 use crate::kafka::error::ClientError;
 use crate::kafka::lookup::{Client, Found, TRY, ends_reading};
 use crate::kafka::settings;
+use crate::kafka::side_thread::SideThread;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
 
@@ -34,10 +32,7 @@ const SILENT: Duration = Duration::from_secs(90);
 
 /// The thread that sweeps.
 #[derive(Debug)]
-pub(crate) struct Sweeper {
-    ending: Arc<AtomicBool>,
-    running: Option<(Sender<Sweep>, JoinHandle<()>)>,
-}
+pub(crate) struct Sweeper(SideThread<Sweep>);
 
 impl Sweeper {
     /// Starts the thread; `answer` is called from it.
@@ -47,38 +42,23 @@ impl Sweeper {
         epochs: Arc<Epochs>,
         answer: impl Fn(Found) + Send + 'static,
     ) -> Result<Self, ClientError> {
-        let (sweeps, inbox) = crossbeam_channel::unbounded::<Sweep>();
-        let ending = Arc::new(AtomicBool::new(false));
-        let (kafka, pipeline, ends) = (kafka.clone(), Arc::clone(pipeline), Arc::clone(&ending));
-        let spawned = thread::Builder::new().name(format!("{}-sweep", pipeline.name)).spawn(move || {
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let started = SideThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
             for sweep in inbox {
                 let Sweep { partition, epoch, .. } = sweep;
-                let wanted = || !ends.load(Ordering::Relaxed) && epochs.is_current(partition, epoch);
+                let wanted = || !ending.has_begun() && epochs.is_current(partition, epoch);
                 let found = wanted().then(|| Pass::run(&kafka, &pipeline, &sweep, &wanted));
                 if let Some(found) = found.filter(|_| wanted()) {
                     answer(Found::Swept { partition, epoch, found });
                 }
             }
         });
-        let thread = spawned.map_err(|source| ClientError::Thread { client: "sweep", source })?;
-        Ok(Self { ending, running: Some((sweeps, thread)) })
+        started.map(Self).map_err(|source| ClientError::Thread { client: "sweep", source })
     }
 
     /// Has one pass made, for as long as its epoch is current. Answered by [`Found::Swept`].
     pub(crate) fn sweep(&self, sweep: Sweep) {
-        // The thread ends with its handle only.
-        let _ = self.running.as_ref().map(|(sweeps, _)| sweeps.send(sweep));
-    }
-}
-
-impl Drop for Sweeper {
-    fn drop(&mut self) {
-        self.ending.store(true, Ordering::Relaxed);
-        if let Some((sweeps, thread)) = self.running.take() {
-            drop(sweeps);
-            // A panic there has been told by the panic hook.
-            let _ = thread.join();
-        }
+        self.0.order(sweep);
     }
 }
 

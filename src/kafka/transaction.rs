@@ -7,27 +7,22 @@
 
 use std::fmt;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::mpsc::{Receiver, Sender, channel};
-use std::thread::{self, JoinHandle};
+use std::thread;
 use std::time::Duration;
+
+use crossbeam_channel::Receiver;
 
 use crate::core::event::{Transaction, TransactionId, TransactionResult};
 use crate::core::position::{CommitMark, Offset, Partition, TopicName};
 use crate::kafka::epochs::Epochs;
 use crate::kafka::group::GroupMetadata;
 use crate::kafka::settings::SettingsError;
-use crate::kafka::stopwatch::Stopwatch;
+use crate::kafka::side_thread::{Ending, SideThread};
 use crate::telemetry::Telemetry;
 use crate::topology::model::{Kafka, Pipeline};
 
 /// Between two tries to learn an outcome, of which the first failed at once.
 const PAUSE: Duration = Duration::from_secs(1);
-
-/// So long the thread is waited for at the end. The client's call that sends offsets heeds no bound while it looks for the
-/// group's coordinator, so it does not return as long as no broker is there (librdkafka 2.12).
-const END_WITHIN: Duration = Duration::from_secs(15);
-const LOOK_WHETHER_ENDED: Duration = Duration::from_millis(2);
 
 mod fault;
 mod marks;
@@ -135,11 +130,7 @@ pub(crate) enum TransactorError {
 }
 
 /// The handle of a running transactor.
-pub(crate) struct Transactor {
-    jobs: Option<Sender<Job>>,
-    ending: Arc<AtomicBool>,
-    thread: Option<JoinHandle<()>>,
-}
+pub(crate) struct Transactor(SideThread<Job>);
 
 enum Job {
     Transact(Box<Transaction>, GroupMetadata),
@@ -159,56 +150,28 @@ impl Transactor {
         let settings = Arc::new(settings);
         let slots = Slots::start(Arc::clone(&settings), telemetry, waits)?;
         let marks = Marks::new(&settings)?;
-        let (jobs, inbox) = channel();
-        let ending = Arc::new(AtomicBool::new(false));
-        let work = Work { settings, slots, marks, epochs, ending: Arc::clone(&ending) };
-        let thread = thread::Builder::new()
-            .name("transactor".to_owned())
-            .spawn(move || work.run(&inbox, &answer))
-            .map_err(|error| TransactorError::Thread { detail: error.to_string() })?;
-        Ok(Self { jobs: Some(jobs), ending, thread: Some(thread) })
+        SideThread::start("transactor".to_owned(), move |jobs, ending| {
+            Work { settings, slots, marks, epochs, ending }.run(&jobs, &answer)
+        })
+        .map(Self)
+        .map_err(|error| TransactorError::Thread { detail: error.to_string() })
     }
 
     /// Has one transaction carried out, with the group's metadata as captured when it was formed. Answered by
     /// [`Answer::Transacted`].
     pub(crate) fn transact(&self, transaction: Box<Transaction>, group: GroupMetadata) {
-        self.order(Job::Transact(transaction, group));
+        self.0.order(Job::Transact(transaction, group));
     }
 
     /// After [`TransactionResult::Unknown`]: has the producer made anew and then the committed marks fetched. Tried until
     /// it succeeds. Answered by [`Answer::ReadBack`].
     pub(crate) fn read_back(&self, transaction: TransactionId, partitions: Vec<Partition>) {
-        self.order(Job::ReadBack(transaction, partitions));
+        self.0.order(Job::ReadBack(transaction, partitions));
     }
 
     /// Carries out what was ordered and ends. A read-back that does not succeed is given up, and so is a call that does not return.
     pub(crate) fn end(self) {
         drop(self);
-    }
-
-    /// A transactor that has ended said so with [`Answer::Fatal`]; nobody waits for another answer.
-    fn order(&self, job: Job) {
-        if let Some(jobs) = &self.jobs {
-            let _ended = jobs.send(job);
-        }
-    }
-}
-
-impl Drop for Transactor {
-    fn drop(&mut self) {
-        self.ending.store(true, Ordering::Relaxed);
-        self.jobs = None;
-        let begun = Stopwatch::start();
-        // A panic there was reported by the panic hook.
-        while self.thread.as_ref().is_some_and(|thread| !thread.is_finished()) {
-            if begun.elapsed() > END_WITHIN {
-                tracing::warn!(
-                    "a call of the Kafka client has not returned and is left behind; its transaction is whole or nothing"
-                );
-                return;
-            }
-            thread::sleep(LOOK_WHETHER_ENDED);
-        }
     }
 }
 
@@ -224,7 +187,7 @@ struct Work {
     slots: Slots,
     marks: Marks,
     epochs: Arc<Epochs>,
-    ending: Arc<AtomicBool>,
+    ending: Ending,
 }
 
 impl Work {
@@ -273,7 +236,7 @@ impl Work {
                 Err(HealError::Never(detail)) => return Err(Fatal(detail)),
             };
             tracing::warn!(detail, "the outcome of a transaction is not known yet");
-            if self.ending.load(Ordering::Relaxed) {
+            if self.ending.has_begun() {
                 return Ok(None);
             }
             not_yet();

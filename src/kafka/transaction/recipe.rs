@@ -2,7 +2,6 @@
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use rdkafka::TopicPartitionList;
@@ -352,7 +351,7 @@ impl Work {
 
     /// Whether a call may be repeated. Not once the worker has ended: then whoever comes next ends what is open.
     fn may_wait(&self, clock: Stopwatch, bound: Duration) -> bool {
-        clock.left_of(bound).is_some() && !self.ending.load(Ordering::Relaxed)
+        clock.left_of(bound).is_some() && !self.ending.has_begun()
     }
 
     fn topic(&self, target: Target) -> Result<&TopicName, Fault> {

@@ -1,7 +1,6 @@
 //! The two producers of a worker, and making them anew.
 
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
 use std::thread;
 use std::time::Duration;
 
@@ -9,6 +8,7 @@ use crate::core::event::Slot;
 use crate::fail_point::fail_point;
 use crate::kafka::producer::{InitError, Producer};
 use crate::kafka::settings as client_settings;
+use crate::kafka::side_thread::Ending;
 use crate::kafka::stopwatch::Stopwatch;
 use crate::kafka::transaction::{TransactorError, TransactorSettings};
 use crate::telemetry::Telemetry;
@@ -97,7 +97,7 @@ impl Slots {
     }
 
     /// Makes the missing producers anew, which ends the transactions that they left open.
-    pub(super) fn heal(&mut self, ending: &AtomicBool) -> Result<(), HealError> {
+    pub(super) fn heal(&mut self, ending: &Ending) -> Result<(), HealError> {
         for slot in [Slot::First, Slot::Second] {
             if self.producer(slot).is_some() {
                 continue;
@@ -105,7 +105,7 @@ impl Slots {
             fail_point!(BeforeRemake);
             let clock = Stopwatch::start();
             let mut waits = |_: &str| match clock.left_of(HEAL_WITHIN) {
-                Some(_) if !ending.load(Ordering::Relaxed) => Patience::TryAgain,
+                Some(_) if !ending.has_begun() => Patience::TryAgain,
                 Some(_) | None => Patience::GiveUp,
             };
             let made =
