@@ -234,6 +234,13 @@ fn spawn(
         let _entered = parts.runtime.clone().enter();
         let end = match Worker::start(settings, parts).and_then(Worker::run) {
             Ok(StopReason::Drained) => Ok(()),
+            Ok(StopReason::CutOff { records: 0 }) => Err(RunError {
+                ended: Ended::NeedsPerson,
+                detail: format!(
+                    "worker `{id}` was told to end and could not finish its last transaction: nothing is lost, whoever \
+                     gets its tasks finds it whole or not at all\nhint: were the brokers away, or could a topic not be written?"
+                ),
+            }),
             Ok(StopReason::CutOff { records }) => Err(RunError {
                 ended: Ended::NeedsPerson,
                 detail: format!(
