@@ -108,6 +108,11 @@ impl State {
         }
     }
 
+    /// Whether it is a person's turn, who can still have it replayed.
+    pub const fn awaits_person(self) -> bool {
+        matches!(self, Self::Open | Self::Claimed)
+    }
+
     /// Whether it has ended without being recovered.
     pub const fn is_closed(self) -> bool {
         matches!(

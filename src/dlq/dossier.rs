@@ -63,8 +63,7 @@ impl Office {
                 "there is no case `{id}`\nhint: redrive dlq ls --state any"
             )));
         };
-        let is_lost = letter.as_ref().is_none_or(|letter| letter.is_lost)
-            && matches!(case.state, State::Open | State::Claimed);
+        let is_lost = letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
         let mut timeline = vec![Moment {
             at: case.born.as_millis(),
             place: id.origin.to_string(),

@@ -119,9 +119,9 @@ impl Office {
                     docket.set(&step.id, &step.case);
                 }
             })?;
-            let awaits = |case: &Case| matches!(case.state, State::Open | State::Claimed);
-            let meant =
-                docket.cases().filter(|(id, case)| awaits(case) && filter.takes_place(id, case.opened));
+            let meant = docket
+                .cases()
+                .filter(|(id, case)| case.state.awaits_person() && filter.takes_place(id, case.opened));
             lost.extend(meant.map(|(id, case)| (task, id, case)));
         }
         Ok(lost)
@@ -317,8 +317,7 @@ impl Changed {
             letter.case = Case { opened: letter.case.opened, born: letter.case.born, ..case };
         }
         // Whoever may not see the source is still shown the dead letters.
-        letter.is_lost = matches!(letter.case.state, State::Open | State::Claimed)
-            && referred.is_gone(&letter).unwrap_or(false);
+        letter.is_lost = letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
         filter.takes_case(&letter.case, letter.is_lost).then_some(letter)
     }
 }

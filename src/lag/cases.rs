@@ -1,5 +1,7 @@
 //! The cases of a pipeline, from what the owners of its tasks tell.
 
+use std::borrow::Cow;
+
 use crate::core::case::State;
 use crate::core::position::Lane;
 use crate::core::time::Timestamp;
@@ -32,8 +34,9 @@ pub(super) fn of(crew: &Crew<'_>, pipeline: &Pipeline, reading: &Reading, now: T
         let oldest = told().map(|(_, opened)| *opened).min().filter(|_| !state.is_finished());
         cases.oldest_seconds.extend(oldest.map(|opened| (state.as_str(), age(opened))));
     }
-    let awaiting = [State::Open, State::Claimed]
+    let awaiting = State::ALL
         .into_iter()
+        .filter(|state| state.awaits_person())
         .filter_map(|state| cases.oldest_seconds.get(state.as_str()));
     let referred = news.iter().flat_map(|news| &news.references).filter_map(|(born, ..)| left_of(*born));
     cases.evidence_expires_seconds =
@@ -42,12 +45,13 @@ pub(super) fn of(crew: &Crew<'_>, pipeline: &Pipeline, reading: &Reading, now: T
 }
 
 /// What a task tells, with those cases as `evidence-lost` that await a person and refer to a source record that `is_gone`.
-fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> CaseNews {
-    let (lost, references) = news
-        .references
-        .iter()
-        .cloned()
-        .partition::<Vec<_>, _>(|(born, state, _)| is_gone(*born) && state != State::Replaying.as_str());
+fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> Cow<'_, CaseNews> {
+    let is_lost =
+        |(born, state, _): &(i64, String, u64)| is_gone(*born) && state != State::Replaying.as_str();
+    if !news.references.iter().any(is_lost) {
+        return Cow::Borrowed(news);
+    }
+    let (lost, references) = news.references.iter().cloned().partition::<Vec<_>, _>(is_lost);
     let mut states = news.states.clone();
     for (_, state, cases) in lost {
         let Some((count, opened)) = states.remove(&state) else { continue };
@@ -55,5 +59,5 @@ fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> CaseNews {
         let (sum, oldest) = states.entry(State::EvidenceLost.as_str().to_owned()).or_insert((0, opened));
         (*sum, *oldest) = (sum.saturating_add(cases), opened.min(*oldest));
     }
-    CaseNews { states, references }
+    Cow::Owned(CaseNews { states, references })
 }

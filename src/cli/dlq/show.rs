@@ -66,7 +66,6 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
         (None, Some((_, Some(replay)))) => {
             counter.next(out, "dlq jobs show", std::slice::from_ref(replay))?
         }
-
         (None, _) => counter.next(out, "dlq groups", &[])?,
     }
     Ok(ExitCode::SUCCESS)

@@ -128,7 +128,7 @@ impl Docket {
         for (kind, (cases, first)) in &self.kinds {
             let oldest = first.time();
             let state = if kind.lease_end.is_some_and(|end| end <= now) { State::Open } else { kind.state };
-            let is_lost = matches!(state, State::Open | State::Claimed) && oldest < kept_since;
+            let is_lost = state.awaits_person() && oldest < kept_since;
             let state = if is_lost { State::EvidenceLost } else { state };
             let count = tally.states.entry(state).or_insert(Count { cases: 0, oldest });
             *count = Count { cases: count.cases.saturating_add(*cases), oldest: count.oldest.min(oldest) };

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use super::Processor;
 use super::look::{Look, SOON, order_key_in};
-use crate::core::case::{CaseId, State};
+use crate::core::case::CaseId;
 use crate::core::class::{Class, Reason};
 use crate::core::decoded::Decoding;
 use crate::core::envelope::{DeliveryId, Envelope};
@@ -134,7 +134,7 @@ impl Processor {
                     // It may have been claimed since the replay was planned.
                     let is_of_another =
                         case.owner(now).zip(operator).is_some_and(|(owner, operator)| owner != operator);
-                    matches!(case.state_at(now), State::Open | State::Claimed) && !is_of_another
+                    case.state_at(now).awaits_person() && !is_of_another
                 })
             }
         };
