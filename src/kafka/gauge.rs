@@ -16,13 +16,14 @@ use crate::kafka::admin::drained::Drained;
 use crate::kafka::admin::{AdminError, Refusals, unreachable};
 use crate::kafka::mooring::Moored;
 use crate::kafka::onlooker::PAUSE;
-use crate::kafka::raw::{self, Topic};
+use crate::kafka::raw;
 use crate::kafka::reader::LaneId;
 use crate::kafka::settings::{self, SettingsError};
 use crate::kafka::stopwatch::Stopwatch;
 use crate::topology::model::{Kafka, Pipeline};
 
 mod peek;
+mod portions;
 mod retention;
 
 pub(crate) use peek::{Isolation, Peek, Peeked};
@@ -79,6 +80,8 @@ pub(crate) struct Gauge {
     stable: Client,
     /// Waits for no open transaction.
     impatient: Client,
+    /// As of the last reading.
+    leaders: BTreeMap<Lane, raw::Leaders>,
     retention: BTreeMap<Lane, Retention>,
     described: Option<Stopwatch>,
     looks_for_tiers: bool,
@@ -94,6 +97,7 @@ impl Gauge {
             impatient: client(kafka, pipeline, Isolation::Uncommitted)?,
             kafka: kafka.clone(),
             pipeline: pipeline.clone(),
+            leaders: BTreeMap::new(),
             retention: BTreeMap::new(),
             described: None,
             looks_for_tiers: true,
@@ -146,7 +150,9 @@ impl Gauge {
             self.pipeline = self.pipeline.clone().draining(Drained::tiers_among(&self.pipeline, &names));
             self.looks_for_tiers = false;
         }
-        let partitions = self.partitions()?;
+        self.leaders = self.leaders()?;
+        let partitions: BTreeMap<_, _> =
+            self.leaders.iter().map(|(lane, leaders)| (*lane, leaders.len())).collect();
         if describes {
             self.retention.extend(retention::of(&self.kafka, &self.pipeline));
             self.described = Some(Stopwatch::start());
@@ -203,16 +209,12 @@ impl Gauge {
     }
 
     /// Both clients ask, and so both learn of new leaders and partitions.
-    fn partitions(&self) -> KafkaResult<BTreeMap<Lane, usize>> {
+    fn leaders(&self) -> KafkaResult<BTreeMap<Lane, raw::Leaders>> {
         let lanes = || self.pipeline.policy.lanes();
         let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
-        let found = raw::topics(&self.impatient, &names, WITHIN)?;
+        let found = raw::leaders(&self.impatient, &names, WITHIN)?;
         raw::topics(&self.stable, &names, WITHIN)?;
-        let there = |(lane, topic)| match topic {
-            Topic::There { partitions, .. } => Some((lane, partitions)),
-            Topic::Missing => None,
-        };
-        Ok(lanes().zip(found).filter_map(there).collect())
+        Ok(lanes().zip(found).filter_map(|(lane, leaders)| Some((lane, leaders?))).collect())
     }
 
     fn committed(
@@ -238,17 +240,20 @@ impl Gauge {
         client: &Client,
         at: impl Iterator<Item = (LaneId, ClientOffset)>,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
-        let list = self.listed(at)?;
-        if list.count() == 0 {
-            return Ok(BTreeMap::new());
+        let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
+        let mut offsets = BTreeMap::new();
+        for portion in portions::of(at.map(|asked| (leader(asked.0), asked))) {
+            let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
+            // Where the client has tried again by itself, it succeeds with the errors of its first try.
+            let mut errors = list.elements().into_iter().filter_map(|found| found.error().err());
+            if let Some(error) =
+                errors.find(|error| error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable))
+            {
+                return Err(error);
+            }
+            offsets.append(&mut self.found(&list));
         }
-        let list = client.offsets_for_times(list, WITHIN)?;
-        // Where the client has tried again by itself, it succeeds with the errors of its first try.
-        let mut errors = list.elements().into_iter().filter_map(|found| found.error().err());
-        match errors.find(|error| error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable)) {
-            Some(error) => Err(error),
-            None => Ok(self.found(&list)),
-        }
+        Ok(offsets)
     }
 
     fn listed(&self, at: impl Iterator<Item = (LaneId, ClientOffset)>) -> KafkaResult<TopicPartitionList> {

@@ -1,11 +1,12 @@
 //! What the client's C interface tells and its safe one does not: header names as bytes, membership of the group, positions of
-//! some partitions, the ids of topics, whether it has brokers, and the moment at which nothing is in flight.
+//! some partitions, ids and leaders of topics, whether it has brokers, and the moment at which nothing is in flight.
 //!
 //! The safe interface panics at a header name that is not UTF-8, which any producer can write; it does not show whether a
 //! snapshot of the group's metadata names a member at all; it tells positions of all partitions or none; and it does not know
 //! that topics have ids.
 #![expect(unsafe_code, reason = "the safe interface panics on foreign header names and hides the rest")]
 
+use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
 use std::time::Duration;
 use std::{ptr, slice};
@@ -173,6 +174,29 @@ pub(super) fn topics<C: ConsumerContext>(
     names: &[&TopicName],
     within: Duration,
 ) -> KafkaResult<Vec<Topic>> {
+    let found = describe(consumer, names, within, Description::topic)?;
+    Ok(found.into_iter().map(|topic| topic.unwrap_or(Topic::Missing)).collect())
+}
+
+/// All partitions of a topic, each with the id of the broker that leads it, if any does.
+pub(super) type Leaders = BTreeMap<Partition, Option<i32>>;
+
+/// Asks who leads the partitions of topics. In the order of `names`; `None` for a topic that is not there.
+pub(super) fn leaders<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    names: &[&TopicName],
+    within: Duration,
+) -> KafkaResult<Vec<Option<Leaders>>> {
+    describe(consumer, names, within, Description::leaders)
+}
+
+/// What is `read` of each topic that is there.
+fn describe<C: ConsumerContext, T>(
+    consumer: &BaseConsumer<C>,
+    names: &[&TopicName],
+    within: Duration,
+    read: fn(&Description) -> T,
+) -> KafkaResult<Vec<Option<T>>> {
     let texts: Vec<CString> = names.iter().filter_map(|name| CString::new(name.as_str()).ok()).collect();
     let mut pointers: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
     let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
@@ -190,7 +214,7 @@ pub(super) fn topics<C: ConsumerContext>(
         let _ = bindings::rd_kafka_AdminOptions_set_request_timeout(options, millis, ptr::null_mut(), 0);
         bindings::rd_kafka_DescribeTopics(client, wanted, options, queue);
         let event = bindings::rd_kafka_queue_poll(queue, millis.saturating_add(500));
-        let found = if event.is_null() { Err(no_answer()) } else { described(event) };
+        let found = if event.is_null() { Err(no_answer()) } else { described(event, read) };
         bindings::rd_kafka_event_destroy(event);
         bindings::rd_kafka_AdminOptions_destroy(options);
         bindings::rd_kafka_TopicCollection_destroy(wanted);
@@ -206,7 +230,10 @@ const fn no_answer() -> KafkaError {
 /// # Safety
 ///
 /// The event must live, and be the answer to a description of topics or an error.
-unsafe fn described(event: *mut bindings::rd_kafka_event_t) -> KafkaResult<Vec<Topic>> {
+unsafe fn described<T>(
+    event: *mut bindings::rd_kafka_event_t,
+    read: fn(&Description) -> T,
+) -> KafkaResult<Vec<Option<T>>> {
     // SAFETY: by the caller; everything that is read belongs to the event.
     unsafe {
         let error = bindings::rd_kafka_event_error(event);
@@ -220,36 +247,57 @@ unsafe fn described(event: *mut bindings::rd_kafka_event_t) -> KafkaResult<Vec<T
         let mut count = 0;
         let list = bindings::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
         let list = if list.is_null() { &[] } else { slice::from_raw_parts(list, count) };
-        list.iter().map(|topic| one(*topic)).collect()
+        let one = |topic: &*const _| {
+            let error = bindings::rd_kafka_error_code(bindings::rd_kafka_TopicDescription_error(*topic));
+            if error == RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART {
+                return Ok(None);
+            }
+            if error != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
+                return Err(KafkaError::MetadataFetch(error.into()));
+            }
+            Ok(Some(read(&Description(*topic))))
+        };
+        list.iter().map(one).collect()
     }
 }
 
-/// # Safety
-///
-/// The description must live.
-unsafe fn one(topic: *const bindings::rd_kafka_TopicDescription_t) -> KafkaResult<Topic> {
-    // SAFETY: by the caller; error, id and partitions belong to the description.
-    unsafe {
-        let error = bindings::rd_kafka_error_code(bindings::rd_kafka_TopicDescription_error(topic));
-        if error == RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART {
-            return Ok(Topic::Missing);
-        }
-        if error != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
-            return Err(KafkaError::MetadataFetch(error.into()));
-        }
-        let id = bindings::rd_kafka_TopicDescription_topic_id(topic);
-        let half = |bits: i64| bits.to_be_bytes();
-        let bits = (
-            half(bindings::rd_kafka_Uuid_most_significant_bits(id)),
-            half(bindings::rd_kafka_Uuid_least_significant_bits(id)),
-        );
-        let mut bytes = [0; 16];
-        let (high, low) = bytes.split_at_mut(8);
-        high.copy_from_slice(&bits.0);
-        low.copy_from_slice(&bits.1);
-        let mut partitions = 0;
-        let _ = bindings::rd_kafka_TopicDescription_partitions(topic, &raw mut partitions);
+/// Of a topic that is there. Only lent, and only while its event lives.
+struct Description(*const bindings::rd_kafka_TopicDescription_t);
+
+impl Description {
+    fn topic(&self) -> Topic {
+        // SAFETY: the description lives, and the id belongs to it.
+        let (high, low) = unsafe {
+            let id = bindings::rd_kafka_TopicDescription_topic_id(self.0);
+            (
+                bindings::rd_kafka_Uuid_most_significant_bits(id),
+                bindings::rd_kafka_Uuid_least_significant_bits(id),
+            )
+        };
+        let bits = (u128::from(high.cast_unsigned()) << 64) | u128::from(low.cast_unsigned());
         // A broker that knows no ids says zero.
-        Ok(Topic::There { id: (bytes != [0; 16]).then_some(TopicId(bytes)), partitions })
+        Topic::There {
+            id: (bits != 0).then(|| TopicId(bits.to_be_bytes())),
+            partitions: self.partitions().len(),
+        }
+    }
+
+    fn leaders(&self) -> Leaders {
+        // SAFETY: partitions and their nodes belong to the description; one without a leader has no node.
+        let led = |partition: &*const _| unsafe {
+            let node = bindings::rd_kafka_TopicPartitionInfo_leader(*partition);
+            let leader = (!node.is_null()).then(|| bindings::rd_kafka_Node_id(node));
+            (Partition(bindings::rd_kafka_TopicPartitionInfo_partition(*partition)), leader)
+        };
+        self.partitions().iter().map(led).collect()
+    }
+
+    fn partitions(&self) -> &[*const bindings::rd_kafka_TopicPartitionInfo_t] {
+        let mut count = 0;
+        // SAFETY: the description lives, and the list of `count` partitions belongs to it.
+        unsafe {
+            let list = bindings::rd_kafka_TopicDescription_partitions(self.0, &raw mut count);
+            if list.is_null() { &[] } else { slice::from_raw_parts(list, count) }
+        }
     }
 }
