@@ -1,7 +1,13 @@
 //! With every worker down, all numbers come from the brokers, and are exact.
 
+use std::io::{BufRead, BufReader};
+use std::process::Command;
+
+use tempfile::NamedTempFile;
+
 use super::book::{Book, End};
-use super::observed::{Observed, list, whole};
+use super::observed::{Observed, Sample, list, whole};
+use crate::binary::Binary;
 use crate::process::eventually;
 use crate::rights::{Right, leave_only};
 use crate::support::Kafka;
@@ -126,4 +132,28 @@ fn the_rights_to_describe_and_to_read_are_enough_for_all_but_retention() {
     book.assert_true(&sample, it.tier(0), None);
     book.assert_true(&sample, replay, None);
     assert!(sample.is("STOPPED") && page.probes.are_good() && page.probes.says("/", 200, "<html"));
+}
+
+#[test]
+fn a_watch_has_a_line_for_each_refresh_and_ends_with_its_reader() {
+    let kafka = Kafka::shared();
+    let it = Observed::on(kafka, Draft::new(kafka, 1));
+    let (file, (reader, writer)) = (NamedTempFile::new().unwrap(), std::io::pipe().unwrap());
+    std::fs::write(&file, it.draft.text(kafka)).unwrap();
+    let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
+    command.args(["lag", "--watch", "--output", "json", "-f"]).arg(file.path()).stdout(writer);
+    let mut watch = Binary::spawn(&mut command, Some(file));
+    drop(command);
+    let mut lines = BufReader::new(reader).lines();
+    let mut shows = |due| {
+        eventually("the watch shows it", || {
+            let sample = Sample::of(&lines.next().expect("it goes on").unwrap());
+            sample.is_known() && sample.total("due") == due
+        });
+    };
+    shows(0);
+    Book::of(&it).write((it.source(), 0), "key", 0..3);
+    shows(3);
+    drop(lines);
+    eventually("it ends", || watch.ended().is_some());
 }
