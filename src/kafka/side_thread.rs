@@ -62,7 +62,7 @@ impl<Order> Drop for SideThread<Order> {
         if self.ended.recv_timeout(self.end_within) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(
                 thread = self.name,
-                "a call of the Kafka client has not returned and is left behind; a transaction is whole or nothing"
+                "a call of the Kafka client has not returned and is left behind; nothing is lost by that"
             );
         }
     }

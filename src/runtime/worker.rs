@@ -405,9 +405,10 @@ impl Worker {
             deliveries, lookup, archivist, transactor, reading: Reading { source, tiers, .. }, ..
         } = self;
         drop(deliveries);
+        // First, since it may take longest: the calls of the others run out meanwhile.
+        transactor.end();
         drop(lookup);
         drop(archivist);
-        transactor.end();
         drop(tiers);
         fail_point!(BeforeLeave);
         Ok(source.leave(LEAVE_WITHIN)?)
