@@ -22,6 +22,9 @@ pub(super) fn of(crew: &Crew<'_>, pipeline: &Pipeline, reading: &Reading, now: T
         Some(Retention::Size | Retention::Never) | None => None,
     };
     let left_of = |born| source_kept.map(|kept| kept - age(born));
+    // A full list may end before records that are about to expire: they do so no sooner than its last one.
+    let full = news.iter().filter(|news| news.references.len() >= CaseNews::MOST_REFERENCES);
+    let untold = full.filter_map(|news| left_of(news.references.last()?.0)).reduce(f64::min);
     let news: Vec<_> = news
         .into_iter()
         .map(|news| without_source(news, |born| left_of(born).is_some_and(|left| left < 0.0)))
@@ -39,8 +42,11 @@ pub(super) fn of(crew: &Crew<'_>, pipeline: &Pipeline, reading: &Reading, now: T
         .filter(|state| state.awaits_person())
         .filter_map(|state| cases.oldest_seconds.get(state.as_str()));
     let referred = news.iter().flat_map(|news| &news.references).filter_map(|(born, ..)| left_of(*born));
-    cases.evidence_expires_seconds =
-        awaiting.map(|age| policy.retention.as_secs_f64() - age).chain(referred).reduce(f64::min);
+    cases.evidence_expires_seconds = awaiting
+        .map(|age| policy.retention.as_secs_f64() - age)
+        .chain(referred)
+        .chain(untold)
+        .reduce(f64::min);
     (!news.is_empty()).then_some(cases)
 }
 

@@ -149,6 +149,14 @@ fn a_source_record_that_a_case_refers_to_may_expire_before_its_dead_letter() {
 }
 
 #[test]
+fn lost_cases_that_fill_a_bulletin_do_not_make_those_behind_them_look_safe() {
+    let mut first = task(&[("open", 17, 100)]);
+    first["cases"]["references"] =
+        (0..16).map(|minute| json!([ago(1_600 - 60 * minute), "open", 1])).collect();
+    assert_eq!(cases(&first, &task(&[]), Some(TEN_MINUTES)).evidence_expires_seconds, Some(-100.0));
+}
+
+#[test]
 fn a_case_from_a_clock_that_is_ahead_has_no_age_below_zero() {
     let cases = cases(&task(&[("open", 1, -30)]), &task(&[]), None);
     assert_eq!((cases.oldest_seconds["open"], cases.evidence_expires_seconds), (0.0, Some(3_600.0)));
