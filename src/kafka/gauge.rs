@@ -241,19 +241,20 @@ impl Gauge {
         at: impl Iterator<Item = (LaneId, ClientOffset)>,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
-        let mut offsets = BTreeMap::new();
-        for portion in portions::of(at.map(|asked| (leader(asked.0), asked))) {
+        // A question of which no partition has a leader is an error to the client.
+        let led = at.filter_map(|asked| Some((leader(asked.0)?, asked)));
+        let answers = together(portions::of(led), |portion| {
             let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
             // Where the client has tried again by itself, it succeeds with the errors of its first try.
             let mut errors = list.elements().into_iter().filter_map(|found| found.error().err());
-            if let Some(error) =
-                errors.find(|error| error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable))
+            match errors
+                .find(|error| error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable))
             {
-                return Err(error);
+                Some(error) => Err(error),
+                None => Ok(self.found(&list)),
             }
-            offsets.append(&mut self.found(&list));
-        }
-        Ok(offsets)
+        });
+        Ok(answers.into_iter().collect::<KafkaResult<Vec<_>>>()?.into_iter().flatten().collect())
     }
 
     fn listed(&self, at: impl Iterator<Item = (LaneId, ClientOffset)>) -> KafkaResult<TopicPartitionList> {
@@ -282,6 +283,20 @@ impl Gauge {
         });
         answered.collect()
     }
+}
+
+/// Asks all questions at once, the last one on this thread.
+fn together<Q: Send, A: Send>(mut questions: Vec<Q>, ask: impl Fn(Q) -> A + Sync) -> Vec<A> {
+    let last = questions.pop();
+    thread::scope(|scope| {
+        let others: Vec<_> = questions.into_iter().map(|question| scope.spawn(|| ask(question))).collect();
+        let last = last.map(&ask);
+        others
+            .into_iter()
+            .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
+            .chain(last)
+            .collect()
+    })
 }
 
 fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, SettingsError> {

@@ -5,28 +5,22 @@
 
 use std::collections::BTreeMap;
 
-/// The partitions of several leaders are asked for together up to so many: a further round trip costs less than more.
+/// The partitions of several leaders are one portion up to so many: beyond that a further thread costs less.
 const TOGETHER: usize = 2_000;
 
 /// A broker that leads more gets a request for each so many, or the client would use up its time to wait before it has sent one.
 const OF_ONE_LEADER: usize = 8_000;
 
-/// Cuts what is `asked`, each with the id of its leader where it has one. No portion is empty.
-pub(super) fn of<T: Copy>(asked: impl Iterator<Item = (Option<i32>, T)>) -> Vec<Vec<T>> {
+/// Cuts what is `asked`, each with the id of its leader. No portion is empty.
+pub(super) fn of<T: Copy>(asked: impl Iterator<Item = (i32, T)>) -> Vec<Vec<T>> {
     let mut led: BTreeMap<_, Vec<T>> = BTreeMap::new();
     asked.for_each(|(leader, it)| led.entry(leader).or_default().push(it));
-    let leaderless = led.remove(&None);
     let mut portions: Vec<Vec<T>> = Vec::new();
     for some in led.values().flat_map(|all| all.chunks(OF_ONE_LEADER)) {
         match portions.last_mut() {
             Some(last) if last.len() + some.len() <= TOGETHER => last.extend(some),
             _ => portions.push(some.to_vec()),
         }
-    }
-    // By themselves they are an error to the client; among others they are left out, unless they have a leader by then.
-    match portions.last_mut() {
-        Some(last) => last.extend(leaderless.into_iter().flatten()),
-        None => portions.extend(leaderless),
     }
     portions
 }
@@ -36,7 +30,7 @@ mod tests {
     use super::*;
 
     /// Of so many partitions that are led in turn.
-    fn sizes(partitions: usize, leaders: &[Option<i32>]) -> Vec<usize> {
+    fn sizes(partitions: usize, leaders: &[i32]) -> Vec<usize> {
         let portions = of(leaders.iter().copied().cycle().zip(0..partitions));
         let mut all = portions.concat();
         all.sort_unstable();
@@ -46,25 +40,19 @@ mod tests {
 
     #[test]
     fn few_partitions_are_one_question_whoever_leads_them() {
-        assert_eq!(sizes(2_000, &[Some(1), Some(2), None, Some(3)]), [2_000]);
-        assert!(sizes(0, &[Some(1)]).is_empty());
+        assert_eq!(sizes(2_000, &[1, 2, 3]), [2_000]);
+        assert!(sizes(0, &[1]).is_empty());
     }
 
     #[test]
     fn many_are_cut_between_their_leaders() {
-        assert_eq!(sizes(9_000, &[Some(1), Some(2), Some(3)]), [3_000; 3]);
-        assert_eq!(sizes(4_500, &[1, 2, 3, 4, 5].map(Some)), [1_800, 1_800, 900]);
+        assert_eq!(sizes(9_000, &[1, 2, 3]), [3_000; 3]);
+        assert_eq!(sizes(4_500, &[1, 2, 3, 4, 5]), [1_800, 1_800, 900]);
     }
 
     #[test]
     fn those_of_one_leader_are_cut_only_beyond_eight_thousand() {
-        assert_eq!(sizes(8_000, &[Some(1)]), [8_000]);
-        assert_eq!(sizes(20_000, &[Some(1)]), [8_000, 8_000, 4_000]);
-    }
-
-    #[test]
-    fn those_without_a_leader_are_alone_only_where_there_are_no_others() {
-        assert_eq!(sizes(6_000, &[None, Some(1)]), [6_000]);
-        assert_eq!(sizes(3, &[None]), [3]);
+        assert_eq!(sizes(8_000, &[1]), [8_000]);
+        assert_eq!(sizes(20_000, &[1]), [8_000, 8_000, 4_000]);
     }
 }

@@ -1,13 +1,13 @@
 //! What it costs to know the lag: requests, time and memory.
 
 use rdkafka::producer::{BaseRecord, Producer};
-use rdkafka::{ClientConfig, bindings};
 use redrive::topology::environment::Process;
 use redrive::topology::model::Topology;
 
 use super::book::{Book, Writer};
 use super::observed::{Observed, commit};
 use super::served::Served;
+use super::stub;
 use crate::found::client;
 use crate::process::eventually;
 use crate::proxy::Proxy;
@@ -49,25 +49,10 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
     assert_eq!(counts[1..3].iter().min(), Some(&(4 + 2)), "{counts:?}");
 }
 
-/// A client with stub brokers of its own. They name broker 0 as their controller, but are numbered from 1: so it is added.
-#[expect(unsafe_code, reason = "the safe interface adds no broker")]
-fn stub_host() -> Writer {
-    let host: Writer = ClientConfig::new().set("test.mock.num.brokers", "1").create().unwrap();
-    // SAFETY: the client lives, and owns the cluster.
-    let added = unsafe {
-        bindings::rd_kafka_mock_broker_add(
-            bindings::rd_kafka_handle_mock_cluster(host.client().native_ptr()),
-            0,
-        )
-    };
-    assert_eq!(added, bindings::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR);
-    host
-}
-
 /// The broker is the client library's stub, and at full size a real one; only there the limits have no room for a busy machine.
 #[test]
 fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at_most() {
-    let host = stub_host();
+    let host = stub::host();
     let stub = host.client().mock_cluster().unwrap();
     let real = size::is_full().then(|| {
         let heap = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g"].map(str::to_owned);

@@ -1,9 +1,15 @@
-//! Whoever measures lag does not storm a broker that is down.
+//! Whoever measures lag does not storm a broker that is down, and tells what the others know.
 
 use std::net::TcpListener;
 use std::thread::sleep;
 use std::time::Duration;
 
+use rdkafka::producer::Producer;
+use redrive::topology::environment::Process;
+use redrive::topology::model::Topology;
+
+use super::served::Served;
+use super::stub;
 use crate::binary::Binary;
 use crate::probe::Probes;
 use crate::process::eventually;
@@ -32,4 +38,26 @@ fn a_broker_that_is_down_is_asked_with_pauses() {
     }
     println!("{knocks} connections in 8 s");
     assert!((1..1_000).contains(&knocks), "{knocks} connections in 8 s");
+}
+
+#[test]
+fn a_tier_that_has_no_leader_at_all_hides_no_other_lane() {
+    let host = stub::host();
+    let brokers = host.client().mock_cluster().unwrap();
+    let text = Draft::new(Kafka::shared(), 1).tiers(&["10m"]).text_for(&brokers.bootstrap_servers());
+    let topology = Topology::compile(&text, "test.toml", &Process).unwrap();
+    let pipeline = &topology.pipelines[0];
+    let lanes = pipeline.policy.lanes().map(|lane| pipeline.lane_topic(lane));
+    for topic in lanes.chain([&topology.bulletins.name]) {
+        brokers.create_topic(topic.as_str(), 1, 1).unwrap();
+    }
+    let tier = pipeline.tiers[0].topic.name.as_str();
+    brokers.partition_leader(tier, 0, None).unwrap();
+
+    let page = Served::page(&text);
+    let sample = page.latest();
+    assert_eq!(sample.partitions().count(), 3, "{}", sample.0);
+    assert!(sample.finds("BLOCKED") && sample.0.to_string().contains("have no leader"), "{}", sample.0);
+    brokers.partition_leader(tier, 0, Some(1)).unwrap();
+    page.until("the tier is measured", |sample| sample.partitions().count() == 4 && !sample.finds("BLOCKED"));
 }

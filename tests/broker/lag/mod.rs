@@ -5,6 +5,7 @@ mod book;
 mod lost_broker;
 mod observed;
 mod served;
+mod stub;
 
 mod at_rest;
 mod backlog;
