@@ -7,7 +7,7 @@ use std::time::Duration;
 use std::{panic, thread};
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use rdkafka::error::{KafkaResult, RDKafkaErrorCode};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::position::{CommitMark, Lane, Offset, Partition};
@@ -164,6 +164,10 @@ impl Gauge {
         let mut reading = Reading { partitions, retention: self.retention.clone(), ..Reading::default() };
         if ids.is_empty() {
             return Ok(reading);
+        }
+        // A reading of nothing would look like no lag.
+        if self.leaders.values().flat_map(BTreeMap::values).all(Option::is_none) {
+            return Err(KafkaError::MetadataFetch(RDKafkaErrorCode::LeaderNotAvailable));
         }
         let mut committed = BTreeMap::new();
         for ids in ids.chunks(COMMITTED_AT_ONCE) {

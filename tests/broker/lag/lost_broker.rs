@@ -60,4 +60,8 @@ fn a_tier_that_has_no_leader_at_all_hides_no_other_lane() {
     assert!(sample.finds("BLOCKED") && sample.0.to_string().contains("have no leader"), "{}", sample.0);
     brokers.partition_leader(tier, 0, Some(1)).unwrap();
     page.until("the tier is measured", |sample| sample.partitions().count() == 4 && !sample.finds("BLOCKED"));
+    for lane in pipeline.policy.lanes() {
+        brokers.partition_leader(pipeline.lane_topic(lane).as_str(), 0, None).unwrap();
+    }
+    eventually("nothing is known", || page.shown().is_some_and(|sample| !sample.is_known()));
 }
