@@ -82,6 +82,15 @@ impl PipelineLag {
             .fold(self.total.unwrap_or_default().lost, u64::saturating_add)
     }
 
+    /// Whether it keeps up only by putting records aside: they arrive, none succeeds, and some wait or die.
+    pub(crate) fn nothing_succeeds(&self) -> bool {
+        self.forecast.is_some_and(|it| {
+            let puts_aside =
+                it.dead_letters_per_second > 0.0 || self.total.is_some_and(|total| total.waiting > 0);
+            it.keeps_up && it.arrivals_per_second > 0.0 && it.completions_per_second == 0.0 && puts_aside
+        })
+    }
+
     pub(crate) fn held_records(&self) -> usize {
         self.held.iter().map(|held| held.records).fold(0, usize::saturating_add)
     }

@@ -118,10 +118,12 @@ pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
     if lag.findings.is_empty() {
         lag.findings.push(first.clone());
     }
+    // What is lost stays so: whatever may lose more comes before its acknowledgement.
+    let urgent = lag.findings.get(1).filter(|second| !lag.losses.is_empty() && second.state < State::Behind);
     (lag.state, lag.reason, lag.next, lag.exit_code) = (
         first.state,
         first.reason,
-        first.next,
+        urgent.map_or(first.next, |second| second.next.clone()),
         u8::from(lag.findings.iter().any(|finding| finding.needs_person)),
     );
 }
@@ -149,10 +151,16 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
 
 fn unattended(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
     let Some(why) = &circumstances.unknown else {
+        let is_asked = lag.lanes.iter().any(|lane| lane.lane == "control" && lane.numbers.due > 0);
+        let asked = if is_asked {
+            "; the next one first obeys what is due in `control`, such as a pause"
+        } else {
+            ""
+        };
         return lag
             .workers
             .is_empty()
-            .then(|| State::Stopped.found("no worker is running".to_owned(), "run"));
+            .then(|| State::Stopped.found(format!("no worker is running{asked}"), "run"));
     };
     let is_told = lag.blocked.iter().any(|blocked| blocked.by != NO_WORKER);
     let all_are_heard =
@@ -279,6 +287,11 @@ fn well(lag: &PipelineLag) -> Finding {
     reason
         .extend((lag.held_records() > 0).then(|| format!("; {} held behind their keys", lag.held_records())));
     reason.extend((!lag.restoring.is_empty()).then(|| format!("; restoring {}", named(&lag.restoring))));
+    if lag.nothing_succeeds() {
+        let why = if waiting > 0 { "pending ls" } else { "dlq groups" };
+        return state
+            .found(reason + "; nothing succeeds at present", &format!("{why} --pipeline {}", lag.pipeline));
+    }
     state.found(reason, &format!("lag {} --watch", lag.pipeline))
 }
 

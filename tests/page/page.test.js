@@ -211,6 +211,11 @@ describe('the page', () => {
     assert.match(await words(page, '#notice'), /for refunds\./);
   });
 
+  test('does not say that it keeps up where all that arrives is put aside', async () => {
+    await show(lag(waitingOnly({ rates: [5, 0] })));
+    assert.match(await words(page, '.forecast'), /Nothing succeeds/);
+  });
+
   test('says so where it cannot read an event', async () => {
     await show(STATES.busy);
     await show(lag({ pipeline: 'payments' }));

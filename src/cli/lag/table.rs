@@ -50,7 +50,13 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             cases.oldest_seconds.keys().filter_map(|state| Some((state, cases.states.get(state)?)));
         lines.push(labelled("cases", &format!("{}; the oldest is {} old", counts(awaiting), span(oldest))));
     }
-    lines.extend(lag.forecast.map(|forecast| labelled("forecast", &pace(forecast))));
+    if lag.cases.is_none() && lag.total.is_some() {
+        lines.push(labelled(
+            "cases",
+            "not known until every task has a worker; `redrive dlq groups` counts them",
+        ));
+    }
+    lines.extend(lag.forecast.map(|forecast| labelled("forecast", &pace(forecast, lag.nothing_succeeds()))));
     lines
 }
 
@@ -76,8 +82,9 @@ fn time(seconds: f64) -> String {
     if seconds > 0.0 && seconds < 10.0 { format!("{seconds:.1}s") } else { span(seconds) }
 }
 
-fn pace(forecast: Forecast) -> String {
+fn pace(forecast: Forecast, nothing_succeeds: bool) -> String {
     let outlook = match forecast.drain_seconds {
+        _ if nothing_succeeds => "nothing succeeds".to_owned(),
         _ if forecast.keeps_up => "it keeps up".to_owned(),
         Some(seconds) => format!("drained in about {}", span(approximate(seconds))),
         None => "the slowest partition does not drain at this pace".to_owned(),
@@ -107,13 +114,19 @@ mod tests {
             partitions: vec![PartitionLag::default(), behind],
             ..LaneLag::default()
         };
-        let forecast = Some(Forecast { dead_letters_per_second: 3.0, keeps_up: true, ..Forecast::default() });
+        let forecast = Some(Forecast {
+            arrivals_per_second: 3.0,
+            dead_letters_per_second: 3.0,
+            keeps_up: true,
+            ..Forecast::default()
+        });
         let lag = PipelineLag { total: Some(numbers), lanes: vec![lane], forecast, ..PipelineLag::default() };
         let expected = [
             "lane     due  due lag  waiting  next due  uncommitted  lost  expires in",
             "source  1200        ?        0         -            0     0           -  no commit for 1m 10s",
             "  1     1200        ?        0         -            0     0           -  at offset 5, no commit for 1m 10s",
-            "forecast   0.0/s arrive, 0.0/s are completed, 3.0/s are dead letters: it keeps up",
+            "cases      not known until every task has a worker; `redrive dlq groups` counts them",
+            "forecast   3.0/s arrive, 0.0/s are completed, 3.0/s are dead letters: nothing succeeds",
         ];
         assert_eq!(lines(&lag, Rows::Partitions), expected);
     }
