@@ -1,12 +1,11 @@
 //! The broker of the tests itself: what it is asked to keep, it keeps.
 
 use std::net::TcpStream;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use crate::binary::Binary;
 use crate::process::eventually;
-use crate::support::Kafka;
+use crate::support::{Kafka, command};
 
 #[test]
 fn records_and_port_survive_a_kill() {
@@ -53,20 +52,14 @@ fn two_brokers_run_side_by_side_and_share_nothing() {
     assert_eq!(other.read("alike"), []);
 }
 
-fn script(command: &str, folder: &Path) -> Command {
-    let mut script = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"));
-    script.arg(command).arg(folder).stdin(Stdio::null());
-    script
-}
-
 #[test]
 fn a_broker_is_found_however_its_folder_is_spelt() {
     let parent = tempfile::tempdir().unwrap();
     let owner = std::process::id().to_string();
-    let started = script("start", &parent.path().join("k")).args(["--owner", &owner]).output().unwrap();
+    let started = command(&[], "start", &parent.path().join("k"), &["--owner", &owner]).output().unwrap();
     let address = String::from_utf8(started.stdout).unwrap();
     assert!(TcpStream::connect(address.trim()).is_ok());
-    assert!(script("kill", &parent.path().join("./k/")).status().unwrap().success());
+    assert!(command(&[], "kill", &parent.path().join("./k/"), &[]).status().unwrap().success());
     eventually("it is gone", || TcpStream::connect(address.trim()).is_err());
 }
 
@@ -75,9 +68,8 @@ fn a_broker_ends_with_an_owner_that_does_not_see_it_come_up() {
     let parent = tempfile::tempdir().unwrap();
     let folder = parent.path().join("k");
     let mut owner = Command::new("sleep").arg("600").spawn().unwrap();
-    let mut start = script("start", &folder);
-    let _start =
-        Binary::spawn(start.args(["--owner", &owner.id().to_string(), "--wipe"]).stdout(Stdio::null()), None);
+    let mut start = command(&[], "start", &folder, &["--owner", &owner.id().to_string(), "--wipe"]);
+    let _start = Binary::spawn(start.stdout(Stdio::null()), None);
     eventually("it is being started", || folder.join("engine").exists());
     owner.kill().unwrap();
     owner.wait().unwrap();

@@ -2,7 +2,7 @@
 
 #![allow(clippy::expect_used, reason = "a test that cannot reach its broker has failed")]
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio, id};
 use std::sync::OnceLock;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -230,7 +230,8 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
     tokio::runtime::Builder::new_current_thread().build().expect("a runtime").block_on(future)
 }
 
-fn command(within: &[String], name: &str, folder: &PathBuf, arguments: &[&str]) -> Command {
+/// A call of `scripts/kafka`, run `within` a program or by itself.
+pub(crate) fn command(within: &[String], name: &str, folder: &Path, arguments: &[&str]) -> Command {
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka").to_owned();
     let mut words = within.iter().cloned().chain([script]);
     let mut command = Command::new(words.next().unwrap_or_default());
@@ -239,7 +240,7 @@ fn command(within: &[String], name: &str, folder: &PathBuf, arguments: &[&str]) 
 }
 
 /// The last line that the script prints.
-fn script(within: &[String], name: &str, folder: &PathBuf, arguments: &[&str]) -> String {
+fn script(within: &[String], name: &str, folder: &Path, arguments: &[&str]) -> String {
     let output = command(within, name, folder, arguments).output().expect("run scripts/kafka");
     let talk = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "scripts/kafka {name}: {talk}");
