@@ -21,7 +21,10 @@ struct ApplyPayment;
 impl Handler for ApplyPayment {
     async fn handle(&self, delivery: Delivery) -> Outcome {
         let value = delivery.envelope.value.as_deref().unwrap_or_default();
-        let Some(amount) = std::str::from_utf8(value).ok().and_then(|text| text.parse::<u64>().ok()) else {
+        let Some(amount) = std::str::from_utf8(value)
+            .ok()
+            .and_then(|text| text.parse::<u64>().ok())
+        else {
             // Repeating cannot help: a dead letter at once.
             return Outcome::failed(Class::Permanent, NO_AMOUNT, "the value is no amount");
         };
@@ -38,7 +41,11 @@ impl Handler for ApplyPayment {
 /// Stands for the ledger, which is busy for every seventh amount.
 fn apply(operation: &[u8], amount: u64) -> Result<String, &'static str> {
     let operation = String::from_utf8_lossy(operation);
-    if amount.is_multiple_of(7) { Err("the ledger is busy") } else { Ok(format!("{operation}: {amount}")) }
+    if amount.is_multiple_of(7) {
+        Err("the ledger is busy")
+    } else {
+        Ok(format!("{operation}: {amount}"))
+    }
 }
 
 fn main() -> ExitCode {
@@ -52,9 +59,17 @@ fn main() -> ExitCode {
 }
 
 fn run() -> Result<(), Box<dyn std::error::Error>> {
-    let file = std::env::args_os().nth(1).ok_or("usage: handler TOPOLOGY")?;
+    let file = std::env::args_os()
+        .nth(1)
+        .ok_or("usage: handler TOPOLOGY")?;
     let reload = Reload::on_sighup(file.as_ref(), Process)?;
     let topology = Topology::load(file.as_ref(), &Process)?;
     let handlers = Handlers::new().with("apply-payment", ApplyPayment);
-    Ok(runtime::run_reloading(&topology, &handlers, "0", &Shutdown::on_signals()?, reload)?)
+    Ok(runtime::run_reloading(
+        &topology,
+        &handlers,
+        "0",
+        &Shutdown::on_signals()?,
+        reload,
+    )?)
 }

@@ -47,9 +47,13 @@ type Answer = (StatusCode, String);
 #[tokio::main]
 async fn main() -> Result<()> {
     let arguments: Vec<String> = std::env::args().skip(1).collect();
-    let [file, address] = arguments.as_slice() else { bail!("usage: inbox DATABASE ADDRESS") };
+    let [file, address] = arguments.as_slice() else {
+        bail!("usage: inbox DATABASE ADDRESS")
+    };
     let routes = routes(file.as_ref()).with_context(|| format!("opening `{file}`"))?;
-    let listener = TcpListener::bind(address).await.with_context(|| format!("listening on `{address}`"))?;
+    let listener = TcpListener::bind(address)
+        .await
+        .with_context(|| format!("listening on `{address}`"))?;
     Ok(axum::serve(listener, routes).await?)
 }
 
@@ -57,13 +61,16 @@ async fn main() -> Result<()> {
 pub(crate) fn routes(file: &Path) -> rusqlite::Result<Router> {
     let database = Connection::open(file)?;
     database.execute_batch(TABLES)?;
-    let routes = Router::new().route("/payments", post(pay)).route("/payments/{operation}", get(verify));
+    let routes = Router::new()
+        .route("/payments", post(pay))
+        .route("/payments/{operation}", get(verify));
     Ok(routes.with_state(Arc::new(Mutex::new(database))))
 }
 
 async fn pay(State(database): State<Database>, headers: HeaderMap, body: String) -> Answer {
     let Some(payment) = Payment::read(&headers, &body) else {
-        let why = "a payment needs an operation id, a key, a version, and a whole number as its value";
+        let why =
+            "a payment needs an operation id, a key, a version, and a whole number as its value";
         return (StatusCode::UNPROCESSABLE_ENTITY, why.to_owned());
     };
     let mut database = database.lock().await;
@@ -101,13 +108,19 @@ impl Payment {
     }
 
     fn apply(&self, database: &mut Connection) -> rusqlite::Result<Answer> {
-        let Self { operation, account, version, amount } = self;
+        let Self {
+            operation,
+            account,
+            version,
+            amount,
+        } = self;
         let transaction = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
         // Before the fence: a repeated call gets its first answer, also when newer versions have come since.
         if let Some(receipt) = receipt(&transaction, operation)? {
             return Ok((StatusCode::OK, receipt));
         }
-        let booked = transaction.query_row(BOOK, (account, version, amount), |row| row.get::<_, i64>(0));
+        let booked =
+            transaction.query_row(BOOK, (account, version, amount), |row| row.get::<_, i64>(0));
         let Some(balance) = booked.optional()? else {
             return Ok((
                 StatusCode::CONFLICT,
@@ -115,8 +128,10 @@ impl Payment {
             ));
         };
         let receipt = format!("balance {balance}");
-        transaction
-            .execute("INSERT INTO inbox (operation, receipt) VALUES (?1, ?2)", (operation, &receipt))?;
+        transaction.execute(
+            "INSERT INTO inbox (operation, receipt) VALUES (?1, ?2)",
+            (operation, &receipt),
+        )?;
         transaction.commit()?;
         Ok((StatusCode::OK, receipt))
     }
@@ -125,7 +140,11 @@ impl Payment {
 /// What was answered when this operation was applied.
 fn receipt(database: &Connection, operation: &[u8]) -> rusqlite::Result<Option<String>> {
     database
-        .query_row("SELECT receipt FROM inbox WHERE operation = ?1", [operation], |row| row.get(0))
+        .query_row(
+            "SELECT receipt FROM inbox WHERE operation = ?1",
+            [operation],
+            |row| row.get(0),
+        )
         .optional()
 }
 
@@ -136,5 +155,8 @@ fn operation(encoded: &str) -> Vec<u8> {
 
 /// redrive calls again, which is safe even where a commit failed halfway.
 fn unavailable(error: rusqlite::Error) -> Answer {
-    (StatusCode::SERVICE_UNAVAILABLE, format!("the database failed: {error}"))
+    (
+        StatusCode::SERVICE_UNAVAILABLE,
+        format!("the database failed: {error}"),
+    )
 }

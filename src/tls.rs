@@ -32,24 +32,30 @@ pub(crate) enum TlsError {
 /// The settings of a client without a certificate of its own.
 pub(crate) fn client(trust: Trust<'_>) -> Result<ClientConfig, TlsError> {
     // The one that the program has chosen, if it has.
-    let provider =
-        CryptoProvider::get_default().cloned().unwrap_or_else(|| Arc::new(ring::default_provider()));
-    let builder =
-        ClientConfig::builder_with_provider(Arc::clone(&provider)).with_safe_default_protocol_versions()?;
+    let provider = CryptoProvider::get_default()
+        .cloned()
+        .unwrap_or_else(|| Arc::new(ring::default_provider()));
+    let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
+        .with_safe_default_protocol_versions()?;
     let trusting = match trust {
         Trust::Nobody => builder.with_root_certificates(RootCertStore::empty()),
         Trust::System(ca_file) => {
             let further = ca_file.map(authorities).transpose()?.unwrap_or_default();
             let system = Verifier::new_with_extra_roots(further, provider)?;
             // The only way to any verifier but the built-in one; this one checks chain and name as the system does.
-            builder.dangerous().with_custom_certificate_verifier(Arc::new(system))
+            builder
+                .dangerous()
+                .with_custom_certificate_verifier(Arc::new(system))
         }
     };
     Ok(trusting.with_no_client_auth())
 }
 
 fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {
-    let file = |why: String| TlsError::File { path: path.to_owned(), why };
+    let file = |why: String| TlsError::File {
+        path: path.to_owned(),
+        why,
+    };
     let pem = match text_file::read_named(path) {
         // The text between the certificates may have any encoding.
         Err(text_file::TextError::NotUtf8(_)) => std::fs::read(path).map_err(Into::into),

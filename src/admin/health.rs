@@ -70,12 +70,18 @@ impl Health {
             asks: Mutex::new(BTreeMap::new()),
             restores: Mutex::new(BTreeMap::new()),
         };
-        Self(Arc::new(Shared { workers: workers.into_iter().map(notes).collect(), fatal: OnceLock::new() }))
+        Self(Arc::new(Shared {
+            workers: workers.into_iter().map(notes).collect(),
+            fatal: OnceLock::new(),
+        }))
     }
 
     /// Where the worker at this place of the list notes its health; `None` behind the list's end.
     pub fn worker(&self, index: usize) -> Option<WorkerHealth> {
-        (index < self.0.workers.len()).then(|| WorkerHealth { shared: Arc::clone(&self.0), index })
+        (index < self.0.workers.len()).then(|| WorkerHealth {
+            shared: Arc::clone(&self.0),
+            index,
+        })
     }
 
     /// A fatal error that ends the process; the first one is kept.
@@ -85,15 +91,21 @@ impl Health {
 
     /// The workers that wait until the start offsets of their pipeline are committed. To be read after [`Self::snapshot`].
     pub(crate) fn awaiting_start_offsets(&self) -> impl Iterator<Item = &str> {
-        let waiting =
-            self.0.workers.iter().filter(|notes| notes.awaits_start_offsets.load(Ordering::Relaxed));
+        let waiting = self
+            .0
+            .workers
+            .iter()
+            .filter(|notes| notes.awaits_start_offsets.load(Ordering::Relaxed));
         waiting.map(|notes| notes.name.as_str())
     }
 
     /// What is noted now.
     pub fn snapshot(&self) -> Snapshot {
         let workers = self.0.workers.iter().map(Notes::read).collect();
-        Snapshot { workers, fatal: self.0.fatal.get().cloned() }
+        Snapshot {
+            workers,
+            fatal: self.0.fatal.get().cloned(),
+        }
     }
 }
 
@@ -168,7 +180,12 @@ impl WorkerHealth {
 
     /// What the worker's transactor is at; `None`: nothing.
     pub fn transacting(&self, at: Option<Transacting>) {
-        self.note(|notes| *notes.transacting.lock().unwrap_or_else(PoisonError::into_inner) = at);
+        self.note(|notes| {
+            *notes
+                .transacting
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner) = at
+        });
     }
 
     /// A task waits until a person types this command.
@@ -214,7 +231,10 @@ impl WorkerHealth {
 impl Notes {
     fn blocked(&self) -> Vec<BlockedBy> {
         let blocked = self.blocked.load(Ordering::Relaxed);
-        BlockedBy::ALL.into_iter().filter(|by| blocked & bit(*by) != 0).collect()
+        BlockedBy::ALL
+            .into_iter()
+            .filter(|by| blocked & bit(*by) != 0)
+            .collect()
     }
 
     fn asks(&self) -> MutexGuard<'_, BTreeMap<Partition, String>> {
@@ -230,18 +250,33 @@ impl Notes {
         let beat = moment(self.beat.load(Ordering::Relaxed));
         Worker {
             name: self.name.clone(),
-            pulse: if begun { Pulse::Turning { last: beat } } else { Pulse::Starting { last: beat } },
+            pulse: if begun {
+                Pulse::Turning { last: beat }
+            } else {
+                Pulse::Starting { last: beat }
+            },
             producers_ready: self.producers.load(Ordering::Relaxed),
             membership: match self.membership.load(Ordering::Acquire) {
-                MEMBER => Membership::Member { tasks: self.tasks.load(Ordering::Relaxed) },
-                OUTSIDE => Membership::Outside { since: moment(self.outside_since.load(Ordering::Relaxed)) },
+                MEMBER => Membership::Member {
+                    tasks: self.tasks.load(Ordering::Relaxed),
+                },
+                OUTSIDE => Membership::Outside {
+                    since: moment(self.outside_since.load(Ordering::Relaxed)),
+                },
                 _ => Membership::Joining,
             },
             blocked: self.blocked(),
             name_until: moment(self.name_until.load(Ordering::Relaxed)),
-            transacting: *self.transacting.lock().unwrap_or_else(PoisonError::into_inner),
+            transacting: *self
+                .transacting
+                .lock()
+                .unwrap_or_else(PoisonError::into_inner),
             asks: self.asks().values().cloned().collect(),
-            restores: self.restores().iter().map(|(task, (next, end))| (*task, *next, *end)).collect(),
+            restores: self
+                .restores()
+                .iter()
+                .map(|(task, (next, end))| (*task, *next, *end))
+                .collect(),
         }
     }
 }

@@ -49,7 +49,9 @@ pub struct Sources {
 
 impl std::fmt::Debug for Sources {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Sources").field("health", &self.health).finish_non_exhaustive()
+        f.debug_struct("Sources")
+            .field("health", &self.health)
+            .finish_non_exhaustive()
     }
 }
 
@@ -104,13 +106,16 @@ pub(crate) fn listen_beside(
     sources: Sources,
     admin: Option<SocketAddr>,
 ) -> Result<Listener, ListenError> {
-    serve("admin", address, 1, routes(sources, admin)).map_err(|source| ListenError { address, source })
+    serve("admin", address, 1, routes(sources, admin))
+        .map_err(|source| ListenError { address, source })
 }
 
 /// On a thread of this name, with so many more for what is done [`aside`].
 fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io::Result<Listener> {
-    let runtime =
-        tokio::runtime::Builder::new_current_thread().max_blocking_threads(threads).enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(threads)
+        .enable_all()
+        .build()?;
     let listener = runtime.block_on(TcpListener::bind(address))?;
     let address = listener.local_addr()?;
     let (stop, stopped) = oneshot::channel::<()>();
@@ -125,8 +130,14 @@ fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io:
         // What waits for a broker must not hold up the end of the process.
         runtime.shutdown_background();
     };
-    let thread = std::thread::Builder::new().name(name.to_owned()).spawn(serve)?;
-    Ok(Listener { address, stop: Some(stop), thread: Some(thread) })
+    let thread = std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(serve)?;
+    Ok(Listener {
+        address,
+        stop: Some(stop),
+        thread: Some(thread),
+    })
 }
 
 fn routes(sources: Sources, admin: Option<SocketAddr>) -> Router {
@@ -171,12 +182,22 @@ fn of_process(sources: &Sources) -> Vec<u8> {
 }
 
 fn exposition(text: Vec<u8>) -> Response {
-    ([(header::CONTENT_TYPE, "text/plain; version=0.0.4; charset=utf-8")], text).into_response()
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        text,
+    )
+        .into_response()
 }
 
 /// Writes what may be megabytes on another thread than that of the probes.
 async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) -> T {
-    match tokio::task::spawn_blocking(write).await.map_err(JoinError::try_into_panic) {
+    match tokio::task::spawn_blocking(write)
+        .await
+        .map_err(JoinError::try_into_panic)
+    {
         Ok(written) => written,
         Err(Ok(bug)) => std::panic::resume_unwind(bug),
         // The listener ends.
@@ -186,6 +207,10 @@ async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) ->
 
 /// 200, or 503 and why, one reason a line.
 fn answer(verdict: &Verdict) -> Response {
-    let status = if verdict.is_good() { StatusCode::OK } else { StatusCode::SERVICE_UNAVAILABLE };
+    let status = if verdict.is_good() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
     (status, verdict.to_string()).into_response()
 }

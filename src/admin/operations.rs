@@ -47,7 +47,8 @@ const BODY_WITHIN: Duration = Duration::from_secs(10);
 /// The line of `page.html` that the section of dead letters takes the place of.
 const SLOT: &str = "// letters.js\n";
 
-static PAGE: LazyLock<String> = LazyLock::new(|| page::PAGE.replacen(SLOT, include_str!("letters.js"), 1));
+static PAGE: LazyLock<String> =
+    LazyLock::new(|| page::PAGE.replacen(SLOT, include_str!("letters.js"), 1));
 
 /// Serves until it is dropped; then its replays are left for anybody to go on with.
 #[derive(Debug)]
@@ -73,7 +74,10 @@ pub(crate) enum OpenError {
         "`http.admin-listen` cannot listen on `{address}`: {source}\n\
          hint: another process has it, or it is not this machine's; `off` serves no operations"
     )]
-    Listen { address: SocketAddr, source: io::Error },
+    Listen {
+        address: SocketAddr,
+        source: io::Error,
+    },
 }
 
 #[derive(Debug)]
@@ -84,14 +88,28 @@ struct Shared {
 
 impl Operations {
     /// `None` where the topology says `off`, or says nothing and the usual address is taken. Nothing is asked of the brokers yet.
-    pub(crate) fn open(topology: &Topology, lag: Feed, clocks: Clocks) -> Result<Option<Self>, OpenError> {
+    pub(crate) fn open(
+        topology: &Topology,
+        lag: Feed,
+        clocks: Clocks,
+    ) -> Result<Option<Self>, OpenError> {
         let wanted = topology.http.admin_listen;
-        let (AdminListen::IfFree(address) | AdminListen::At(address)) = wanted else { return Ok(None) };
-        let tokens = topology.http.tokens_file.as_deref().map(Tokens::load).transpose()?;
+        let (AdminListen::IfFree(address) | AdminListen::At(address)) = wanted else {
+            return Ok(None);
+        };
+        let tokens = topology
+            .http
+            .tokens_file
+            .as_deref()
+            .map(Tokens::load)
+            .transpose()?;
         if tokens.is_none() && !address.ip().is_loopback() {
             return Err(OpenError::NeedsTokens(address));
         }
-        let (gate, clerk) = (Gate::new(&topology.app, tokens), Arc::new(Clerk::new(topology, clocks)));
+        let (gate, clerk) = (
+            Gate::new(&topology.app, tokens),
+            Arc::new(Clerk::new(topology, clocks)),
+        );
         let shared = Arc::new(Shared { gate, clerk });
         match serve("operations", address, clerk::THREADS, routes(&shared, lag)) {
             Ok(listener) => {
@@ -131,7 +149,11 @@ fn routes(shared: &Arc<Shared>, lag: Feed) -> Router {
 async fn whole_page() -> Response {
     // In another site's frame its buttons could be clicked unseen.
     let policy = format!("{}; frame-ancestors 'none'", page::POLICY);
-    ([(header::CONTENT_SECURITY_POLICY, policy)], Html(PAGE.as_str())).into_response()
+    (
+        [(header::CONTENT_SECURITY_POLICY, policy)],
+        Html(PAGE.as_str()),
+    )
+        .into_response()
 }
 
 async fn admitted(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
@@ -144,7 +166,10 @@ async fn admitted(State(shared): State<Arc<Shared>>, request: Request, next: Nex
 async fn private(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
-    headers.insert(header::X_CONTENT_TYPE_OPTIONS, HeaderValue::from_static("nosniff"));
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
     response
 }
 
@@ -172,18 +197,37 @@ async fn sign_out(
     request: Request,
 ) -> Result<(HeaderMap, Answer), Problem> {
     shared.gate.check(request.method(), request.headers())?;
-    Ok((shared.gate.cookie(None, request.headers()), Answer::ok(&Value::Null)))
+    Ok((
+        shared.gate.cookie(None, request.headers()),
+        Answer::ok(&Value::Null),
+    ))
 }
 
 async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
     let ((head, body), Shared { gate, clerk }) = (request.into_parts(), &*shared);
-    let (person, asked) = (gate.admit(&head.method, &head.headers), Verb::of(&head.method, head.uri.path()));
-    let is_edit = matches!((&person, &asked), (Ok(Person { role: Role::Admin, .. }), Ok((_, Verb::Edit))));
+    let (person, asked) = (
+        gate.admit(&head.method, &head.headers),
+        Verb::of(&head.method, head.uri.path()),
+    );
+    let is_edit = matches!(
+        (&person, &asked),
+        (
+            Ok(Person {
+                role: Role::Admin,
+                ..
+            }),
+            Ok((_, Verb::Edit))
+        )
+    );
     // Also of whoever is turned away: closing a connection with unread bytes would reset it, and lose the reason.
     let body = read(body, if is_edit { LONGEST_EDIT } else { LONGEST_BODY }).await;
     let asked = asked.and_then(|(pipeline, verb)| Ok((clerk.branch(pipeline)?, verb)));
     match (person, asked) {
-        (Ok(person), Ok((branch, verb))) => clerk.attend(branch, person, Call::read(verb, &body?)?).await,
+        (Ok(person), Ok((branch, verb))) => {
+            clerk
+                .attend(branch, person, Call::read(verb, &body?)?)
+                .await
+        }
         (Err(problem), Ok((branch, verb))) => Err(clerk.turn_away(branch, &verb, problem).await),
         // A stranger is not told which pipelines there are.
         (Err(problem), Err(_)) | (Ok(_), Err(problem)) => Err(problem),
@@ -193,7 +237,9 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
 impl Shared {
     fn introduce(&self, Person { name, role }: &Person) -> Answer {
         let (tokens, pipelines) = (self.gate.has_tokens(), self.clerk.pipelines());
-        Answer::ok(&json!({ "name": name, "role": role.as_str(), "tokens": tokens, "pipelines": pipelines }))
+        Answer::ok(
+            &json!({ "name": name, "role": role.as_str(), "tokens": tokens, "pipelines": pipelines }),
+        )
     }
 }
 
@@ -204,6 +250,9 @@ async fn read(body: Body, most: usize) -> Result<Bytes, Problem> {
             StatusCode::PAYLOAD_TOO_LARGE,
             format!("the body is cut, or longer than `{most}` bytes"),
         )),
-        Err(_) => Err(Problem::new(StatusCode::REQUEST_TIMEOUT, "the body has not come in time")),
+        Err(_) => Err(Problem::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "the body has not come in time",
+        )),
     }
 }

@@ -26,15 +26,24 @@ pub(super) const PAGE: &str = include_str!("page.html");
 const ADMIN_ADDRESS: &str = "const ADMIN_ADDRESS = null;";
 
 /// `admin` is the address at which this process serves the dead letter page, if it does.
-pub(super) fn routes<S: Clone + Send + Sync + 'static>(feed: Feed, admin: Option<SocketAddr>) -> Router<S> {
+pub(super) fn routes<S: Clone + Send + Sync + 'static>(
+    feed: Feed,
+    admin: Option<SocketAddr>,
+) -> Router<S> {
     let line = ADMIN_ADDRESS.replace("null", &serde_json::json!(admin).to_string());
     let html = Bytes::from(PAGE.replacen(ADMIN_ADDRESS, &line, 1));
-    let headers = [(header::CONTENT_SECURITY_POLICY, POLICY), (header::CACHE_CONTROL, "no-cache")];
+    let headers = [
+        (header::CONTENT_SECURITY_POLICY, POLICY),
+        (header::CACHE_CONTROL, "no-cache"),
+    ];
     numbers(feed).route("/", get(move || std::future::ready((headers, Html(html)))))
 }
 
 pub(super) fn numbers<S>(feed: Feed) -> Router<S> {
-    Router::new().route("/lag", get(lag)).route("/events", get(events)).with_state(feed)
+    Router::new()
+        .route("/lag", get(lag))
+        .route("/events", get(events))
+        .with_state(feed)
 }
 
 async fn lag(State(feed): State<Feed>) -> Response {
@@ -46,7 +55,13 @@ async fn lag(State(feed): State<Feed>) -> Response {
             .into_response();
     };
     match json(lag).await {
-        Ok(text) => ([(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")], text)
+        Ok(text) => (
+            [
+                (header::CONTENT_TYPE, "application/json"),
+                (header::CACHE_CONTROL, "no-store"),
+            ],
+            text,
+        )
             .into_response(),
         Err(error) => (StatusCode::INTERNAL_SERVER_ERROR, error.to_string()).into_response(),
     }
@@ -59,10 +74,18 @@ async fn events(State(feed): State<Feed>) -> impl IntoResponse {
     let events = futures_util::stream::unfold(reports, |mut reports| async {
         reports.changed().await.ok()?;
         let lag = reports.wait_for(Option::is_some).await.ok()?.clone()?;
-        Some((json(lag).await.map(|text| Event::default().data(String::from_utf8_lossy(&text))), reports))
+        Some((
+            json(lag)
+                .await
+                .map(|text| Event::default().data(String::from_utf8_lossy(&text))),
+            reports,
+        ))
     });
     // Or nginx in front of it would keep them back.
-    ([("x-accel-buffering", "no")], Sse::new(events).keep_alive(KeepAlive::default()))
+    (
+        [("x-accel-buffering", "no")],
+        Sse::new(events).keep_alive(KeepAlive::default()),
+    )
 }
 
 async fn json(lag: Arc<Lag>) -> serde_json::Result<Vec<u8>> {

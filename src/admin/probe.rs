@@ -47,14 +47,23 @@ impl fmt::Display for Verdict {
         if self.is_good() {
             writeln!(f, "ok")?;
         }
-        self.against.iter().chain(&self.notes).try_for_each(|line| writeln!(f, "{line}"))
+        self.against
+            .iter()
+            .chain(&self.notes)
+            .try_for_each(|line| writeln!(f, "{line}"))
     }
 }
 
 /// Whether every worker's loop turns, or is about to, and the client answers its transactor. If not, only a restart helps.
 pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
     let mut verdict = Verdict::default();
-    for Worker { name, pulse, transacting, .. } in &snapshot.workers {
+    for Worker {
+        name,
+        pulse,
+        transacting,
+        ..
+    } in &snapshot.workers
+    {
         if let Some(Transacting { heard, timeout, .. }) = transacting
             && now.since(*heard) > timeout.saturating_mul(STUCK).max(LEAST_STUCK)
         {
@@ -72,7 +81,8 @@ pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
             }
             Pulse::Turning { last } if now.since(*last) > LONGEST_TURN => {
                 let seconds = now.since(*last).as_secs();
-                let what = format!("worker `{name}` has not finished a turn of its loop for {seconds} s");
+                let what =
+                    format!("worker `{name}` has not finished a turn of its loop for {seconds} s");
                 verdict.against.push(what);
             }
             Pulse::Starting { .. } | Pulse::Turning { .. } => {}
@@ -84,9 +94,12 @@ pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
 /// [`ready`], once a record that is produced now is certain to be processed.
 pub(super) fn ready_for_records(health: &Health, now: Monotonic) -> Verdict {
     let mut verdict = ready(&health.snapshot(), now);
-    let waits =
-        |name| format!("worker `{name}` waits until the start offsets of all partitions are committed");
-    verdict.against.extend(health.awaiting_start_offsets().map(waits));
+    let waits = |name| {
+        format!("worker `{name}` waits until the start offsets of all partitions are committed")
+    };
+    verdict
+        .against
+        .extend(health.awaiting_start_offsets().map(waits));
     verdict
 }
 
@@ -100,15 +113,21 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
     for worker in &snapshot.workers {
         let name = &worker.name;
         if !worker.producers_ready {
-            verdict.against.push(format!("worker `{name}` has not initialised its producers yet"));
+            verdict.against.push(format!(
+                "worker `{name}` has not initialised its producers yet"
+            ));
         }
         match worker.membership {
             Membership::Joining => {
-                verdict.against.push(format!("worker `{name}` has had no assignment from its group yet"));
+                verdict.against.push(format!(
+                    "worker `{name}` has had no assignment from its group yet"
+                ));
             }
             Membership::Outside { since } if now.since(since) > LONGEST_UNASSIGNED => {
                 let seconds = now.since(since).as_secs();
-                verdict.against.push(format!("worker `{name}` has been outside its group for {seconds} s"));
+                verdict.against.push(format!(
+                    "worker `{name}` has been outside its group for {seconds} s"
+                ));
             }
             Membership::Outside { .. } | Membership::Member { .. } => {}
         }
@@ -124,11 +143,13 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
         }
         for by in &worker.blocked {
             match by {
-                BlockedBy::Broker => verdict.against.push(format!("worker `{name}` reaches no broker")),
+                BlockedBy::Broker => verdict
+                    .against
+                    .push(format!("worker `{name}` reaches no broker")),
                 BlockedBy::Source => {
-                    verdict
-                        .notes
-                        .push(format!("worker `{name}` has tasks that wait: their source cannot be read"));
+                    verdict.notes.push(format!(
+                        "worker `{name}` has tasks that wait: their source cannot be read"
+                    ));
                 }
                 BlockedBy::MemberName => {
                     let seconds = worker.name_until.since(now).as_secs();
@@ -146,12 +167,13 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
                 BlockedBy::Registry => {
-                    verdict
-                        .notes
-                        .push(format!("worker `{name}` has tasks that wait for the schema registry"));
+                    verdict.notes.push(format!(
+                        "worker `{name}` has tasks that wait for the schema registry"
+                    ));
                 }
                 BlockedBy::Partitions => {
-                    let text = "has tasks that wait: topics of redrive's own have too few partitions";
+                    let text =
+                        "has tasks that wait: topics of redrive's own have too few partitions";
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
                 BlockedBy::Output
@@ -160,25 +182,29 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                 | BlockedBy::DeadLetter
                 | BlockedBy::State => {
                     let by = by.as_str();
-                    verdict
-                        .notes
-                        .push(format!("worker `{name}` has tasks that wait: `{by}` cannot be written"));
+                    verdict.notes.push(format!(
+                        "worker `{name}` has tasks that wait: `{by}` cannot be written"
+                    ));
                 }
                 BlockedBy::Cases | BlockedBy::Audit => {
                     let by = by.as_str();
-                    verdict
-                        .notes
-                        .push(format!("worker `{name}` answers no request: `{by}` cannot be written"));
+                    verdict.notes.push(format!(
+                        "worker `{name}` answers no request: `{by}` cannot be written"
+                    ));
                 }
             }
         }
         for (task, next, end) in &worker.restores {
             let text = "is being read from the state topic, up to offset";
-            verdict.notes.push(format!("worker `{name}`: the state of task {task} {text} {next} of {end}"));
+            verdict.notes.push(format!(
+                "worker `{name}`: the state of task {task} {text} {next} of {end}"
+            ));
         }
         // Several tasks may wait for the same.
         let asks: BTreeSet<&String> = worker.asks.iter().collect();
-        verdict.notes.extend(asks.into_iter().map(|command| format!("hint: {command}")));
+        verdict
+            .notes
+            .extend(asks.into_iter().map(|command| format!("hint: {command}")));
     }
     verdict
 }

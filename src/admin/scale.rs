@@ -10,19 +10,32 @@ use serde_json::json;
 use crate::lag::Feed;
 
 pub(super) fn routes<S>(feed: Feed) -> Router<S> {
-    Router::new().route("/scale/{pipeline}", get(scale)).with_state(feed)
+    Router::new()
+        .route("/scale/{pipeline}", get(scale))
+        .with_state(feed)
 }
 
 /// What is not known is never told as 0, for which pods would be taken away.
 async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
     let unknown = |why: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response();
-    let Some(lag) = feed.latest() else { return unknown("the first look at the brokers is under way") };
+    let Some(lag) = feed.latest() else {
+        return unknown("the first look at the brokers is under way");
+    };
     let Some(it) = lag.pipelines.iter().find(|it| it.pipeline == name) else {
-        let known: Vec<_> = lag.pipelines.iter().map(|it| it.pipeline.as_str()).collect();
-        let text = format!("there is no such pipeline\nhint: there are `{}`\n", known.join("`, `"));
+        let known: Vec<_> = lag
+            .pipelines
+            .iter()
+            .map(|it| it.pipeline.as_str())
+            .collect();
+        let text = format!(
+            "there is no such pipeline\nhint: there are `{}`\n",
+            known.join("`, `")
+        );
         return (StatusCode::NOT_FOUND, text).into_response();
     };
-    let Some(total) = it.total else { return unknown(&it.reason) };
+    let Some(total) = it.total else {
+        return unknown(&it.reason);
+    };
     let numbers = json!({
         "pipeline": name,
         "at": it.at,
@@ -33,7 +46,10 @@ async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
         "waiting": total.waiting,
     });
     (
-        [(header::CONTENT_TYPE, "application/json"), (header::CACHE_CONTROL, "no-store")],
+        [
+            (header::CONTENT_TYPE, "application/json"),
+            (header::CACHE_CONTROL, "no-store"),
+        ],
         format!("{numbers}\n"),
     )
         .into_response()

@@ -37,7 +37,11 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = pipeline_of(topology, args.pipeline.as_deref())?;
-    let ids = args.ids.iter().map(|text| id(text)).collect::<Result<Vec<_>, _>>()?;
+    let ids = args
+        .ids
+        .iter()
+        .map(|text| id(text))
+        .collect::<Result<Vec<_>, _>>()?;
     let warnings = open_transactions(topology, pipeline, &pipeline.cases.name);
     let answers = Desk::open(&topology.kafka, pipeline)?.ask_again(&ids, PATIENCE)?;
     if ids.iter().any(|id| !answers.contains_key(id)) {
@@ -47,8 +51,13 @@ pub(crate) fn run(
 }
 
 fn id(text: &str) -> Result<RequestId, BadInput> {
-    let id = text.parse::<RequestId>().ok().filter(|id| id.asked().is_some());
-    id.ok_or_else(|| BadInput::NoRequest { text: text.to_owned() })
+    let id = text
+        .parse::<RequestId>()
+        .ok()
+        .filter(|id| id.asked().is_some());
+    id.ok_or_else(|| BadInput::NoRequest {
+        text: text.to_owned(),
+    })
 }
 
 /// What became of one request.
@@ -74,7 +83,12 @@ impl Line {
             writer: None,
         };
         match answers.remove(id) {
-            Some(Ok(Answer { compliance, words, at, writer })) => Self {
+            Some(Ok(Answer {
+                compliance,
+                words,
+                at,
+                writer,
+            })) => Self {
                 at: Some(at.as_millis()),
                 writer: Some(format!("{:016x}", writer.0)),
                 ..line(compliance.as_str(), words)
@@ -102,20 +116,51 @@ pub(super) fn print(
             writeln!(out, "{listed:#}")?;
         }
     }
-    let obeyed = lines.iter().all(|line| line.result == Compliance::Obeyed.as_str());
-    Ok(if obeyed { ExitCode::SUCCESS } else { ExitCode::from(1) })
+    let obeyed = lines
+        .iter()
+        .all(|line| line.result == Compliance::Obeyed.as_str());
+    Ok(if obeyed {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(1)
+    })
 }
 
-fn in_text(pipeline: &Pipeline, file: FileFlag<'_>, lines: &[Line], out: &mut dyn Write) -> io::Result<()> {
-    for Line { partition, request, result, words, .. } in lines {
-        let task = partition.map(|partition| format!("task {partition}  ")).unwrap_or_default();
+fn in_text(
+    pipeline: &Pipeline,
+    file: FileFlag<'_>,
+    lines: &[Line],
+    out: &mut dyn Write,
+) -> io::Result<()> {
+    for Line {
+        partition,
+        request,
+        result,
+        words,
+        ..
+    } in lines
+    {
+        let task = partition
+            .map(|partition| format!("task {partition}  "))
+            .unwrap_or_default();
         writeln!(out, "{task}{result}: {words}  ({request})")?;
     }
-    let queued: Vec<&str> =
-        lines.iter().filter(|line| line.result == "queued").map(|line| line.request.as_str()).collect();
+    let queued: Vec<&str> = lines
+        .iter()
+        .filter(|line| line.result == "queued")
+        .map(|line| line.request.as_str())
+        .collect();
     if queued.is_empty() {
-        writeln!(out, "next: every request and its answer is in the audit topic of the app")
+        writeln!(
+            out,
+            "next: every request and its answer is in the audit topic of the app"
+        )
     } else {
-        writeln!(out, "next: redrive answer {} --pipeline {}{file}", queued.join(" "), pipeline.name)
+        writeln!(
+            out,
+            "next: redrive answer {} --pipeline {}{file}",
+            queued.join(" "),
+            pipeline.name
+        )
     }
 }

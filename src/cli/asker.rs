@@ -55,14 +55,21 @@ impl Who {
     /// As any worker takes it.
     pub(super) fn asking(&self) -> Result<Asking, BadInput> {
         let by = name("--by", self.by.as_deref())?.ok_or(BadInput::Nobody)?;
-        Ok(Asking(Actor { by, ticket: name("--ticket", self.ticket.as_deref())? }))
+        Ok(Asking(Actor {
+            by,
+            ticket: name("--ticket", self.ticket.as_deref())?,
+        }))
     }
 }
 
 impl Asking {
     /// As part of a command that is printed to be pasted.
     pub(super) fn flags(&self) -> String {
-        let ticket = self.0.ticket.as_deref().map(|ticket| format!(" --ticket={}", quoted(ticket)));
+        let ticket = self
+            .0
+            .ticket
+            .as_deref()
+            .map(|ticket| format!(" --ticket={}", quoted(ticket)));
         format!(" --by={}{}", quoted(&self.0.by), ticket.unwrap_or_default())
     }
 

@@ -37,8 +37,9 @@ pub(crate) fn run(args: &CanaryArgs, topology: &Topology, out: &mut dyn Write) -
         writeln!(out, "its topics are there")?;
     } else {
         // The exit code tells how it went, whether anybody reads this or not.
-        canary
-            .send(args.timeout, |step, after| drop(writeln!(out, "{:5.1} s  {step}", after.as_secs_f64())))?;
+        canary.send(args.timeout, |step, after| {
+            drop(writeln!(out, "{:5.1} s  {step}", after.as_secs_f64()))
+        })?;
     }
     Ok(ExitCode::SUCCESS)
 }

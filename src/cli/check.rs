@@ -13,7 +13,9 @@ use crate::core::position::TopicName;
 use crate::core::time::in_words;
 use crate::topology::diagnostic::Diagnostics;
 use crate::topology::environment::{Environment, Process};
-use crate::topology::model::{Cleanup, HandlerSpec, OwnTopic, Pipeline, PipelineSettings, Start, Topology};
+use crate::topology::model::{
+    Cleanup, HandlerSpec, OwnTopic, Pipeline, PipelineSettings, Start, Topology,
+};
 
 mod edition;
 mod explain;
@@ -65,7 +67,13 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
         explain::print(question, pipelines, args.output, &mut io::stdout().lock())?;
         return Ok(ExitCode::SUCCESS);
     }
-    let verdict = check(file, args.output, &Process, &mut io::stdout().lock(), &mut io::stderr().lock())?;
+    let verdict = check(
+        file,
+        args.output,
+        &Process,
+        &mut io::stdout().lock(),
+        &mut io::stderr().lock(),
+    )?;
     Ok(match verdict {
         Verdict::Fine => ExitCode::SUCCESS,
         Verdict::Bad => ExitCode::from(2),
@@ -85,7 +93,10 @@ fn check(
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
 ) -> io::Result<Verdict> {
-    match (Topology::load(file, environment).and_then(|topology| payload::checked(file, topology)), output) {
+    match (
+        Topology::load(file, environment).and_then(|topology| payload::checked(file, topology)),
+        output,
+    ) {
         (Ok(topology), Output::Text) => {
             write!(stdout, "{}", topology_in_words(&topology))?;
             if let Some(upgrade) = Upgrade::of(&topology, file, environment) {
@@ -123,10 +134,15 @@ struct Timeline {
 impl Timeline {
     fn of(pipeline: &Pipeline) -> Self {
         let policy = &pipeline.policy;
-        let repeats =
-            usize::try_from(policy.ladder.last_tier_repeats.saturating_sub(1)).unwrap_or(usize::MAX);
+        let repeats = usize::try_from(policy.ladder.last_tier_repeats.saturating_sub(1))
+            .unwrap_or(usize::MAX);
         let last = policy.ladder.delays.last().copied();
-        let steps = policy.ladder.delays.iter().copied().chain(last.into_iter().cycle().take(repeats));
+        let steps = policy
+            .ladder
+            .delays
+            .iter()
+            .copied()
+            .chain(last.into_iter().cycle().take(repeats));
         let (mut waits, mut longest_wait, mut ended_by) = (Vec::new(), Duration::ZERO, "exhausted");
         for wait in steps {
             let reached = longest_wait.saturating_add(wait);
@@ -137,9 +153,17 @@ impl Timeline {
             waits.push(wait);
             longest_wait = reached;
         }
-        let attempts = u32::try_from(waits.len()).unwrap_or(u32::MAX).saturating_add(1);
+        let attempts = u32::try_from(waits.len())
+            .unwrap_or(u32::MAX)
+            .saturating_add(1);
         let executions = attempts.saturating_mul(policy.in_place.executions);
-        Self { waits, attempts, executions, longest_wait, ended_by }
+        Self {
+            waits,
+            attempts,
+            executions,
+            longest_wait,
+            ended_by,
+        }
     }
 
     /// `5s → 1m → 10m ×3`
@@ -166,7 +190,12 @@ fn topology_in_words(topology: &Topology) -> String {
         topology.kafka.bootstrap.join(" "),
         topology.http.listen
     );
-    text.extend(topology.schema_registry.as_ref().map(payload::registry_in_words));
+    text.extend(
+        topology
+            .schema_registry
+            .as_ref()
+            .map(payload::registry_in_words),
+    );
     for pipeline in &topology.pipelines {
         text.push_str(&pipeline_in_words(pipeline, &topology.settings(pipeline)));
     }
@@ -176,8 +205,15 @@ fn topology_in_words(topology: &Topology) -> String {
 fn pipeline_in_words(pipeline: &Pipeline, settings: &PipelineSettings) -> String {
     let mut lines = vec![format!("\npipeline {}", pipeline.name)];
     let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
-    line("group", format!("{}, starts at {}", pipeline.group, start(&pipeline.start)));
-    let adaptive = if settings.engine.adaptive_concurrency { " at most (adaptive)" } else { "" };
+    line(
+        "group",
+        format!("{}, starts at {}", pipeline.group, start(&pipeline.start)),
+    );
+    let adaptive = if settings.engine.adaptive_concurrency {
+        " at most (adaptive)"
+    } else {
+        ""
+    };
     line("handler", handler_in_words(&pipeline.handler) + adaptive);
     line("source", pipeline.source.to_string());
     payload::in_words(pipeline).for_each(|(name, what)| line(name, what));
@@ -207,8 +243,15 @@ fn pipeline_in_words(pipeline: &Pipeline, settings: &PipelineSettings) -> String
         line("warning", warning);
     }
     let timeline = Timeline::of(pipeline);
-    let steps = if timeline.waits.is_empty() { "no tier".to_owned() } else { timeline.steps() };
-    line("ladder", format!("{steps}, then dead letter ({})", timeline.ended_by));
+    let steps = if timeline.waits.is_empty() {
+        "no tier".to_owned()
+    } else {
+        timeline.steps()
+    };
+    line(
+        "ladder",
+        format!("{steps}, then dead letter ({})", timeline.ended_by),
+    );
     let deadline = in_words(pipeline.policy.deadline);
     line(
         "at most",
@@ -251,7 +294,11 @@ fn handler_in_words(handler: &HandlerSpec) -> String {
     match handler {
         HandlerSpec::Http(http) => {
             let timeout = in_words(http.timeout);
-            format!("POST {}, timeout {timeout}, {} at a time", shown_url(&http.url), http.concurrency)
+            format!(
+                "POST {}, timeout {timeout}, {} at a time",
+                shown_url(&http.url),
+                http.concurrency
+            )
         }
         HandlerSpec::Passthrough(passthrough) => {
             format!("passthrough, {} rules to fail", passthrough.fail.len())
@@ -262,14 +309,17 @@ fn handler_in_words(handler: &HandlerSpec) -> String {
 
 /// A query may hold a key.
 fn shown_url(url: &str) -> String {
-    url.split_once('?').map_or_else(|| url.to_owned(), |(url, _)| format!("{url}?***"))
+    url.split_once('?')
+        .map_or_else(|| url.to_owned(), |(url, _)| format!("{url}?***"))
 }
 
 fn own_topic(topic: &OwnTopic) -> String {
     match topic.cleanup {
         Cleanup::Delete(retention) => format!("{}, kept {}", topic.name, spoken(retention)),
         Cleanup::Compact => format!("{}, compacted", topic.name),
-        Cleanup::CompactDelete(retention) => format!("{}, compacted, kept {}", topic.name, spoken(retention)),
+        Cleanup::CompactDelete(retention) => {
+            format!("{}, compacted, kept {}", topic.name, spoken(retention))
+        }
     }
 }
 
@@ -286,12 +336,19 @@ fn spoken(time: Duration) -> String {
         }
         rest -= whole;
     }
-    if words.is_empty() { in_words(time) } else { words.join(" ") }
+    if words.is_empty() {
+        in_words(time)
+    } else {
+        words.join(" ")
+    }
 }
 
 fn in_json(file: &Path, topology: &Topology, upgrade: Option<&Upgrade>) -> Value {
-    let properties =
-        topology.kafka.properties.iter().map(|(name, value)| (name.clone(), value.to_string().into()));
+    let properties = topology
+        .kafka
+        .properties
+        .iter()
+        .map(|(name, value)| (name.clone(), value.to_string().into()));
     json!({
         "file": file.display().to_string(),
         "valid": true,
@@ -321,7 +378,10 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
             "retention": retention(&tier.topic),
         })
     });
-    let outputs = pipeline.outputs.iter().map(|(name, topic)| (name.clone(), topic.as_str().into()));
+    let outputs = pipeline
+        .outputs
+        .iter()
+        .map(|(name, topic)| (name.clone(), topic.as_str().into()));
     json!({
         "name": pipeline.name,
         "group": pipeline.group,

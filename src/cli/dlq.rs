@@ -84,7 +84,9 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let counter = &args.common.open(topology, args.command.positional(), file)?;
+    let counter = &args
+        .common
+        .open(topology, args.command.positional(), file)?;
     let done = match &*args.command {
         DlqCommand::Ls(args) => find::list(args, counter, out),
         DlqCommand::Groups(args) => find::groups(args, counter, out),

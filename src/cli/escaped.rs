@@ -11,7 +11,8 @@ pub(super) struct Escaped<W>(pub(super) W);
 impl<W: Write> Write for Escaped<W> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         for chunk in bytes.utf8_chunks() {
-            self.0.write_all(invisible::escape(chunk.valid()).as_bytes())?;
+            self.0
+                .write_all(invisible::escape(chunk.valid()).as_bytes())?;
             self.0.write_all(chunk.invalid())?;
         }
         Ok(bytes.len())

@@ -10,6 +10,7 @@ pub fn tokens(text: &str) -> Result<(), String> {
 
 /// Counts the dead letters in an import file; the error is the message that a user gets.
 pub fn import(bytes: &[u8]) -> Result<usize, String> {
-    file::entries(bytes)
-        .try_fold(0, |count, entry| entry.map(|_| count + 1).map_err(|error| error.to_string()))
+    file::entries(bytes).try_fold(0, |count, entry| {
+        entry.map(|_| count + 1).map_err(|error| error.to_string())
+    })
 }

@@ -44,9 +44,9 @@ impl LagArgs {
     /// The pipeline may be named before `ack` or behind it.
     fn named<'a>(&'a self, ack: &'a RequestArgs) -> Result<Option<&'a str>, BadInput> {
         match (self.survey.pipeline.as_deref(), ack.pipeline.as_deref()) {
-            (Some(one), Some(other)) if one != other => {
-                Err(BadInput::WhichPipeline { known: format!("{one}`, `{other}") })
-            }
+            (Some(one), Some(other)) if one != other => Err(BadInput::WhichPipeline {
+                known: format!("{one}`, `{other}"),
+            }),
             (one, other) => Ok(one.or(other)),
         }
     }
@@ -58,12 +58,22 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let rows = if args.partitions { Rows::Partitions } else { Rows::Lanes };
+    let rows = if args.partitions {
+        Rows::Partitions
+    } else {
+        Rows::Lanes
+    };
     match &args.command {
-        None => survey::show(&args.survey, topology, file, out, |lag| table::lines(lag, rows)),
-        Some(LagCommand::Ack(ack)) => {
-            acknowledge(ack, pipeline_of(topology, args.named(ack)?)?, topology, file, out)
-        }
+        None => survey::show(&args.survey, topology, file, out, |lag| {
+            table::lines(lag, rows)
+        }),
+        Some(LagCommand::Ack(ack)) => acknowledge(
+            ack,
+            pipeline_of(topology, args.named(ack)?)?,
+            topology,
+            file,
+            out,
+        ),
     }
 }
 
@@ -81,22 +91,41 @@ fn acknowledge(
         .next()
         .unwrap_or_default();
     if lag.losses.is_empty() && lag.total.is_none_or(|total| total.lost > 0) {
-        bail!("nothing of `{name}` is acknowledged: {}\nhint: {}{file}", lag.reason, lag.next);
+        bail!(
+            "nothing of `{name}` is acknowledged: {}\nhint: {}{file}",
+            lag.reason,
+            lag.next
+        );
     }
-    let command =
-        |loss: &Loss| (Partition(loss.partition), Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)));
+    let command = |loss: &Loss| {
+        (
+            Partition(loss.partition),
+            Command::AcknowledgeLoss(Timestamp::from_millis(loss.at)),
+        )
+    };
     if args.asker.yes() && !lag.losses.is_empty() {
-        return asking.ask((topology, pipeline), file, lag.losses.iter().map(command), args.output, out);
+        return asking.ask(
+            (topology, pipeline),
+            file,
+            lag.losses.iter().map(command),
+            args.output,
+            out,
+        );
     }
     match args.output {
         Output::Json => {
             let asked = |loss: &Loss| json!({ "partition": loss.partition, "command": command(loss).1.word(), "records": loss.records });
             let asked: Vec<_> = lag.losses.iter().map(asked).collect();
-            writeln!(out, "{:#}", json!({ "pipeline": name, "by": asking.by(), "would_ask": asked }))?;
+            writeln!(
+                out,
+                "{:#}",
+                json!({ "pipeline": name, "by": asking.by(), "would_ask": asked })
+            )?;
         }
-        Output::Text if lag.losses.is_empty() => {
-            writeln!(out, "`{name}` has no loss to acknowledge\nnext: redrive lag {name}{file}")?
-        }
+        Output::Text if lag.losses.is_empty() => writeln!(
+            out,
+            "`{name}` has no loss to acknowledge\nnext: redrive lag {name}{file}"
+        )?,
         Output::Text => {
             for loss in &lag.losses {
                 writeln!(
@@ -107,7 +136,11 @@ fn acknowledge(
                     Timestamp::from_millis(loss.at).to_rfc3339()
                 )?;
             }
-            writeln!(out, "next: redrive lag ack {name}{}{file} --yes", asking.flags())?;
+            writeln!(
+                out,
+                "next: redrive lag ack {name}{}{file} --yes",
+                asking.flags()
+            )?;
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -123,8 +156,12 @@ mod tests {
     #[test]
     fn a_pipeline_that_is_named_before_ack_is_not_passed_over() {
         let named = |line: &str| {
-            let Command::Lag(args) = Cli::parse_from(line.split(' ')).command else { panic!("{line}") };
-            let Some(LagCommand::Ack(ack)) = &args.command else { panic!("{line}") };
+            let Command::Lag(args) = Cli::parse_from(line.split(' ')).command else {
+                panic!("{line}")
+            };
+            let Some(LagCommand::Ack(ack)) = &args.command else {
+                panic!("{line}")
+            };
             args.named(ack).ok().map(|name| name.map(str::to_owned))
         };
         assert_eq!(named("redrive lag pay ack"), Some(Some("pay".to_owned())));

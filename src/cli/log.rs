@@ -15,10 +15,20 @@ use crate::topology::model::{LogLevel, Topology};
 pub(super) struct LogArgs {
     /// What is logged, to stderr: error, warn, info, debug or trace, for parts also as in `info,redrive::kafka=debug`. Holds
     /// while the topology has no `log.level`
-    #[arg(long, value_name = "LEVEL", env = "REDRIVE_LOG_LEVEL", default_value = "info")]
+    #[arg(
+        long,
+        value_name = "LEVEL",
+        env = "REDRIVE_LOG_LEVEL",
+        default_value = "info"
+    )]
     log_level: String,
     /// The form of log lines
-    #[arg(long, value_name = "FORMAT", env = "REDRIVE_LOG_FORMAT", default_value = "text")]
+    #[arg(
+        long,
+        value_name = "FORMAT",
+        env = "REDRIVE_LOG_FORMAT",
+        default_value = "text"
+    )]
     log_format: Format,
 }
 
@@ -30,10 +40,15 @@ enum Format {
 
 impl LogArgs {
     /// Starts the log of this process. What is returned sets its level by a newer topology.
-    pub(super) fn start(&self, topology: &Topology) -> Result<impl Fn(&Topology) + Send + use<>, BadInput> {
+    pub(super) fn start(
+        &self,
+        topology: &Topology,
+    ) -> Result<impl Fn(&Topology) + Send + use<>, BadInput> {
         let given = self.log_level.clone();
-        EnvFilter::try_new(&given)
-            .map_err(|error| BadInput::LogLevel { filter: given.clone(), why: error.to_string() })?;
+        EnvFilter::try_new(&given).map_err(|error| BadInput::LogLevel {
+            filter: given.clone(),
+            why: error.to_string(),
+        })?;
         let filter = move |topology: &Topology| {
             EnvFilter::new(match topology.log_level {
                 None => given.as_str(),
@@ -46,12 +61,16 @@ impl LogArgs {
             })
         };
         let (level, handle) = reload::Layer::new(filter(topology));
-        let (log, lines) =
-            (tracing_subscriber::registry().with(level), fmt::layer().with_writer(|| Escaped(io::stderr())));
+        let (log, lines) = (
+            tracing_subscriber::registry().with(level),
+            fmt::layer().with_writer(|| Escaped(io::stderr())),
+        );
         match self.log_format {
             Format::Text => log.with(lines.with_ansi(io::stderr().is_terminal())).init(),
             // Events have a field `target` of their own.
-            Format::Json => log.with(lines.json().flatten_event(true).with_target(false)).init(),
+            Format::Json => log
+                .with(lines.json().flatten_event(true).with_target(false))
+                .init(),
         }
         // It fails only where the log is gone, and that stays as long as the process.
         Ok(move |newer: &Topology| drop(handle.reload(filter(newer))))
@@ -61,7 +80,11 @@ impl LogArgs {
     pub(super) fn end_with(&self, error: anyhow::Error) -> anyhow::Result<ExitCode> {
         match self.log_format {
             Format::Json if tracing::enabled!(tracing::Level::ERROR) => {
-                tracing::error!(detail = in_words(&error), exit_code = code(&error), "the process ends");
+                tracing::error!(
+                    detail = in_words(&error),
+                    exit_code = code(&error),
+                    "the process ends"
+                );
                 Ok(ExitCode::from(code(&error)))
             }
             Format::Json | Format::Text => Err(error),

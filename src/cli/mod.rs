@@ -51,7 +51,13 @@ mod versions;
 #[command(name = "redrive", version, arg_required_else_help = true)]
 struct Cli {
     /// The topology file
-    #[arg(short = 'f', long = "file", value_name = "FILE", env = "REDRIVE_TOPOLOGY", global = true)]
+    #[arg(
+        short = 'f',
+        long = "file",
+        value_name = "FILE",
+        env = "REDRIVE_TOPOLOGY",
+        global = true
+    )]
     file: Option<PathBuf>,
     #[command(subcommand)]
     command: Command,
@@ -181,7 +187,8 @@ enum BadInput {
 /// Does what the command line of this process asks for, and says with which code it ends.
 pub fn main() -> ExitCode {
     let matches = ignoring_case(Cli::command()).get_matches();
-    let Cli { file, command } = Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
+    let Cli { file, command } =
+        Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     note_assumed_zones(&matches);
     match carry_out(file.as_deref(), &command) {
         Ok(code) => code,
@@ -204,7 +211,10 @@ fn note_assumed_zones(matches: &ArgMatches) {
         if let Ok(Some(text)) = matches.try_get_one::<String>(flag)
             && let Ok(Moment::AssumingUtc(time)) = moment::parse(text)
         {
-            talk(format_args!("note: --{flag} has no time zone; assuming UTC: {}", time.to_rfc3339()));
+            talk(format_args!(
+                "note: --{flag} has no time zone; assuming UTC: {}",
+                time.to_rfc3339()
+            ));
         }
     }
     if let Some((_, inner)) = matches.subcommand() {
@@ -219,33 +229,37 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
         Command::Version(args) => version::run(*args, out),
         Command::Check(args) => check::run(named()?, args),
         Command::Topics(args) => compiled(named()?, |topology| topics::run(args, topology, out)),
-        Command::Lag(args) => compiled(named()?, |topology| lag::run(args, topology, FileFlag(file), out)),
+        Command::Lag(args) => compiled(named()?, |topology| {
+            lag::run(args, topology, FileFlag(file), out)
+        }),
         Command::Page(args) => compiled(named()?, |topology| page::run(args, topology)),
-        Command::Status(args) => {
-            compiled(named()?, |topology| status::run(args, topology, FileFlag(file), out))
-        }
-        Command::Pause(args) => {
-            compiled(named()?, |topology| pause::run(args, topology, FileFlag(file), out))
-        }
-        Command::Resume(args) => {
-            compiled(named()?, |topology| resume::run(args, topology, FileFlag(file), out))
-        }
-        Command::Answer(args) => {
-            compiled(named()?, |topology| answer::run(args, topology, FileFlag(file), out))
-        }
-        Command::Versions(args) => {
-            compiled(named()?, |topology| versions::run(args, topology, FileFlag(file), out))
-        }
-        Command::Dlq(args) => compiled(named()?, |topology| dlq::run(args, topology, FileFlag(file), out)),
-        Command::Pending(args) => {
-            compiled(named()?, |topology| pending::run(args, topology, FileFlag(file), out))
-        }
-        Command::Trace(args) => {
-            compiled(named()?, |topology| trace::run(args, topology, FileFlag(file), out))
-        }
-        Command::Resend(args) => {
-            compiled(named()?, |topology| dlq::replay::resend(args, topology, FileFlag(file), out))
-        }
+        Command::Status(args) => compiled(named()?, |topology| {
+            status::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Pause(args) => compiled(named()?, |topology| {
+            pause::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Resume(args) => compiled(named()?, |topology| {
+            resume::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Answer(args) => compiled(named()?, |topology| {
+            answer::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Versions(args) => compiled(named()?, |topology| {
+            versions::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Dlq(args) => compiled(named()?, |topology| {
+            dlq::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Pending(args) => compiled(named()?, |topology| {
+            pending::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Trace(args) => compiled(named()?, |topology| {
+            trace::run(args, topology, FileFlag(file), out)
+        }),
+        Command::Resend(args) => compiled(named()?, |topology| {
+            dlq::replay::resend(args, topology, FileFlag(file), out)
+        }),
         Command::Run(args) => run::run(args, named()?),
         Command::Canary(args) => compiled(named()?, |topology| canary::run(args, topology, out)),
     }
@@ -254,13 +268,22 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
 /// The pipeline that is meant; it need not be named where there is one.
 fn pipeline_of<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pipeline, BadInput> {
     let pipelines = &topology.pipelines;
-    let known = || pipelines.iter().map(|pipeline| pipeline.name.as_str()).collect::<Vec<_>>().join("`, `");
+    let known = || {
+        pipelines
+            .iter()
+            .map(|pipeline| pipeline.name.as_str())
+            .collect::<Vec<_>>()
+            .join("`, `")
+    };
     match (name, pipelines.as_slice()) {
         (None, [only]) => Ok(only),
         (None, _) => Err(BadInput::WhichPipeline { known: known() }),
         (Some(name), _) => {
             let found = pipelines.iter().find(|pipeline| pipeline.name == name);
-            found.ok_or_else(|| BadInput::NoPipeline { name: name.to_owned(), known: known() })
+            found.ok_or_else(|| BadInput::NoPipeline {
+                name: name.to_owned(),
+                known: known(),
+            })
         }
     }
 }
@@ -286,7 +309,10 @@ fn talk(words: fmt::Arguments<'_>) {
 
 /// Tells people what went wrong, and the code that says so to scripts.
 fn told(error: &anyhow::Error) -> ExitCode {
-    if error.downcast_ref::<io::Error>().is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe) {
+    if error
+        .downcast_ref::<io::Error>()
+        .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
+    {
         // Whoever read stdout has seen enough.
         return ExitCode::SUCCESS;
     }
@@ -305,7 +331,10 @@ fn code(error: &anyhow::Error) -> u8 {
         Some(DlqError::Kafka(error)) => Some(error),
         None => error.downcast_ref::<DeskError>(),
     };
-    match desk.map(Ended::from).or_else(|| error.downcast_ref::<AdminError>().map(Ended::from)) {
+    match desk
+        .map(Ended::from)
+        .or_else(|| error.downcast_ref::<AdminError>().map(Ended::from))
+    {
         Some(ended) => ended.code(),
         None if error.is::<BadInput>() => 2,
         None => 1,

@@ -31,16 +31,25 @@ pub(crate) struct PageArgs {
 
 /// Serves until SIGTERM or SIGINT. It has no limits to reload, and outlives a SIGHUP to every process.
 pub(crate) fn run(args: &PageArgs, topology: &Topology) -> Result<ExitCode> {
-    let mut signals = Signals::new([SIGTERM, SIGINT, SIGHUP]).context("signals cannot be received")?;
+    let mut signals =
+        Signals::new([SIGTERM, SIGINT, SIGHUP]).context("signals cannot be received")?;
     drop(args.log.start(topology)?);
     let (mut topology, clock) = (topology.clone(), Clock::start());
     topology.http.listen = args.listen.unwrap_or(topology.http.listen);
-    topology.http.admin_listen = args.admin_listen.map_or(topology.http.admin_listen, AdminListen::At);
+    topology.http.admin_listen = args
+        .admin_listen
+        .map_or(topology.http.admin_listen, AdminListen::At);
     let front = Front::open(&topology, Health::new([], clock.mono()), Metrics::of(&topology), None, clock)
         .context("the page is not served\nhint: beside a worker it needs addresses of its own: --listen 127.0.0.1:9410 --admin-listen 127.0.0.1:9411")?;
-    talk(format_args!("the page of `{}` is at http://{}/", topology.app, front.address()));
+    talk(format_args!(
+        "the page of `{}` is at http://{}/",
+        topology.app,
+        front.address()
+    ));
     if let Some(address) = front.admin_address() {
-        talk(format_args!("with its dead letters it is at http://{address}/"));
+        talk(format_args!(
+            "with its dead letters it is at http://{address}/"
+        ));
     }
     signals.forever().find(|signal| *signal != SIGHUP);
     Ok(ExitCode::SUCCESS)

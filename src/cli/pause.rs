@@ -53,25 +53,42 @@ pub(super) fn ask_all(
     if !args.asker.yes() {
         match args.output {
             Output::Text => {
-                writeln!(out, "every task of `{name}` would be asked: {command}  (by {})", asking.by())?;
-                writeln!(out, "next: redrive {command} {name}{}{file} --yes", asking.flags())?;
+                writeln!(
+                    out,
+                    "every task of `{name}` would be asked: {command}  (by {})",
+                    asking.by()
+                )?;
+                writeln!(
+                    out,
+                    "next: redrive {command} {name}{}{file} --yes",
+                    asking.flags()
+                )?;
             }
             Output::Json => {
                 let asked = [json!({ "partition": null, "command": command.word() })];
-                writeln!(out, "{:#}", json!({ "pipeline": name, "by": asking.by(), "would_ask": asked }))?;
+                writeln!(
+                    out,
+                    "{:#}",
+                    json!({ "pipeline": name, "by": asking.by(), "would_ask": asked })
+                )?;
             }
         }
         return Ok(ExitCode::SUCCESS);
     }
     let desk = Desk::open(&topology.kafka, pipeline)?;
     let tasks = desk.tasks()?;
-    let (ids, mut answers) = asking.send(&desk, tasks.reachable().map(|task| (task, command.clone())))?;
+    let (ids, mut answers) =
+        asking.send(&desk, tasks.reachable().map(|task| (task, command.clone())))?;
     let lines: Vec<Line> = ids.iter().map(|id| Line::of(id, &mut answers)).collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
     let obeyed = lines.iter().filter(|line| is_obeyed(line)).count();
     match args.output {
         Output::Text => {
-            writeln!(out, "{command} `{name}`: obeyed by {obeyed} of {} tasks", tasks.all)?;
+            writeln!(
+                out,
+                "{command} `{name}`: obeyed by {obeyed} of {} tasks",
+                tasks.all
+            )?;
             exceptions(&lines, out)?;
             if not_asked.is_empty() {
                 writeln!(out, "next: redrive status {name}{file}")?;
@@ -84,9 +101,11 @@ pub(super) fn ask_all(
                 writeln!(out, "next: redrive topics plan{file}")?;
             }
         }
-        Output::Json => {
-            writeln!(out, "{:#}", json!({ "pipeline": name, "answers": lines, "not_asked": not_asked }))?
-        }
+        Output::Json => writeln!(
+            out,
+            "{:#}",
+            json!({ "pipeline": name, "answers": lines, "not_asked": not_asked })
+        )?,
     }
     Ok(ExitCode::from(u8::from(obeyed < tasks.all)))
 }
@@ -107,7 +126,11 @@ fn exceptions(lines: &[Line], out: &mut dyn Write) -> io::Result<()> {
         ),
         result => format!("{result}: {}", line.words),
     };
-    let said =
-        lines.iter().filter(|line| !is_obeyed(line)).filter_map(|line| Some((line.partition?, why(line))));
-    grouped(said).iter().try_for_each(|(why, tasks)| writeln!(out, "{}  {why}", named(tasks)))
+    let said = lines
+        .iter()
+        .filter(|line| !is_obeyed(line))
+        .filter_map(|line| Some((line.partition?, why(line))));
+    grouped(said)
+        .iter()
+        .try_for_each(|(why, tasks)| writeln!(out, "{}  {why}", named(tasks)))
 }

@@ -106,14 +106,29 @@ pub(crate) fn run(
     };
     let counter = &args.common.open(topology, positional, file)?;
     let done = match &*args.command {
-        PendingCommand::Ls { limit, which, sight } => {
+        PendingCommand::Ls {
+            limit,
+            which,
+            sight,
+        } => {
             let which = &which.without_pipeline();
-            list(which, *limit, sight.sight(counter, which.words())?, counter, out)
+            list(
+                which,
+                *limit,
+                sight.sight(counter, which.words())?,
+                counter,
+                out,
+            )
         }
-        PendingCommand::Show { record, sight, .. } => {
-            show(record, sight.sight(counter, vec![record.clone()])?, counter, out)
+        PendingCommand::Show { record, sight, .. } => show(
+            record,
+            sight.sight(counter, vec![record.clone()])?,
+            counter,
+            out,
+        ),
+        PendingCommand::Expedite(args) => {
+            withdraw((Intent::Expedite, "expedite"), args, counter, out)
         }
-        PendingCommand::Expedite(args) => withdraw((Intent::Expedite, "expedite"), args, counter, out),
         PendingCommand::Cancel(args) => withdraw((Intent::Cancel, "cancel"), args, counter, out),
     };
     counter.warn();
@@ -122,23 +137,43 @@ pub(crate) fn run(
 
 impl Which {
     fn without_pipeline(&self) -> Self {
-        Self { terms: without_pipeline(&self.terms), lane: self.lane.clone() }
+        Self {
+            terms: without_pipeline(&self.terms),
+            lane: self.lane.clone(),
+        }
     }
 
     fn words(&self) -> Vec<String> {
-        self.terms.words().into_iter().chain(self.lane.iter().map(|lane| format!("--lane={lane}"))).collect()
+        self.terms
+            .words()
+            .into_iter()
+            .chain(self.lane.iter().map(|lane| format!("--lane={lane}")))
+            .collect()
     }
 
     fn each(&self, counter: &Counter, each: impl FnMut(Pending)) -> Result<(), DlqError> {
-        let Terms { cases: names, group, state, owner, replayed_by, .. } = &self.terms;
+        let Terms {
+            cases: names,
+            group,
+            state,
+            owner,
+            replayed_by,
+            ..
+        } = &self.terms;
         if !group.is_empty() || state.is_some() || owner.is_some() || replayed_by.is_some() {
             return Err(DlqError::Input(
                 "a waiting record has no case\nhint: leave out --group, --state, --owner and --replayed-by"
                     .to_owned(),
             ));
         }
-        let filter = Terms { cases: Vec::new(), ..self.terms.clone() }.read(&[], counter.office.now())?;
-        counter.office.pending(names, self.lane.as_deref(), &filter, each)
+        let filter = Terms {
+            cases: Vec::new(),
+            ..self.terms.clone()
+        }
+        .read(&[], counter.office.now())?;
+        counter
+            .office
+            .pending(names, self.lane.as_deref(), &filter, each)
     }
 }
 
@@ -162,11 +197,17 @@ fn list(
     }
     let listed = |pending: &Pending| {
         let line = counter.office.line(&pending.letter, sight);
-        let waiting = vec![pending.to_string(), due(pending, counter), line.attempts.to_string()];
+        let waiting = vec![
+            pending.to_string(),
+            due(pending, counter),
+            line.attempts.to_string(),
+        ];
         [waiting, record_cells(&line, sight)].concat()
     };
     if counter.is_json() {
-        first.values().try_for_each(|pending| json_line(out, &in_json(pending, sight, counter)))?;
+        first
+            .values()
+            .try_for_each(|pending| json_line(out, &in_json(pending, sight, counter)))?;
     } else if let Some(soonest) = first.values().next() {
         let head = [row(&["RECORD", "DUE", "ATTEMPTS"]), record_head(sight)].concat();
         table::print(out, [head].into_iter().chain(first.values().map(listed)))?;
@@ -182,18 +223,38 @@ fn list(
 }
 
 fn show(name: &str, sight: Sight, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let (terms, mut found) = (Terms { cases: vec![name.to_owned()], ..Terms::default() }, None);
+    let (terms, mut found) = (
+        Terms {
+            cases: vec![name.to_owned()],
+            ..Terms::default()
+        },
+        None,
+    );
     Which { terms, lane: None }.each(counter, |pending| found = Some(pending))?;
-    let pending = found.ok_or_else(|| counter.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
+    let pending =
+        found.ok_or_else(|| counter.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if counter.is_json() {
         json_line(out, &in_json(&pending, sight, counter))?;
     } else {
         let head = [
             ("record", Some(pending.to_string())),
-            ("due", Some(format!("{}, {}", pending.due.to_rfc3339(), due(&pending, counter)))),
+            (
+                "due",
+                Some(format!(
+                    "{}, {}",
+                    pending.due.to_rfc3339(),
+                    due(&pending, counter)
+                )),
+            ),
             ("origin", Some(pending.letter.id.origin.to_string())),
         ];
-        facts(out, head.into_iter().chain(of_record(&counter.office.line(&pending.letter, sight), None)))?;
+        facts(
+            out,
+            head.into_iter().chain(of_record(
+                &counter.office.line(&pending.letter, sight),
+                None,
+            )),
+        )?;
     }
     counter.next(out, "pending expedite", &[pending.to_string()])?;
     Ok(ExitCode::SUCCESS)
@@ -205,9 +266,15 @@ fn withdraw(
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (which, actor, mut wishes) = (&args.which.without_pipeline(), &args.asker.asking()?.0, Vec::new());
+    let (which, actor, mut wishes) = (
+        &args.which.without_pipeline(),
+        &args.asker.asking()?.0,
+        Vec::new(),
+    );
     needs_filter(which.words().is_empty() && !args.all)?;
-    which.each(counter, |pending| wishes.extend(intent.wish(&pending.to_string())))?;
+    which.each(counter, |pending| {
+        wishes.extend(intent.wish(&pending.to_string()))
+    })?;
     if args.asker.yes() && which.words() == which.terms.cases {
         // Of one that is named and waits no more, its owner says that it is too late.
         let gone: Vec<&String> = which
@@ -219,14 +286,28 @@ fn withdraw(
         wishes.extend(gone.into_iter().filter_map(|name| intent.wish(name)));
     }
     if intent == Intent::Cancel
-        && matches!(counter.office.pipeline().policy.order.guard, Guard::Contiguous(_))
+        && matches!(
+            counter.office.pipeline().policy.order.guard,
+            Guard::Contiguous(_)
+        )
     {
         talk(format_args!(
             "warning: later versions of their keys go on waiting\nhint: `redrive versions skip KEY --to N` lets them go"
         ));
     }
-    let action = Action { actor, what: word.to_owned(), filter: which.words() };
-    ask(&action, &wishes, args.asker.yes(), "pending ls", counter, out)
+    let action = Action {
+        actor,
+        what: word.to_owned(),
+        filter: which.words(),
+    };
+    ask(
+        &action,
+        &wishes,
+        args.asker.yes(),
+        "pending ls",
+        counter,
+        out,
+    )
 }
 
 fn due(pending: &Pending, counter: &Counter) -> String {
@@ -243,10 +324,21 @@ fn in_json(pending: &Pending, sight: Sight, counter: &Counter) -> Value {
     let mut line = json!(counter.office.line(&pending.letter, sight));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {
-            !["case", "state", "claim_version", "owner", "lease_until", "replay_id"].contains(&name.as_str())
+            ![
+                "case",
+                "state",
+                "claim_version",
+                "owner",
+                "lease_until",
+                "replay_id",
+            ]
+            .contains(&name.as_str())
         });
         members.insert("record".to_owned(), pending.to_string().into());
-        members.insert("origin".to_owned(), pending.letter.id.origin.to_string().into());
+        members.insert(
+            "origin".to_owned(),
+            pending.letter.id.origin.to_string().into(),
+        );
         members.insert("due".to_owned(), pending.due.as_millis().into());
     }
     line

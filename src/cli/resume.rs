@@ -43,20 +43,42 @@ pub(crate) fn run(
         would_ask(args, pipeline, &asking, file, &commands, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask((topology, pipeline), file, commands, args.request.output, out)
+    asking.ask(
+        (topology, pipeline),
+        file,
+        commands,
+        args.request.output,
+        out,
+    )
 }
 
 /// One command for each task that a range is of.
-fn commands(pipeline: &Pipeline, ranges: &[String]) -> Result<BTreeMap<Partition, Command>, BadInput> {
-    let bad = |text: &str, why: String| BadInput::Range { text: text.to_owned(), why };
-    let lanes: Vec<&str> = pipeline.policy.lanes().map(|lane| pipeline.policy.topic(lane).as_str()).collect();
+fn commands(
+    pipeline: &Pipeline,
+    ranges: &[String],
+) -> Result<BTreeMap<Partition, Command>, BadInput> {
+    let bad = |text: &str, why: String| BadInput::Range {
+        text: text.to_owned(),
+        why,
+    };
+    let lanes: Vec<&str> = pipeline
+        .policy
+        .lanes()
+        .map(|lane| pipeline.policy.topic(lane).as_str())
+        .collect();
     let mut tasks: BTreeMap<Partition, BTreeSet<OffsetRange>> = BTreeMap::new();
     for text in ranges {
-        let range: OffsetRange = text
-            .parse()
-            .map_err(|_| bad(text, "it is no `topic/partition/from-to` with `from` below `to`".to_owned()))?;
+        let range: OffsetRange = text.parse().map_err(|_| {
+            bad(
+                text,
+                "it is no `topic/partition/from-to` with `from` below `to`".to_owned(),
+            )
+        })?;
         let name = range.topic.as_str();
-        let drained = pipeline.retired.iter().any(|tier| tier.topic.name == range.topic)
+        let drained = pipeline
+            .retired
+            .iter()
+            .any(|tier| tier.topic.name == range.topic)
             || pipeline.delay_of_tier_topic(name).is_some();
         if !lanes.contains(&name) && !drained {
             let known = lanes.join("`, `");
@@ -64,8 +86,12 @@ fn commands(pipeline: &Pipeline, ranges: &[String]) -> Result<BTreeMap<Partition
         }
         tasks.entry(range.partition).or_default().insert(range);
     }
-    let command = |ranges: BTreeSet<OffsetRange>| Command::AcceptRepeats(ranges.into_iter().collect());
-    Ok(tasks.into_iter().map(|(partition, ranges)| (partition, command(ranges))).collect())
+    let command =
+        |ranges: BTreeSet<OffsetRange>| Command::AcceptRepeats(ranges.into_iter().collect());
+    Ok(tasks
+        .into_iter()
+        .map(|(partition, ranges)| (partition, command(ranges)))
+        .collect())
 }
 
 fn would_ask(
@@ -80,10 +106,16 @@ fn would_ask(
     match args.request.output {
         Output::Text => {
             for (Partition(partition), command) in commands {
-                writeln!(out, "task {partition}  would be asked: {command}  (by {by})")?;
+                writeln!(
+                    out,
+                    "task {partition}  would be asked: {command}  (by {by})"
+                )?;
             }
-            let ranges: Vec<String> =
-                args.accept_repeats.iter().map(|range| format!(" --accept-repeats {range}")).collect();
+            let ranges: Vec<String> = args
+                .accept_repeats
+                .iter()
+                .map(|range| format!(" --accept-repeats {range}"))
+                .collect();
             writeln!(
                 out,
                 "next: redrive resume {}{}{}{file} --yes",
@@ -97,7 +129,8 @@ fn would_ask(
                 .iter()
                 .map(|(partition, command)| serde_json::json!({ "partition": partition.0, "command": command.to_string() }))
                 .collect();
-            let listed = serde_json::json!({ "pipeline": pipeline.name, "by": by, "would_ask": asked });
+            let listed =
+                serde_json::json!({ "pipeline": pipeline.name, "by": by, "would_ask": asked });
             writeln!(out, "{listed:#}")
         }
     }

@@ -26,26 +26,43 @@ pub(crate) struct RunArgs {
 /// Runs all pipelines. Exit code 0 once everything settled is committed.
 pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
     let reload = Reload::on_sighup(file, Process).context("signals cannot be received")?;
-    compiled(file, |topology| work(args, topology, reload)).or_else(|error| args.log.end_with(error))
+    compiled(file, |topology| work(args, topology, reload))
+        .or_else(|error| args.log.end_with(error))
 }
 
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     crate::fail_point::arm().map_err(super::BadInput::from)?;
     let reload = reload.inspect(args.log.start(topology)?);
-    let instance = args.instance.unwrap_or_else(|| trailing_number(&host_name()));
-    let topology =
-        &if args.instance.is_some() { topology.clone() } else { topology.clone().for_unnamed_instance() };
+    let instance = args
+        .instance
+        .unwrap_or_else(|| trailing_number(&host_name()));
+    let topology = &if args.instance.is_some() {
+        topology.clone()
+    } else {
+        topology.clone().for_unnamed_instance()
+    };
     let shutdown = Shutdown::on_signals().context("signals cannot be received")?;
-    runtime::run_reloading(topology, &Handlers::new(), &instance.to_string(), &shutdown, reload)?;
+    runtime::run_reloading(
+        topology,
+        &Handlers::new(),
+        &instance.to_string(),
+        &shutdown,
+        reload,
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 
 /// The host name, as the kernel or else the environment knows it; empty where neither does.
-#[expect(clippy::disallowed_methods, reason = "part of the command line: it stands in for --instance")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "part of the command line: it stands in for --instance"
+)]
 fn host_name() -> String {
     let kernel = std::fs::read_to_string("/proc/sys/kernel/hostname");
-    kernel.or_else(|_| std::env::var("HOSTNAME")).unwrap_or_default()
+    kernel
+        .or_else(|_| std::env::var("HOSTNAME"))
+        .unwrap_or_default()
 }
 
 /// The number at the end of a host name, such as a pod's ordinal; 0 where there is none, or one too large.
@@ -53,7 +70,10 @@ fn trailing_number(host: &str) -> u32 {
     // Only the host's own label: `redrive-3.redrive.shop.svc`.
     let label = host.trim().split('.').next().unwrap_or_default();
     let name = label.trim_end_matches(|letter: char| letter.is_ascii_digit());
-    label.strip_prefix(name).and_then(|number| number.parse().ok()).unwrap_or(0)
+    label
+        .strip_prefix(name)
+        .and_then(|number| number.parse().ok())
+        .unwrap_or(0)
 }
 
 #[cfg(test)]
@@ -64,8 +84,14 @@ mod tests {
     #[test]
     fn a_process_with_a_guessed_instance_is_a_static_member_only_if_the_topology_insists() {
         let membership = |keys: &str| {
-            let text = format!("{}\n[defaults.workers]\n{keys}", include_str!("../../topology/minimal.toml"));
-            Topology::compile(&text, "f", &Process).unwrap().for_unnamed_instance().pipelines[0]
+            let text = format!(
+                "{}\n[defaults.workers]\n{keys}",
+                include_str!("../../topology/minimal.toml")
+            );
+            Topology::compile(&text, "f", &Process)
+                .unwrap()
+                .for_unnamed_instance()
+                .pipelines[0]
                 .workers
                 .membership
         };

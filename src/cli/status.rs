@@ -28,29 +28,68 @@ pub(crate) fn run(
 fn lines(lag: &PipelineLag) -> Vec<String> {
     let mut lines = table::lines(lag, Rows::Lanes);
     let mut line = |label: &str, text: String| lines.push(labelled(label, &text));
-    for Paused { tasks, by, at, ticket } in &lag.paused {
-        let (by, ticket) = (behind(" by ", by.as_ref()), behind(", ticket ", ticket.as_ref()));
-        line("paused", format!("{}{by}{}{ticket}", named(tasks), since(*at)));
+    for Paused {
+        tasks,
+        by,
+        at,
+        ticket,
+    } in &lag.paused
+    {
+        let (by, ticket) = (
+            behind(" by ", by.as_ref()),
+            behind(", ticket ", ticket.as_ref()),
+        );
+        line(
+            "paused",
+            format!("{}{by}{}{ticket}", named(tasks), since(*at)),
+        );
     }
     for blocked in &lag.blocked {
-        line("blocked", format!("{}: {}", named(&blocked.tasks), blocked.why));
+        line(
+            "blocked",
+            format!("{}: {}", named(&blocked.tasks), blocked.why),
+        );
     }
     if !lag.restoring.is_empty() {
         line("restoring", named(&lag.restoring));
     }
     if !lag.on_trial.is_empty() {
-        line("on trial", format!("{}: one record at a time, to find a lethal one", named(&lag.on_trial)));
+        line(
+            "on trial",
+            format!(
+                "{}: one record at a time, to find a lethal one",
+                named(&lag.on_trial)
+            ),
+        );
     }
-    for Worker { name, tasks, breaker, open, breaker_off, since: at, concurrency_limit, calls } in
-        &lag.workers
+    for Worker {
+        name,
+        tasks,
+        breaker,
+        open,
+        breaker_off,
+        since: at,
+        concurrency_limit,
+        calls,
+    } in &lag.workers
     {
         let open = if *open { "open: " } else { "" };
-        let breaker = if *breaker_off { "off".to_owned() } else { format!("{open}{breaker}{}", since(*at)) };
+        let breaker = if *breaker_off {
+            "off".to_owned()
+        } else {
+            format!("{open}{breaker}{}", since(*at))
+        };
         let limit = behind("  concurrency limit ", *concurrency_limit);
-        line("worker", format!("{name}  {}  breaker {breaker}{limit}", named(tasks)));
+        line(
+            "worker",
+            format!("{name}  {}  breaker {breaker}{limit}", named(tasks)),
+        );
         line("", used(calls));
     }
-    lag.together.iter().filter(|_| lag.workers.len() > 1).for_each(|calls| line("together", used(calls)));
+    lag.together
+        .iter()
+        .filter(|_| lag.workers.len() > 1)
+        .for_each(|calls| line("together", used(calls)));
     lines
 }
 
@@ -60,16 +99,24 @@ fn used(calls: &Calls) -> String {
         None => "no rate".to_owned(),
     };
     let of = |share: Share| {
-        let used = calls.shares.get(share.as_str()).map_or(0.0, |used| used.per_second);
+        let used = calls
+            .shares
+            .get(share.as_str())
+            .map_or(0.0, |used| used.per_second);
         format!("{} {used:.1}/s", share.as_str())
     };
     format!("{rate}; used: {}", Share::ALL.map(of).join(", "))
 }
 
 fn since(millis: Option<i64>) -> String {
-    behind(" since ", millis.map(|millis| Timestamp::from_millis(millis).to_rfc3339()))
+    behind(
+        " since ",
+        millis.map(|millis| Timestamp::from_millis(millis).to_rfc3339()),
+    )
 }
 
 fn behind(words: &str, value: Option<impl fmt::Display>) -> String {
-    value.map(|value| format!("{words}{value}")).unwrap_or_default()
+    value
+        .map(|value| format!("{words}{value}"))
+        .unwrap_or_default()
 }

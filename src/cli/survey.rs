@@ -45,11 +45,20 @@ struct Listed<'a> {
 }
 
 /// One report after another, each when it is time.
-pub(super) fn reports(topology: &Topology, pipelines: &[Pipeline]) -> Result<impl Iterator<Item = Lag>> {
+pub(super) fn reports(
+    topology: &Topology,
+    pipelines: &[Pipeline],
+) -> Result<impl Iterator<Item = Lag>> {
     let clock = Clock::start();
-    let mut collector =
-        Collector::open(topology, pipelines, Board::default(), Arc::new(move || clock.now()))?;
-    Ok(iter::from_fn(move || collector.next(&crossbeam_channel::never(), || Detail::Numbers)))
+    let mut collector = Collector::open(
+        topology,
+        pipelines,
+        Board::default(),
+        Arc::new(move || clock.now()),
+    )?;
+    Ok(iter::from_fn(move || {
+        collector.next(&crossbeam_channel::never(), || Detail::Numbers)
+    }))
 }
 
 /// Prints the state of each pipeline, and its `lines` below.
@@ -70,14 +79,18 @@ pub(super) fn show(
         };
         let next = &format!("{}{file}", worst.next);
         // In JSON, `next` is always a command.
-        let step =
-            &url_to_check(worst).map_or_else(|| next.clone(), |url| format!("check the handler at {url}"));
+        let step = &url_to_check(worst)
+            .map_or_else(|| next.clone(), |url| format!("check the handler at {url}"));
         let text = match (args.output, args.watch) {
             (Output::Json, true) => serde_json::to_string(&Listed { lag: &lag, next })?,
             (Output::Json, false) => serde_json::to_string_pretty(&Listed { lag: &lag, next })?,
             (Output::Text, false) => in_text(&lag, &lines, step),
             (Output::Text, true) => {
-                let clear = if io::stdout().is_terminal() { "\x1b[H\x1b[2J" } else { "" };
+                let clear = if io::stdout().is_terminal() {
+                    "\x1b[H\x1b[2J"
+                } else {
+                    ""
+                };
                 format!(
                     "{clear}{}\n{}\n",
                     Timestamp::from_millis(worst.at).to_rfc3339(),
@@ -87,8 +100,11 @@ pub(super) fn show(
         };
         writeln!(out, "{text}")?;
         if !args.watch {
-            let is_strict_failure = args.strict && lag.pipelines.iter().any(|it| it.needs_attention);
-            return Ok(ExitCode::from(worst.exit_code.max(u8::from(is_strict_failure))));
+            let is_strict_failure =
+                args.strict && lag.pipelines.iter().any(|it| it.needs_attention);
+            return Ok(ExitCode::from(
+                worst.exit_code.max(u8::from(is_strict_failure)),
+            ));
         }
     }
     Ok(ExitCode::SUCCESS)
@@ -114,14 +130,22 @@ fn in_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -
     }
     all.push(format!("next: {next}"));
     // Whoever may write bulletins is not to move the cursor.
-    all.iter().map(|line| line.replace(char::is_control, " ")).collect::<Vec<_>>().join("\n")
+    all.iter()
+        .map(|line| line.replace(char::is_control, " "))
+        .collect::<Vec<_>>()
+        .join("\n")
 }
 
 /// Sorts the pipeline that decides the exit code and the next step first.
 fn urgency(lag: &PipelineLag) -> impl Ord + use<> {
     let primary = primary_incident(lag).is_some();
     let state = if primary { State::Behind } else { lag.state };
-    (Reverse(lag.exit_code), Reverse(primary && lag.is_failing()), state, lag.state)
+    (
+        Reverse(lag.exit_code),
+        Reverse(primary && lag.is_failing()),
+        state,
+        lag.state,
+    )
 }
 
 fn primary_incident(lag: &PipelineLag) -> Option<&Incident> {
@@ -130,24 +154,50 @@ fn primary_incident(lag: &PipelineLag) -> Option<&Incident> {
 
 /// The handler's URL, unless the state has a more urgent next step.
 fn url_to_check(lag: &PipelineLag) -> Option<&str> {
-    lag.incident.as_ref().filter(|incident| incident.next == lag.next)?.check_url.as_deref()
+    lag.incident
+        .as_ref()
+        .filter(|incident| incident.next == lag.next)?
+        .check_url
+        .as_deref()
 }
 
 /// The label and reason of each state and of the incident, most urgent first. An incident replaces `OK` and `WAITING`.
 fn conditions(lag: &PipelineLag) -> Vec<(&str, &str)> {
-    let states =
-        lag.findings.iter().filter(|finding| lag.incident.is_none() || finding.state <= State::Behind);
-    let mut all: Vec<_> = states.map(|finding| (finding.state.as_str(), finding.reason.as_str())).collect();
+    let states = lag
+        .findings
+        .iter()
+        .filter(|finding| lag.incident.is_none() || finding.state <= State::Behind);
+    let mut all: Vec<_> = states
+        .map(|finding| (finding.state.as_str(), finding.reason.as_str()))
+        .collect();
     if let Some(incident) = &lag.incident {
-        all.insert(if incident.primary { 0 } else { all.len() }, (incident.kind.as_str(), &incident.reason));
+        all.insert(
+            if incident.primary { 0 } else { all.len() },
+            (incident.kind.as_str(), &incident.reason),
+        );
     }
     all
 }
 
 fn failure_lines(failure: &RecentFailure) -> Vec<String> {
-    let RecentFailure { summary, count, age_seconds, detail, url, hint, .. } = failure;
-    let times = if *count == 1 { "once,".to_owned() } else { format!("{count} times, last") };
-    let first = format!("{summary}, {times} {} ago", span(age_seconds.ceil().max(1.0)));
+    let RecentFailure {
+        summary,
+        count,
+        age_seconds,
+        detail,
+        url,
+        hint,
+        ..
+    } = failure;
+    let times = if *count == 1 {
+        "once,".to_owned()
+    } else {
+        format!("{count} times, last")
+    };
+    let first = format!(
+        "{summary}, {times} {} ago",
+        span(age_seconds.ceil().max(1.0))
+    );
     [
         ("failure", Some(first.as_str())),
         ("detail", detail.as_deref()),

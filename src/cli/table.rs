@@ -5,9 +5,14 @@ use std::io::{self, Write};
 use crate::core::invisible::is_invisible;
 
 /// Prints rows with their columns aligned.
-pub(super) fn print(out: &mut dyn Write, rows: impl IntoIterator<Item = Vec<String>>) -> io::Result<()> {
-    let rows: Vec<Vec<String>> =
-        rows.into_iter().map(|row| row.iter().map(|cell| harmless(cell)).collect()).collect();
+pub(super) fn print(
+    out: &mut dyn Write,
+    rows: impl IntoIterator<Item = Vec<String>>,
+) -> io::Result<()> {
+    let rows: Vec<Vec<String>> = rows
+        .into_iter()
+        .map(|row| row.iter().map(|cell| harmless(cell)).collect())
+        .collect();
     let mut widths: Vec<usize> = Vec::new();
     for row in &rows {
         widths.resize(widths.len().max(row.len()), 0);
@@ -18,9 +23,20 @@ pub(super) fn print(out: &mut dyn Write, rows: impl IntoIterator<Item = Vec<Stri
     }
     for row in &rows {
         let padded = |(cell, width): (&String, &usize)| {
-            format!("{cell}{}", " ".repeat(width.saturating_sub(cell.chars().count()) + 2))
+            format!(
+                "{cell}{}",
+                " ".repeat(width.saturating_sub(cell.chars().count()) + 2)
+            )
         };
-        writeln!(out, "{}", row.iter().zip(&widths).map(padded).collect::<String>().trim_end())?;
+        writeln!(
+            out,
+            "{}",
+            row.iter()
+                .zip(&widths)
+                .map(padded)
+                .collect::<String>()
+                .trim_end()
+        )?;
     }
     Ok(())
 }
@@ -53,8 +69,16 @@ pub(super) fn cut(text: &str, most: usize) -> String {
 
 /// The first `head` and the last `tail` letters, with `…` in place of the others.
 pub(super) fn cut_middle(text: &str, head: usize, tail: usize) -> String {
-    match text.chars().count().checked_sub(tail).filter(|skipped| *skipped > head) {
-        Some(skipped) => cut(text, head).chars().chain(text.chars().skip(skipped)).collect(),
+    match text
+        .chars()
+        .count()
+        .checked_sub(tail)
+        .filter(|skipped| *skipped > head)
+    {
+        Some(skipped) => cut(text, head)
+            .chars()
+            .chain(text.chars().skip(skipped))
+            .collect(),
         None => text.to_owned(),
     }
 }
@@ -66,14 +90,27 @@ mod tests {
     #[test]
     fn columns_are_aligned_and_nothing_steers_the_terminal() {
         let mut out = Vec::new();
-        print(&mut out, [row(&["KEY", "DETAIL"]), row(&["größer", "\u{1b}[2J\n\u{202e}"]), row(&["a", ""])])
-            .unwrap();
-        assert_eq!(str::from_utf8(&out).unwrap(), "KEY     DETAIL\ngrößer  \\u{1b}[2J\\n\\u{202e}\na\n");
+        print(
+            &mut out,
+            [
+                row(&["KEY", "DETAIL"]),
+                row(&["größer", "\u{1b}[2J\n\u{202e}"]),
+                row(&["a", ""]),
+            ],
+        )
+        .unwrap();
+        assert_eq!(
+            str::from_utf8(&out).unwrap(),
+            "KEY     DETAIL\ngrößer  \\u{1b}[2J\\n\\u{202e}\na\n"
+        );
     }
 
     #[test]
     fn a_text_is_cut_between_letters() {
         assert_eq!([cut("größer", 3), cut("größer", 6)], ["grö…", "größer"]);
-        assert_eq!([cut_middle("größer", 1, 3), cut_middle("größer", 3, 3)], ["g…ßer", "größer"]);
+        assert_eq!(
+            [cut_middle("größer", 1, 3), cut_middle("größer", 3, 3)],
+            ["g…ßer", "größer"]
+        );
     }
 }

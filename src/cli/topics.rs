@@ -61,22 +61,43 @@ enum Output {
 }
 
 /// Runs the subcommand on the pipelines of `topology` and prints to `out`.
-pub(crate) fn run(args: &TopicsArgs, topology: &Topology, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+pub(crate) fn run(
+    args: &TopicsArgs,
+    topology: &Topology,
+    out: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
     match &args.command {
         TopicsCommand::Grow(args) => grow::run(args, topology, out),
-        TopicsCommand::Plan { before_run: true, view } => before_run(topology, view.output, out),
-        TopicsCommand::Plan { before_run: false, view } | TopicsCommand::Apply { dry_run: true, view } => {
+        TopicsCommand::Plan {
+            before_run: true,
+            view,
+        } => before_run(topology, view.output, out),
+        TopicsCommand::Plan {
+            before_run: false,
+            view,
+        }
+        | TopicsCommand::Apply {
+            dry_run: true,
+            view,
+        } => {
             let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
             Ok(planned(plan.verdict()))
         }
-        TopicsCommand::Apply { dry_run: false, view } => {
+        TopicsCommand::Apply {
+            dry_run: false,
+            view,
+        } => {
             let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
             match plan.verdict() {
                 Verdict::Nothing => Ok(ExitCode::SUCCESS),
                 Verdict::Refused => {
-                    told(view.output, "nothing is made as long as something is refused", out)?;
+                    told(
+                        view.output,
+                        "nothing is made as long as something is refused",
+                        out,
+                    )?;
                     Ok(planned(Verdict::Refused))
                 }
                 Verdict::Changes => {
@@ -91,10 +112,17 @@ pub(crate) fn run(args: &TopicsArgs, topology: &Topology, out: &mut dyn Write) -
 }
 
 /// A check before the start must not keep a process down that would have worked, or waited for its brokers.
-fn before_run(topology: &Topology, output: Output, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+fn before_run(
+    topology: &Topology,
+    output: Output,
+    out: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
     let plan = admin::plan(topology);
     plan.iter().try_for_each(|plan| print(plan, output, out))?;
-    match plan.map_err(VerifyError::Admin).and_then(|plan| admin::lets_run(topology, &plan)) {
+    match plan
+        .map_err(VerifyError::Admin)
+        .and_then(|plan| admin::lets_run(topology, &plan))
+    {
         Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
             talk(format_args!(
                 "warning: `redrive run` will wait for the brokers, and look at the topics then: {error}"
@@ -151,7 +179,12 @@ impl<'a> From<&'a Plan> for Listed<'a> {
 }
 
 fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
-    let width = plan.steps().iter().map(|step| step.topic.len()).max().unwrap_or(0);
+    let width = plan
+        .steps()
+        .iter()
+        .map(|step| step.topic.len())
+        .max()
+        .unwrap_or(0);
     let mut pipeline = None;
     for step in plan.steps() {
         if pipeline != Some(&step.pipeline) {
@@ -165,12 +198,23 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
         }
         match &step.change {
             Change::Keep { .. } if raise.is_some() => {}
-            Change::Keep { partitions } => writeln!(out, "  keep    {topic}  {partitions} partitions")?,
-            Change::Drain { partitions, waiting } => {
-                writeln!(out, "  drain   {topic}  {}", drained_in_words(*partitions, *waiting))?;
+            Change::Keep { partitions } => {
+                writeln!(out, "  keep    {topic}  {partitions} partitions")?
+            }
+            Change::Drain {
+                partitions,
+                waiting,
+            } => {
+                writeln!(
+                    out,
+                    "  drain   {topic}  {}",
+                    drained_in_words(*partitions, *waiting)
+                )?;
             }
             Change::Create(new) => writeln!(out, "  create  {topic}  {}", new.in_words())?,
-            Change::Grow { from, to } => writeln!(out, "  grow    {topic}  {from} -> {to} partitions")?,
+            Change::Grow { from, to } => {
+                writeln!(out, "  grow    {topic}  {from} -> {to} partitions")?
+            }
             Change::Hold { from, to } => {
                 writeln!(out, "  refuse  {topic}  {}", held_in_words(*from, *to))?;
                 writeln!(out, "          {:width$}  hint: {HOLD_HINT}", "")?;
@@ -188,12 +232,21 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
     for warning in plan.warnings() {
         writeln!(out, "warning: {}: {}", warning.topic, warning.text)?;
     }
-    let count = |wanted: fn(&Change) -> bool| plan.steps().iter().filter(|step| wanted(&step.change)).count();
+    let count = |wanted: fn(&Change) -> bool| {
+        plan.steps()
+            .iter()
+            .filter(|step| wanted(&step.change))
+            .count()
+    };
     let is_raised = |step: &Step| plan.raises().iter().any(|raise| raise.topic == step.topic);
-    let is_kept =
-        |step: &&Step| matches!(step.change, Change::Keep { .. } | Change::Drain { .. }) && !is_raised(step);
-    let raises =
-        if plan.raises().is_empty() { String::new() } else { format!("{} to raise, ", plan.raises().len()) };
+    let is_kept = |step: &&Step| {
+        matches!(step.change, Change::Keep { .. } | Change::Drain { .. }) && !is_raised(step)
+    };
+    let raises = if plan.raises().is_empty() {
+        String::new()
+    } else {
+        format!("{} to raise, ", plan.raises().len())
+    };
     writeln!(
         out,
         "{} to create, {} to grow, {raises}{} refused, {} as they must be",

@@ -37,7 +37,11 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let counter = args.common.open(topology, &args.pipeline_name, file)?;
-    let since = args.since.as_deref().map(|text| time_of("since", text, counter.office.now())).transpose()?;
+    let since = args
+        .since
+        .as_deref()
+        .map(|text| time_of("since", text, counter.office.now()))
+        .transpose()?;
     let way = counter.office.trace(&args.event_id, since)?;
     counter.warn();
     if way.is_empty() {
@@ -48,9 +52,10 @@ pub(crate) fn run(
             ))
             .into());
         }
-        return Err(
-            counter.nothing(&format!("record has the event id `{}`", args.event_id), "dlq ls --state any")
-        );
+        return Err(counter.nothing(
+            &format!("record has the event id `{}`", args.event_id),
+            "dlq ls --state any",
+        ));
     }
     if counter.is_json() {
         way.iter().try_for_each(|moment| json_line(out, moment))?;
@@ -58,7 +63,11 @@ pub(crate) fn run(
         moments(out, &way)?;
     }
     let is_dead = way.iter().any(|moment| moment.place.starts_with("case #"));
-    let next = if is_dead { "dlq ls --state any" } else { "pending ls" };
+    let next = if is_dead {
+        "dlq ls --state any"
+    } else {
+        "pending ls"
+    };
     counter.next(out, next, &[format!("--event-id={}", args.event_id)])?;
     Ok(ExitCode::SUCCESS)
 }

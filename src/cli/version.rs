@@ -31,7 +31,11 @@ pub(crate) fn run(args: VersionArgs, out: &mut dyn Write) -> anyhow::Result<Exit
         writeln!(out, "client-features {}", client.features.join(","))?;
         for (name, feature, needs) in FEATURES {
             let has = client.features.iter().any(|found| found == feature);
-            let said = if has { "yes".to_owned() } else { format!("no (built without {needs})") };
+            let said = if has {
+                "yes".to_owned()
+            } else {
+                format!("no (built without {needs})")
+            };
             writeln!(out, "{name} {said}")?;
         }
     }

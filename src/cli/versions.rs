@@ -70,7 +70,9 @@ impl Common {
         let pipeline = pipeline_of(topology, self.pipeline.as_deref())?;
         match pipeline.policy.order.keeps_state() {
             true => Ok(pipeline),
-            false => Err(BadInput::NoVersions { name: pipeline.name.clone() }),
+            false => Err(BadInput::NoVersions {
+                name: pipeline.name.clone(),
+            }),
         }
     }
 }
@@ -82,13 +84,20 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let VersionsArgs { keys, common, command } = args;
+    let VersionsArgs {
+        keys,
+        common,
+        command,
+    } = args;
     let positional = match command {
         Some(VersionsCommand::Ls(args)) => args.pipeline_name.clone(),
         Some(VersionsCommand::Verify(args)) => args.pipeline_name.clone(),
         Some(VersionsCommand::Skip(_)) | None => None,
     };
-    let common = &Common { pipeline: common.pipeline.clone().or(positional), ..common.clone() };
+    let common = &Common {
+        pipeline: common.pipeline.clone().or(positional),
+        ..common.clone()
+    };
     match command {
         None => show::run(keys, common, topology, file, out),
         Some(VersionsCommand::Ls(args)) => list::run(args, common, topology, file, out),

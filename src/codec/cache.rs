@@ -22,7 +22,11 @@ pub(super) struct Cache<K> {
 
 impl<K> Default for Cache<K> {
     fn default() -> Self {
-        Self { young: HashMap::new(), old: HashMap::new(), weight: 0 }
+        Self {
+            young: HashMap::new(),
+            old: HashMap::new(),
+            weight: 0,
+        }
     }
 }
 
@@ -31,7 +35,9 @@ impl<K: Eq + Hash> Cache<K> {
         if let Some(schema) = self.young.get(&name) {
             return Some(Arc::clone(schema));
         }
-        self.old.remove(&name).inspect(|schema| self.keep(name, Arc::clone(schema)))
+        self.old
+            .remove(&name)
+            .inspect(|schema| self.keep(name, Arc::clone(schema)))
     }
 
     pub(super) fn keep(&mut self, name: K, schema: Arc<Schema>) {
@@ -56,7 +62,11 @@ mod tests {
             for id in 0..10_000 {
                 cache.keep(
                     SchemaName::Id(id),
-                    Arc::new(Schema { id: None, size, kind: Kind::Unusable(String::new()) }),
+                    Arc::new(Schema {
+                        id: None,
+                        size,
+                        kind: Kind::Unusable(String::new()),
+                    }),
                 );
                 assert!(cache.find(SchemaName::Id(0)).is_some());
                 assert!(cache.young.len() + cache.old.len() <= most);

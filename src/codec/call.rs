@@ -44,14 +44,36 @@ impl Codec {
             .map(|encoding| encoding.writer(awaited).ok_or(Unread::NotYet))
             .transpose()?;
         let parts = (&*delivery.envelope).into();
-        let value = if reads { self.opener.open(Side::Value, parts, awaited)? } else { None };
+        let value = if reads {
+            self.opener.open(Side::Value, parts, awaited)?
+        } else {
+            None
+        };
         if let Some(value) = value.as_ref().filter(|_| self.body == Body::Json) {
-            let key = self.opener.open(Side::Key, parts, awaited)?.map(|key| key.to_json()).transpose()?;
-            delivery.json = Some(Arc::new(AsJson { key, value: value.to_json()? }));
+            let key = self
+                .opener
+                .open(Side::Key, parts, awaited)?
+                .map(|key| key.to_json())
+                .transpose()?;
+            delivery.json = Some(Arc::new(AsJson {
+                key,
+                value: value.to_json()?,
+            }));
         }
-        let headers = delivery.envelope.foreign.iter().filter(|_| self.body == Body::Json);
-        let stale = headers.filter(|header| names_schema(header)).cloned().collect();
-        Ok(Some(Box::new(Epilogue { stale, writer, masked: self.mask.clone().zip(value) })))
+        let headers = delivery
+            .envelope
+            .foreign
+            .iter()
+            .filter(|_| self.body == Body::Json);
+        let stale = headers
+            .filter(|header| names_schema(header))
+            .cloned()
+            .collect();
+        Ok(Some(Box::new(Epilogue {
+            stale,
+            writer,
+            masked: self.mask.clone().zip(value),
+        })))
     }
 }
 
@@ -59,7 +81,9 @@ impl Epilogue {
     /// Of an execution.
     pub(crate) fn handled(&self, outcome: &mut Outcome) {
         if let Outcome::Done(outputs) = outcome
-            && let Err(detail) = outputs.iter_mut().try_for_each(|output| self.finish(output))
+            && let Err(detail) = outputs
+                .iter_mut()
+                .try_for_each(|output| self.finish(output))
         {
             *outcome = Outcome::failed(Class::Permanent, ENCODE_FAILED, detail);
         }
@@ -78,11 +102,14 @@ impl Epilogue {
     }
 
     fn finish(&self, output: &mut Output) -> Result<(), String> {
-        let writer = self.writer.as_ref().filter(|_| output.to == OutputName::Main);
+        let writer = self
+            .writer
+            .as_ref()
+            .filter(|_| output.to == OutputName::Main);
         // Consumers would believe it before all else.
-        output
-            .headers
-            .retain(|header| !(writer.is_some() && names_schema(header) || self.stale.contains(header)));
+        output.headers.retain(|header| {
+            !(writer.is_some() && names_schema(header) || self.stale.contains(header))
+        });
         if let Some((writer, value)) = writer.zip(output.value.as_mut()) {
             *value = writer.write(value)?;
         }
@@ -90,10 +117,15 @@ impl Epilogue {
     }
 
     fn scrub(&self, failure: &mut Failure) {
-        let Some((mask, document)) = &self.masked else { return };
+        let Some((mask, document)) = &self.masked else {
+            return;
+        };
         failure.detail = match document.to_json() {
-            Ok(json) => mask.secrets(Some(&json), &[]).scrub_cut(std::mem::take(&mut failure.detail)),
-            Err(_) => "not told: the value has no JSON in which its masked fields could be found".to_owned(),
+            Ok(json) => mask
+                .secrets(Some(&json), &[])
+                .scrub_cut(std::mem::take(&mut failure.detail)),
+            Err(_) => "not told: the value has no JSON in which its masked fields could be found"
+                .to_owned(),
         };
     }
 }
@@ -105,7 +137,11 @@ fn names_schema(header: &Header) -> bool {
 impl From<Unread> for Failure {
     fn from(unread: Unread) -> Self {
         match unread {
-            Unread::NotYet => Self { cause: Cause::NoSchema, detail: String::new(), retry_after: None },
+            Unread::NotYet => Self {
+                cause: Cause::NoSchema,
+                detail: String::new(),
+                retry_after: None,
+            },
             Unread::Never(undecodable) => undecodable.into(),
         }
     }
@@ -113,6 +149,10 @@ impl From<Unread> for Failure {
 
 impl From<Undecodable> for Failure {
     fn from(Undecodable { detail, reason, .. }: Undecodable) -> Self {
-        Self { cause: Cause::Undecodable(reason), detail, retry_after: None }
+        Self {
+            cause: Cause::Undecodable(reason),
+            detail,
+            retry_after: None,
+        }
     }
 }

@@ -72,7 +72,11 @@ impl Opener {
             let schema = avro::Schema::parse(text, &before).map_err(|bad| (before.len(), bad))?;
             given.insert(
                 schema.fingerprint(),
-                Arc::new(Schema { id: None, size: text.len(), kind: Kind::Avro(schema) }),
+                Arc::new(Schema {
+                    id: None,
+                    size: text.len(),
+                    kind: Kind::Avro(schema),
+                }),
             );
             before.push(text.as_str());
         }
@@ -112,19 +116,32 @@ impl Opener {
         awaited: &mut Awaited,
     ) -> Result<Option<Document>, Unread> {
         let format = self.format(side);
-        let Some(bytes) = parts.bytes(side).filter(|_| self.reads(side)) else { return Ok(None) };
+        let Some(bytes) = parts.bytes(side).filter(|_| self.reads(side)) else {
+            return Ok(None);
+        };
         if format == Format::Json {
-            return Ok(Some(Document { side, form: Form::Json(bytes.clone(), None) }));
+            return Ok(Some(Document {
+                side,
+                form: Form::Json(bytes.clone(), None),
+            }));
         }
         let frame = parts
             .frame(side, bytes, format)
             .map_err(|why| undecodable(side, None, Reason::DecodeFailed, &why))?;
         let name = frame.schema;
         if format == Format::JsonSchema && !self.validates_json {
-            return Ok(Some(Document { side, form: Form::Json(frame.body, name.id()) }));
+            return Ok(Some(Document {
+                side,
+                form: Form::Json(frame.body, name.id()),
+            }));
         }
         let never = |reason, why: &str| {
-            undecodable(side, name.id(), reason, &format!("names schema `{name}`, which {why}"))
+            undecodable(
+                side,
+                name.id(),
+                reason,
+                &format!("names schema `{name}`, which {why}"),
+            )
         };
         let schema = match self.schema(side, name, awaited) {
             Answer::Known(schema) => schema,
@@ -133,23 +150,31 @@ impl Opener {
         };
         match schema.flaw(format) {
             Some(why) => Err(never(Reason::DecodeFailed, &why).into()),
-            None => Ok(Some(Document { side, form: Form::Framed(frame, schema) })),
+            None => Ok(Some(Document {
+                side,
+                form: Form::Framed(frame, schema),
+            })),
         }
     }
 
     fn schema(&mut self, side: Side, name: SchemaName, awaited: &mut Awaited) -> Answer {
         if let SchemaName::Fingerprint(print) = name {
-            return self
-                .given
-                .get(&print)
-                .cloned()
-                .map_or(Answer::Unknown("is none of `decode-schemas`"), Answer::Known);
+            return self.given.get(&print).cloned().map_or(
+                Answer::Unknown("is none of `decode-schemas`"),
+                Answer::Known,
+            );
         }
         if let Some(schema) = self.seen.find((side, name)) {
             return Answer::Known(schema);
         }
-        let Some(registry) = &self.registry else { return Answer::Unknown("takes a `schema-registry`") };
-        let subject = if side == Side::Key { &self.key_subject } else { &self.value_subject };
+        let Some(registry) = &self.registry else {
+            return Answer::Unknown("takes a `schema-registry`");
+        };
+        let subject = if side == Side::Key {
+            &self.key_subject
+        } else {
+            &self.value_subject
+        };
         let answer = registry.schema(name, subject, awaited);
         if let Answer::Known(schema) = &answer {
             self.seen.keep((side, name), Arc::clone(schema));
@@ -165,18 +190,25 @@ impl Document {
         let decoded = match &self.form {
             Form::Json(body, _) => in_json(body),
             Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
-                Kind::Json(schema) => in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded)),
+                Kind::Json(schema) => {
+                    in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded))
+                }
                 Kind::Avro(schema) => {
                     let outline = schema.outline(body).map_err(|not| not.to_string());
                     outline.map(|outline| plan.in_typed(|place| schema.find(body, &outline, place)))
                 }
-                Kind::Protobuf(schema) => {
-                    schema.read(frame).map(|message| plan.in_typed(|place| message.find(place)))
-                }
+                Kind::Protobuf(schema) => schema
+                    .read(frame)
+                    .map(|message| plan.in_typed(|place| message.find(place))),
                 Kind::Unusable(why) => Err(why.clone()),
             },
         };
-        decoded.map(|decoded| Decoded { schema_id: self.schema_id(), ..decoded }).map_err(|why| self.is(&why))
+        decoded
+            .map(|decoded| Decoded {
+                schema_id: self.schema_id(),
+                ..decoded
+            })
+            .map_err(|why| self.is(&why))
     }
 
     /// What it holds. JSON stays as it is written, and is not checked again.
@@ -185,10 +217,14 @@ impl Document {
             Form::Json(body, _) => Ok(body.clone()),
             Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
                 Kind::Json(_) => Ok(body.clone()),
-                Kind::Avro(schema) => schema.to_json(body).map(Bytes::from).map_err(|not| not.to_string()),
-                Kind::Protobuf(schema) => {
-                    schema.read(frame).and_then(|message| message.to_json()).map(Bytes::from)
-                }
+                Kind::Avro(schema) => schema
+                    .to_json(body)
+                    .map(Bytes::from)
+                    .map_err(|not| not.to_string()),
+                Kind::Protobuf(schema) => schema
+                    .read(frame)
+                    .and_then(|message| message.to_json())
+                    .map(Bytes::from),
                 Kind::Unusable(why) => Err(why.clone()),
             },
         };
@@ -203,7 +239,12 @@ impl Document {
     }
 
     fn is(&self, what: &str) -> Undecodable {
-        undecodable(self.side, self.schema_id(), Reason::DecodeFailed, &format!("is {what}"))
+        undecodable(
+            self.side,
+            self.schema_id(),
+            Reason::DecodeFailed,
+            &format!("is {what}"),
+        )
     }
 }
 
@@ -217,13 +258,17 @@ impl Codec {
             }
             let mut awaited = Awaited::one_try();
             let opened = self.opener.open(side, record.into(), &mut awaited);
-            match opened.and_then(|document| Ok(document.map(|document| document.to_json()).transpose()?)) {
+            match opened
+                .and_then(|document| Ok(document.map(|document| document.to_json()).transpose()?))
+            {
                 Ok(json) if side == Side::Key => rendered.key = json,
                 Ok(json) => rendered.value = json,
                 Err(Unread::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
                 Err(Unread::NotYet) => {
                     rendered.why_not = Some(
-                        awaited.hindrance().unwrap_or_else(|| "its schema has only just come".to_owned()),
+                        awaited
+                            .hindrance()
+                            .unwrap_or_else(|| "its schema has only just come".to_owned()),
                     )
                 }
             }
@@ -237,7 +282,10 @@ impl Unread {
     pub(super) fn beside(self, schema_id: Option<u32>) -> Self {
         match self {
             Self::NotYet => Self::NotYet,
-            Self::Never(undecodable) => Self::Never(Undecodable { schema_id, ..undecodable }),
+            Self::Never(undecodable) => Self::Never(Undecodable {
+                schema_id,
+                ..undecodable
+            }),
         }
     }
 }
@@ -249,5 +297,9 @@ impl From<Undecodable> for Unread {
 }
 
 fn undecodable(side: Side, schema_id: Option<u32>, reason: Reason, what: &str) -> Undecodable {
-    Undecodable { detail: format!("{side} {what}"), reason, schema_id }
+    Undecodable {
+        detail: format!("{side} {what}"),
+        reason,
+        schema_id,
+    }
 }

@@ -37,7 +37,11 @@ impl Side {
 
 impl fmt::Display for Side {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if *self == Self::Key { "the key" } else { "the value" })
+        f.write_str(if *self == Self::Key {
+            "the key"
+        } else {
+            "the value"
+        })
     }
 }
 
@@ -51,13 +55,21 @@ pub(super) struct Parts<'a> {
 
 impl<'a> From<&'a Record> for Parts<'a> {
     fn from(record: &'a Record) -> Self {
-        Self { key: record.key.as_ref(), value: record.value.as_ref(), headers: &record.headers }
+        Self {
+            key: record.key.as_ref(),
+            value: record.value.as_ref(),
+            headers: &record.headers,
+        }
     }
 }
 
 impl<'a> From<&'a Envelope> for Parts<'a> {
     fn from(envelope: &'a Envelope) -> Self {
-        Self { key: envelope.key.as_ref(), value: envelope.value.as_ref(), headers: &envelope.foreign }
+        Self {
+            key: envelope.key.as_ref(),
+            value: envelope.value.as_ref(),
+            headers: &envelope.foreign,
+        }
     }
 }
 
@@ -72,7 +84,11 @@ pub(super) enum SchemaName {
 
 impl SchemaName {
     pub(super) const fn id(self) -> Option<u32> {
-        if let Self::Id(id) = self { Some(id) } else { None }
+        if let Self::Id(id) = self {
+            Some(id)
+        } else {
+            None
+        }
     }
 }
 
@@ -109,7 +125,11 @@ pub(super) struct Frame {
 
 impl<'a> Parts<'a> {
     pub(super) const fn of_key(key: &'a Bytes, headers: &'a [Header]) -> Self {
-        Self { key: Some(key), value: None, headers }
+        Self {
+            key: Some(key),
+            value: None,
+            headers,
+        }
     }
 
     pub(super) const fn bytes(self, side: Side) -> Option<&'a Bytes> {
@@ -121,7 +141,11 @@ impl<'a> Parts<'a> {
 
     /// The frame of these bytes of it; else why they have none. As with Confluent's deserializers, a header comes first.
     pub(super) fn frame(self, side: Side, bytes: &Bytes, format: Format) -> Result<Frame, String> {
-        let header = self.headers.iter().rev().find(|header| header.name.as_str() == side.header());
+        let header = self
+            .headers
+            .iter()
+            .rev()
+            .find(|header| header.name.as_str() == side.header());
         if let Some(value) = header.and_then(|header| header.value.as_ref()) {
             let guid = || {
                 let (guid, rest) = value.strip_prefix(&[MAGIC_OF_GUID])?.split_first_chunk()?;
@@ -130,22 +154,38 @@ impl<'a> Parts<'a> {
             let (schema, rest) = id(value)
                 .or_else(guid)
                 .ok_or_else(|| format!("has a header `{}` that names no schema", side.header()))?;
-            return Ok(Frame { schema, body: bytes.clone(), in_header: Some(value.slice_ref(rest)) });
+            return Ok(Frame {
+                schema,
+                body: bytes.clone(),
+                in_header: Some(value.slice_ref(rest)),
+            });
         }
         let fingerprint = || {
-            let (print, rest) =
-                bytes.strip_prefix(&SINGLE_OBJECT).filter(|_| format == Format::Avro)?.split_first_chunk()?;
+            let (print, rest) = bytes
+                .strip_prefix(&SINGLE_OBJECT)
+                .filter(|_| format == Format::Avro)?
+                .split_first_chunk()?;
             Some((SchemaName::Fingerprint(u64::from_le_bytes(*print)), rest))
         };
         let (schema, body) = id(bytes).or_else(fingerprint).ok_or_else(|| {
-            format!("names no schema: its {} bytes do not begin with a zero and an id", bytes.len())
+            format!(
+                "names no schema: its {} bytes do not begin with a zero and an id",
+                bytes.len()
+            )
         })?;
-        Ok(Frame { schema, body: bytes.slice_ref(body), in_header: None })
+        Ok(Frame {
+            schema,
+            body: bytes.slice_ref(body),
+            in_header: None,
+        })
     }
 }
 
 /// Ids are Java's `int`. Of a larger number a registry would not say that it is unknown, but that the path is.
 fn id(bytes: &[u8]) -> Option<(SchemaName, &[u8])> {
     let (id, rest) = bytes.strip_prefix(&[MAGIC])?.split_first_chunk()?;
-    Some((SchemaName::Id(i32::from_be_bytes(*id).try_into().ok()?), rest))
+    Some((
+        SchemaName::Id(i32::from_be_bytes(*id).try_into().ok()?),
+        rest,
+    ))
 }

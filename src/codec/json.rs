@@ -54,7 +54,11 @@ impl Finder {
     pub fn new(mut places: Vec<Pointer>) -> Self {
         places.truncate(Self::MOST_PLACES);
         let found = vec![None; places.len()];
-        Self { places, found, open: Vec::new() }
+        Self {
+            places,
+            found,
+            open: Vec::new(),
+        }
     }
 
     /// Reads a document: what stands at each place, in their order, and `None` where there is nothing.
@@ -71,18 +75,37 @@ impl Finder {
             length,
             expected: "UTF-8",
         })?;
-        let Self { places, found, open } = self;
+        let Self {
+            places,
+            found,
+            open,
+        } = self;
         let all = Places::first(places.len());
-        let mut walk = Walk { scanner: Scanner::new(text), open, places, found };
-        let at_expected = |(at, Expected(expected))| NotJson { at, length, expected };
+        let mut walk = Walk {
+            scanner: Scanner::new(text),
+            open,
+            places,
+            found,
+        };
+        let at_expected = |(at, Expected(expected))| NotJson {
+            at,
+            length,
+            expected,
+        };
         walk.document(all).map_err(at_expected)?;
-        Ok(self.found.iter().map(move |range| text.get(range.clone()?).map(scalar)))
+        Ok(self
+            .found
+            .iter()
+            .map(move |range| text.get(range.clone()?).map(scalar)))
     }
 }
 
 /// What is written there, of a well-formed value.
 fn scalar(written: &str) -> Scalar<'_> {
-    if let Some(inner) = written.strip_prefix('"').and_then(|rest| rest.strip_suffix('"')) {
+    if let Some(inner) = written
+        .strip_prefix('"')
+        .and_then(|rest| rest.strip_suffix('"'))
+    {
         return text::unescaped(inner).map_or(Scalar::Other(written), Scalar::Text);
     }
     let is_whole = |c: char| c == '-' || c.is_ascii_digit();
@@ -102,7 +125,9 @@ impl Places {
 
     /// The first so many.
     fn first(count: usize) -> Self {
-        let beyond = u32::try_from(count).ok().and_then(|count| 1u64.checked_shl(count));
+        let beyond = u32::try_from(count)
+            .ok()
+            .and_then(|count| 1u64.checked_shl(count));
         Self(beyond.map_or(u64::MAX, |beyond| beyond.wrapping_sub(1)))
     }
 
@@ -167,7 +192,11 @@ impl Walk<'_, '_> {
         }
         loop {
             let name = self.scanner.name()?;
-            let name = if name.contains('\\') { text::unescaped(name) } else { Some(Cow::Borrowed(name)) };
+            let name = if name.contains('\\') {
+                text::unescaped(name)
+            } else {
+                Some(Cow::Borrowed(name))
+            };
             let named = |step: &Step| name.as_deref() == Some(&*step.name);
             let meant = places.filter(|number| self.step(number, level).is_some_and(named));
             self.inner(meant, level)?;
@@ -182,8 +211,10 @@ impl Walk<'_, '_> {
             return Ok(());
         }
         for item in 0.. {
-            let meant =
-                places.filter(|number| self.step(number, level).is_some_and(|step| step.item == Some(item)));
+            let meant = places.filter(|number| {
+                self.step(number, level)
+                    .is_some_and(|step| step.item == Some(item))
+            });
             self.inner(meant, level)?;
             if !self.scanner.goes_on(b']')? {
                 break;

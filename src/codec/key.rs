@@ -16,8 +16,14 @@ pub(crate) struct DecodedKey(Bytes);
 impl Codec {
     /// [`Self::render`] without the value.
     pub(crate) fn render_key(&mut self, record: &Record) -> Rendered {
-        let decoded = record.key.as_ref().and_then(|key| self.decode_key(key, &record.headers).ok()?);
-        Rendered { key: decoded.map(|decoded| decoded.0), ..Rendered::default() }
+        let decoded = record
+            .key
+            .as_ref()
+            .and_then(|key| self.decode_key(key, &record.headers).ok()?);
+        Rendered {
+            key: decoded.map(|decoded| decoded.0),
+            ..Rendered::default()
+        }
     }
 
     /// Decodes a key, blocking for one request to the registry. `None` if keys have no schema or this one does not fit its schema.
@@ -32,12 +38,17 @@ impl Codec {
             return Ok(None);
         }
         let mut awaited = Awaited::one_try();
-        match self.opener.open(Side::Key, Parts::of_key(key, headers), &mut awaited) {
-            Ok(document) => Ok(document.and_then(|document| document.to_json().ok()).map(DecodedKey)),
+        match self
+            .opener
+            .open(Side::Key, Parts::of_key(key, headers), &mut awaited)
+        {
+            Ok(document) => Ok(document
+                .and_then(|document| document.to_json().ok())
+                .map(DecodedKey)),
             Err(Unread::Never(_)) => Ok(None),
-            Err(Unread::NotYet) => {
-                Err(awaited.hindrance().unwrap_or_else(|| "the registry was unavailable".to_owned()))
-            }
+            Err(Unread::NotYet) => Err(awaited
+                .hindrance()
+                .unwrap_or_else(|| "the registry was unavailable".to_owned())),
         }
     }
 }
@@ -45,17 +56,23 @@ impl Codec {
 impl DecodedKey {
     /// The content of a string, and the JSON of anything else.
     pub(crate) fn text(&self) -> String {
-        serde_json::from_slice(&self.0).unwrap_or_else(|_| String::from_utf8_lossy(&self.0).into_owned())
+        serde_json::from_slice(&self.0)
+            .unwrap_or_else(|_| String::from_utf8_lossy(&self.0).into_owned())
     }
 
     /// Whether an operator means this key: by its JSON, the content of a string, or the value of a record's only field.
     pub(crate) fn matches(&self, typed: &[u8]) -> bool {
-        let Ok(key) = serde_json::from_slice::<Value>(&self.0) else { return false };
+        let Ok(key) = serde_json::from_slice::<Value>(&self.0) else {
+            return false;
+        };
         let typed_json = serde_json::from_slice::<Value>(typed).ok();
-        let only_field =
-            key.as_object().filter(|fields| fields.len() == 1).and_then(|fields| fields.values().next());
+        let only_field = key
+            .as_object()
+            .filter(|fields| fields.len() == 1)
+            .and_then(|fields| fields.values().next());
         only_field.into_iter().chain([&key]).any(|value| {
-            typed_json.as_ref() == Some(value) || value.as_str().is_some_and(|text| text.as_bytes() == typed)
+            typed_json.as_ref() == Some(value)
+                || value.as_str().is_some_and(|text| text.as_bytes() == typed)
         })
     }
 }
@@ -73,10 +90,18 @@ mod tests {
             (r#""7""#, "7", true),
             ("7", "7", true),
             (r#"{"id":7}"#, "7", true),
-            (r#"{"id":7,"shop":"a"}"#, r#"{ "shop": "a", "id": 7 }"#, true),
+            (
+                r#"{"id":7,"shop":"a"}"#,
+                r#"{ "shop": "a", "id": 7 }"#,
+                true,
+            ),
             (r#"{"id":7,"shop":"a"}"#, "7", false),
         ] {
-            assert_eq!(DecodedKey(key.into()).matches(typed.as_bytes()), is_match, "{key} and {typed}");
+            assert_eq!(
+                DecodedKey(key.into()).matches(typed.as_bytes()),
+                is_match,
+                "{key} and {typed}"
+            );
         }
     }
 }

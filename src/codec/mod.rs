@@ -87,10 +87,19 @@ impl Codec {
     /// Where a schema of the topology cannot be read.
     pub fn new(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
         let reading = Self::reading(pipeline, registry)?;
-        let encoding = registry.zip(pipeline.payload.encode.as_ref()).map(|(registry, schema)| {
-            Encoding::ask(registry, schema, pipeline.output.as_ref().unwrap_or(&pipeline.source))
-        });
-        Ok(Self { encoding, ..reading })
+        let encoding = registry
+            .zip(pipeline.payload.encode.as_ref())
+            .map(|(registry, schema)| {
+                Encoding::ask(
+                    registry,
+                    schema,
+                    pipeline.output.as_ref().unwrap_or(&pipeline.source),
+                )
+            });
+        Ok(Self {
+            encoding,
+            ..reading
+        })
     }
 
     /// Applies the pipeline's [`Topology::settings`].
@@ -101,20 +110,36 @@ impl Codec {
     }
 
     /// A codec for commands that call no handler. It has its own registry client, and registers nothing.
-    pub(crate) fn for_operators(topology: &Topology, pipeline: &Pipeline) -> Result<Self, CodecError> {
-        let settings = topology.schema_registry.as_ref().filter(|_| pipeline.uses_schemas());
+    pub(crate) fn for_operators(
+        topology: &Topology,
+        pipeline: &Pipeline,
+    ) -> Result<Self, CodecError> {
+        let settings = topology
+            .schema_registry
+            .as_ref()
+            .filter(|_| pipeline.uses_schemas());
         let registry = settings.map(Registry::open).transpose()?;
         Ok(Self::reading(pipeline, registry.as_ref())?.with_settings(&topology.settings(pipeline)))
     }
 
     fn reading(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
-        let Pipeline { name, decode, payload, policy, .. } = pipeline;
-        let bad = |key: String, why| CodecError::Schema { pipeline: name.clone(), key, why };
+        let Pipeline {
+            name,
+            decode,
+            payload,
+            policy,
+            ..
+        } = pipeline;
+        let bad = |key: String, why| CodecError::Schema {
+            pipeline: name.clone(),
+            key,
+            why,
+        };
         if let Some(OutputSchema::Given { text, .. }) = &payload.encode {
             avro::Schema::parse(text, &[]).map_err(|why| bad("encode-schema".to_owned(), why))?;
         }
-        let opener =
-            Opener::new(pipeline, registry).map_err(|(at, why)| bad(format!("decode-schemas[{at}]"), why))?;
+        let opener = Opener::new(pipeline, registry)
+            .map_err(|(at, why)| bad(format!("decode-schemas[{at}]"), why))?;
         let mask = &policy.dead_letters.mask;
         let mask = (decode.has_schema() && !mask.is_empty()).then(|| Arc::new(mask.clone()));
         let is_for_calls = payload.body == Body::Json || mask.is_some();
@@ -132,15 +157,29 @@ impl Codec {
     /// Reads what was fetched of a lane, in order, up to the first record that has to wait for a schema: how many were read.
     /// `awaited` belongs to the records that are left, and comes again with them.
     pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
-        let Self { opener, source, tiers, keys, body, encoding, .. } = self;
+        let Self {
+            opener,
+            source,
+            tiers,
+            keys,
+            body,
+            encoding,
+            ..
+        } = self;
         let (mut values, reads_keys) = match lane {
             // It may be a corrected value, or one that could not be read before.
             Lane::Source | Lane::Replay => (source.as_mut(), opener.reads(Side::Key)),
-            Lane::Tier(_) => (tiers.as_mut(), opener.reads(Side::Key) && *body == Body::Json),
+            Lane::Tier(_) => (
+                tiers.as_mut(),
+                opener.reads(Side::Key) && *body == Body::Json,
+            ),
             // What operators ask for is no value of the source.
             Lane::Control | Lane::Held => return records.len(),
         };
-        if encoding.as_ref().is_some_and(|encoding| encoding.writer(awaited).is_none()) {
+        if encoding
+            .as_ref()
+            .is_some_and(|encoding| encoding.writer(awaited).is_none())
+        {
             return 0;
         }
         if values.is_none() && !reads_keys {
@@ -152,8 +191,9 @@ impl Codec {
                 Some(document) => document.decoded(plan).map_err(Unread::from),
                 None => Ok(Decoded::default()),
             };
-            let decoded =
-                values.as_mut().map_or_else(|| Ok(Decoded::default()), |plan| of(Side::Value, plan))?;
+            let decoded = values
+                .as_mut()
+                .map_or_else(|| Ok(Decoded::default()), |plan| of(Side::Value, plan))?;
             match reads_keys.then(|| of(Side::Key, keys)) {
                 Some(Err(unread)) => Err(unread.beside(decoded.schema_id)),
                 Some(Ok(_)) | None => Ok(decoded),
@@ -169,10 +209,16 @@ impl Codec {
             record.decoded = decoding.map(Box::new);
             false
         });
-        let Some(first) = waits else { return records.len() };
+        let Some(first) = waits else {
+            return records.len();
+        };
         if awaited.len() > awaited_before {
             // So their waits are over together, not one after the other.
-            for record in records.iter().skip(first).filter(|record| record.value.is_some()) {
+            for record in records
+                .iter()
+                .skip(first)
+                .filter(|record| record.value.is_some())
+            {
                 if awaited.len() >= MOST_AWAITED {
                     break;
                 }

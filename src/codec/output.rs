@@ -24,7 +24,10 @@ pub(super) struct Writer(Arc<Schema>);
 
 impl Encoding {
     pub(super) fn ask(registry: &Registry, schema: &OutputSchema, topic: &TopicName) -> Self {
-        Self { ticket: registry.of_output(schema, format!("{topic}-value").into()), writer: None }
+        Self {
+            ticket: registry.of_output(schema, format!("{topic}-value").into()),
+            writer: None,
+        }
     }
 
     pub(super) fn refresh(&mut self) {
@@ -33,7 +36,10 @@ impl Encoding {
 
     /// Where there is none yet it is awaited.
     pub(super) fn writer(&self, awaited: &mut Awaited) -> Option<Writer> {
-        let writer = self.writer.clone().or_else(|| self.ticket.schema().map(Writer));
+        let writer = self
+            .writer
+            .clone()
+            .or_else(|| self.ticket.schema().map(Writer));
         if writer.is_none() {
             awaited.add(self.ticket.clone());
         }
@@ -44,14 +50,20 @@ impl Encoding {
 impl Writer {
     /// A document of JSON in the wire format; else why it does not fit, without any of its values.
     pub(super) fn write(&self, json: &[u8]) -> Result<Bytes, String> {
-        let Schema { id: Some(id), kind: Kind::Avro(schema), .. } = &*self.0 else {
+        let Schema {
+            id: Some(id),
+            kind: Kind::Avro(schema),
+            ..
+        } = &*self.0
+        else {
             return Err("the schema of the output is no Avro with an id".to_owned());
         };
         let mut framed = Vec::with_capacity(json.len());
         framed.push(MAGIC);
         framed.extend(id.to_be_bytes());
-        let unfit =
-            |unfit: Unfit| format!("the work is done, but its answer does not fit schema `{id}`: {unfit}");
+        let unfit = |unfit: Unfit| {
+            format!("the work is done, but its answer does not fit schema `{id}`: {unfit}")
+        };
         schema.write(json, &mut framed).map_err(unfit)?;
         Ok(framed.into())
     }

@@ -43,16 +43,23 @@ pub(super) enum Typed {
 impl Typed {
     pub(super) fn whole(number: impl Into<i128>) -> Self {
         let digits = number.into();
-        Self::Whole { digits, version: digits.try_into().ok() }
+        Self::Whole {
+            digits,
+            version: digits.try_into().ok(),
+        }
     }
 }
 
 impl Plan {
     /// All that a pipeline names.
     pub(super) fn of_source(policy: &Policy) -> Self {
-        let ids =
-            [(&policy.identity.event_id, Use::EventId), (&policy.identity.operation_id, Use::OperationId)];
-        let ids = ids.into_iter().filter_map(|(source, used)| Some((place(source.as_ref()?)?, used)));
+        let ids = [
+            (&policy.identity.event_id, Use::EventId),
+            (&policy.identity.operation_id, Use::OperationId),
+        ];
+        let ids = ids
+            .into_iter()
+            .filter_map(|(source, used)| Some((place(source.as_ref()?)?, used)));
         Self::new(ids.chain(Self::of_order(policy).places).collect())
     }
 
@@ -72,7 +79,10 @@ impl Plan {
     }
 
     fn new(places: Vec<(Pointer, Use)>) -> Self {
-        Self { finder: Finder::new(places.iter().map(|(place, _)| place.clone()).collect()), places }
+        Self {
+            finder: Finder::new(places.iter().map(|(place, _)| place.clone()).collect()),
+            places,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -98,12 +108,16 @@ impl Plan {
                 (None, _) => continue,
                 (Some(Typed::Text(text)), _) => Found::Text(text),
                 (Some(Typed::Unfit(words)), _) => Found::Unfit(words),
-                (Some(Typed::Whole { version: Some(version), .. }), Use::Version(_)) => {
-                    Found::Version(Version(version))
-                }
-                (Some(Typed::Whole { digits, .. }), _) => {
-                    Found::Whole(Bytes::copy_from_slice(itoa::Buffer::new().format(digits).as_bytes()))
-                }
+                (
+                    Some(Typed::Whole {
+                        version: Some(version),
+                        ..
+                    }),
+                    Use::Version(_),
+                ) => Found::Version(Version(version)),
+                (Some(Typed::Whole { digits, .. }), _) => Found::Whole(Bytes::copy_from_slice(
+                    itoa::Buffer::new().format(digits).as_bytes(),
+                )),
             };
             put(&mut decoded, *used, found);
         }

@@ -37,9 +37,15 @@ impl Schema {
         let (kind, rest) = self
             .message(frame.in_header.as_ref().unwrap_or(&frame.body))
             .ok_or("no Protobuf of its schema: its message indexes name no message")?;
-        let body = if frame.in_header.is_some() { frame.body.clone() } else { frame.body.slice_ref(rest) };
+        let body = if frame.in_header.is_some() {
+            frame.body.clone()
+        } else {
+            frame.body.slice_ref(rest)
+        };
         let message = DynamicMessage::decode(kind.clone(), body);
-        message.map(Message).map_err(|error| format!("no Protobuf of `{}`: {error}", kind.full_name()))
+        message
+            .map(Message)
+            .map_err(|error| format!("no Protobuf of `{}`: {error}", kind.full_name()))
     }
 
     /// The message type that the leading message indexes name, and the bytes after them.
@@ -47,9 +53,11 @@ impl Schema {
     /// Confluent's serializers count the messages of the schema that they register, including map entries that are declared there.
     /// A registry may store another form of that schema, so the other two ways to count apply where the first names no message.
     fn message<'a>(&self, bytes: &'a [u8]) -> Option<(MessageDescriptor, &'a [u8])> {
-        self.message_among(bytes, |message| !self.generated_entries.contains(message.full_name()))
-            .or_else(|| self.message_among(bytes, |_| true))
-            .or_else(|| self.message_among(bytes, |message| !message.is_map_entry()))
+        self.message_among(bytes, |message| {
+            !self.generated_entries.contains(message.full_name())
+        })
+        .or_else(|| self.message_among(bytes, |_| true))
+        .or_else(|| self.message_among(bytes, |message| !message.is_map_entry()))
     }
 
     /// Reads a count and that many indexes, each among the messages nested in the previous one. A count of 0 means the first message.
@@ -60,9 +68,13 @@ impl Schema {
     ) -> Option<(MessageDescriptor, &'a [u8])> {
         let mut next = || usize::try_from(zigzag(&mut bytes)?).ok();
         let count = next()?;
-        let outermost = self.file.messages().nth(if count == 0 { 0 } else { next()? })?;
-        let message = (1..count)
-            .try_fold(outermost, |outer, _| outer.child_messages().filter(&is_counted).nth(next()?))?;
+        let outermost = self
+            .file
+            .messages()
+            .nth(if count == 0 { 0 } else { next()? })?;
+        let message = (1..count).try_fold(outermost, |outer, _| {
+            outer.child_messages().filter(&is_counted).nth(next()?)
+        })?;
         (!message.is_map_entry()).then_some((message, bytes))
     }
 }
@@ -95,13 +107,19 @@ fn in_field(message: &DynamicMessage, step: &Step, rest: &[Step]) -> Option<Type
 }
 
 fn in_value(value: &Value, field: &FieldDescriptor, steps: &[Step]) -> Option<Typed> {
-    let Some((step, rest)) = steps.split_first() else { return Some(typed(value, field)) };
+    let Some((step, rest)) = steps.split_first() else {
+        return Some(typed(value, field));
+    };
     if let Some(message) = value.as_message() {
         return in_field(message, step, rest);
     }
     if let Some(entries) = value.as_map() {
         let of_values = field.kind().as_message()?.map_entry_value_field();
-        return in_value(entries.get(&MapKey::String(step.name.to_string()))?, &of_values, rest);
+        return in_value(
+            entries.get(&MapKey::String(step.name.to_string()))?,
+            &of_values,
+            rest,
+        );
     }
     in_value(value.as_list()?.get(step.item?)?, field, rest)
 }
@@ -115,7 +133,10 @@ fn typed(value: &Value, field: &FieldDescriptor) -> Typed {
         Value::U64(number) => Typed::whole(*number),
         Value::String(string) => text(string),
         Value::EnumNumber(number) => {
-            let named = field.kind().as_enum().and_then(|all| all.get_value(*number));
+            let named = field
+                .kind()
+                .as_enum()
+                .and_then(|all| all.get_value(*number));
             named.map_or(Typed::whole(*number), |named| text(named.name()))
         }
         Value::Bytes(bytes) => text(&STANDARD.encode(bytes)),
@@ -137,7 +158,9 @@ fn well_known(message: &DynamicMessage) -> Option<Typed> {
             Some(Typed::whole(seconds * 1_000 + nanos.div_euclid(1_000_000)))
         }
         name => {
-            let field = kind.get_field_by_name("value").filter(|_| name.ends_with("Value"))?;
+            let field = kind
+                .get_field_by_name("value")
+                .filter(|_| name.ends_with("Value"))?;
             Some(typed(&message.get_field(&field), &field))
         }
     }
@@ -148,7 +171,11 @@ struct Shallow(u8);
 
 impl Formatter for Shallow {
     fn begin_object<W: ?Sized + Write>(&mut self, to: &mut W) -> io::Result<()> {
-        self.0 = self.0.checked_add(1).filter(|depth| *depth <= 128).ok_or(io::ErrorKind::InvalidData)?;
+        self.0 = self
+            .0
+            .checked_add(1)
+            .filter(|depth| *depth <= 128)
+            .ok_or(io::ErrorKind::InvalidData)?;
         to.write_all(b"{")
     }
 
@@ -192,7 +219,12 @@ mod tests {
                 [field, inner].concat()
             };
             let named = |name: &str, inner| {
-                [&[0x0a, u8::try_from(name.len()).unwrap()], name.as_bytes(), &within(inner)].concat()
+                [
+                    &[0x0a, u8::try_from(name.len()).unwrap()],
+                    name.as_bytes(),
+                    &within(inner),
+                ]
+                .concat()
             };
             let any = (0..levels).fold(named("type.googleapis.com/M", Vec::new()), |inner, _| {
                 named("type.googleapis.com/google.protobuf.Any", inner)

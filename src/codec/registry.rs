@@ -129,7 +129,10 @@ impl Registry {
             }
             Err(error) => drop(tell.send(Err(error))),
         };
-        let thread = thread::Builder::new().name("schema-registry".to_owned()).stack_size(STACK).spawn(work);
+        let thread = thread::Builder::new()
+            .name("schema-registry".to_owned())
+            .stack_size(STACK)
+            .spawn(work);
         let runtime = thread.and_then(|_| started.recv().map_err(std::io::Error::other)?);
         Ok(Self {
             shared,
@@ -143,7 +146,12 @@ impl Registry {
     }
 
     /// The schema of this name; what is not known yet is added to `awaited`.
-    pub(super) fn schema(&self, name: SchemaName, subject: &Subject, awaited: &mut Awaited) -> Answer {
+    pub(super) fn schema(
+        &self,
+        name: SchemaName,
+        subject: &Subject,
+        awaited: &mut Awaited,
+    ) -> Answer {
         let wanted = Wanted::Named(name, Arc::clone(subject));
         let ticket = match awaited.tickets.get(&wanted) {
             Some(ticket) => ticket.clone(),
@@ -156,7 +164,10 @@ impl Registry {
             }
         };
         let is_first = |state: &mut State| awaited.is_one_try && matches!(state, State::Asked);
-        let state = ticket.0.changed.wait_while(locked(&ticket.0.state), is_first);
+        let state = ticket
+            .0
+            .changed
+            .wait_while(locked(&ticket.0.state), is_first);
         let answer = match &*state.unwrap_or_else(PoisonError::into_inner) {
             State::Known(schema) => Answer::Known(Arc::clone(schema)),
             State::Missing(_) if !awaited.is_one_try => Answer::NotYet,
@@ -171,15 +182,25 @@ impl Registry {
 
     /// Asks for the schema of an output, until there is one; for the latest of a subject again every minute.
     pub(super) fn of_output(&self, schema: &OutputSchema, subject: Subject) -> Ticket {
-        self.ticket(&mut locked(&self.shared.book), Wanted::Output(schema.clone(), subject))
+        self.ticket(
+            &mut locked(&self.shared.book),
+            Wanted::Output(schema.clone(), subject),
+        )
     }
 
     fn ticket(&self, book: &mut Book, wanted: Wanted) -> Ticket {
         let ticket = book.open.entry(wanted).or_insert_with_key(|wanted| {
             let (wanted, state) = (wanted.clone(), Mutex::new(State::Asked));
-            let question =
-                Arc::new(Question { wanted, state, changed: Condvar::new(), was_asked: false.into() });
-            self.runtime.spawn(question::pursue(Arc::clone(&self.shared), Arc::clone(&question)));
+            let question = Arc::new(Question {
+                wanted,
+                state,
+                changed: Condvar::new(),
+                was_asked: false.into(),
+            });
+            self.runtime.spawn(question::pursue(
+                Arc::clone(&self.shared),
+                Arc::clone(&question),
+            ));
             Ticket(question)
         });
         ticket.0.was_asked.store(true, Ordering::Relaxed);
@@ -195,22 +216,31 @@ impl fmt::Debug for Registry {
 
 impl Ticket {
     pub(super) fn schema(&self) -> Option<Arc<Schema>> {
-        if let State::Known(schema) = &*locked(&self.0.state) { Some(Arc::clone(schema)) } else { None }
+        if let State::Known(schema) = &*locked(&self.0.state) {
+            Some(Arc::clone(schema))
+        } else {
+            None
+        }
     }
 }
 
 impl Awaited {
     /// Whoever reads with this is blocked for one try of the registry, and a 404 is the end.
     pub(crate) fn one_try() -> Self {
-        Self { is_one_try: true, ..Self::default() }
+        Self {
+            is_one_try: true,
+            ..Self::default()
+        }
     }
 
     /// What the registry has last said of a schema that it has not given; `None` where none has been tried in vain.
     pub fn hindrance(&self) -> Option<String> {
-        self.tickets.values().find_map(|ticket| match &*locked(&ticket.0.state) {
-            State::Away(words) | State::Missing(words) => Some(words.clone()),
-            State::Asked | State::Unknown | State::Known(_) => None,
-        })
+        self.tickets
+            .values()
+            .find_map(|ticket| match &*locked(&ticket.0.state) {
+                State::Away(words) | State::Missing(words) => Some(words.clone()),
+                State::Asked | State::Unknown | State::Known(_) => None,
+            })
     }
 
     pub(crate) fn is_empty(&self) -> bool {
@@ -223,8 +253,9 @@ impl Awaited {
 
     /// Forgets what has its answer; says whether anything is left.
     pub(crate) fn keep_open(&mut self) -> bool {
-        self.tickets
-            .retain(|_, ticket| !matches!(*locked(&ticket.0.state), State::Known(_) | State::Unknown));
+        self.tickets.retain(|_, ticket| {
+            !matches!(*locked(&ticket.0.state), State::Known(_) | State::Unknown)
+        });
         !self.is_empty()
     }
 

@@ -38,20 +38,30 @@ pub(super) enum Kind {
 impl Schema {
     /// `kind` is a registry's `schemaType`. Each of `referred` stands behind those that it refers to.
     pub(super) fn parse(id: Option<u32>, kind: &str, text: &str, referred: &[Referred]) -> Self {
-        let size = referred.iter().map(|other| other.text.len()).fold(text.len(), usize::saturating_add);
+        let size = referred
+            .iter()
+            .map(|other| other.text.len())
+            .fold(text.len(), usize::saturating_add);
         let parsed = match kind {
-            _ if size > LARGEST => {
-                Err(format!("it exceeds the size limit of {} MiB, including its references", LARGEST >> 20))
-            }
+            _ if size > LARGEST => Err(format!(
+                "it exceeds the size limit of {} MiB, including its references",
+                LARGEST >> 20
+            )),
             "AVRO" => {
                 let before: Vec<&str> = referred.iter().map(|other| other.text.as_str()).collect();
-                avro::Schema::parse(text, &before).map(Kind::Avro).map_err(|bad| bad.to_string())
+                avro::Schema::parse(text, &before)
+                    .map(Kind::Avro)
+                    .map_err(|bad| bad.to_string())
             }
             "JSON" => json_schema::Schema::parse(text, referred).map(Kind::Json),
             "PROTOBUF" => protobuf::Schema::parse(text, referred).map(Kind::Protobuf),
             other => Err(format!("its type is `{other}`")),
         };
-        Self { id, size, kind: parsed.unwrap_or_else(|why| Kind::Unusable(short(&why))) }
+        Self {
+            id,
+            size,
+            kind: parsed.unwrap_or_else(|why| Kind::Unusable(short(&why))),
+        }
     }
 
     /// Why it reads no values of this format, if it does not.
@@ -79,5 +89,9 @@ pub(super) fn parse_json(text: &str) -> Result<Value, String> {
 
 /// The words of a parser or a server on one short line: they may quote a whole schema.
 pub(super) fn short(words: &str) -> String {
-    words.chars().take(300).map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+    words
+        .chars()
+        .take(300)
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
 }

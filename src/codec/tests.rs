@@ -15,7 +15,8 @@ fn codec(keys: &str) -> Codec {
         "app = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
          handler.passthrough = {{}}\nretry.tiers = [\"5s\"]\n{keys}"
     );
-    let topology = Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
+    let topology =
+        Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
     Codec::new(&topology.pipelines[0], None).unwrap()
 }
 
@@ -41,10 +42,20 @@ fn record(value: Option<&'static str>) -> Record {
     }
 }
 
-fn decoded(codec: &mut Codec, lane: Lane, value: &'static str) -> Option<Result<Decoded, Undecodable>> {
+fn decoded(
+    codec: &mut Codec,
+    lane: Lane,
+    value: &'static str,
+) -> Option<Result<Decoded, Undecodable>> {
     let mut records = [record(Some(value))];
     codec.decode(lane, &mut records, &mut Awaited::default());
-    let [Record { decoded, value: after, .. }] = records;
+    let [
+        Record {
+            decoded,
+            value: after,
+            ..
+        },
+    ] = records;
     assert_eq!(after.as_deref(), Some(value.as_bytes()), "the bytes stay");
     decoded.map(|decoded| *decoded)
 }
@@ -56,7 +67,9 @@ fn text(text: &'static str) -> Option<Found> {
 #[test]
 fn each_place_is_read_for_what_it_is_named_for() {
     let value = r#"{"id":"e-1","op":7,"new":8,"old":9,"customer":"c\u00e9"}"#;
-    let found = decoded(&mut codec(EVERYTHING), Lane::Source, value).unwrap().unwrap();
+    let found = decoded(&mut codec(EVERYTHING), Lane::Source, value)
+        .unwrap()
+        .unwrap();
     let whole = |digits: &'static str| Found::Whole(Bytes::from_static(digits.as_bytes()));
     let expected = Decoded {
         event_id: text("e-1"),
@@ -71,16 +84,37 @@ fn each_place_is_read_for_what_it_is_named_for() {
 #[test]
 fn the_first_version_that_exists_is_told_with_its_place_in_the_list() {
     let mut codec = codec(EVERYTHING);
-    let mut version = |value| decoded(&mut codec, Lane::Source, value).unwrap().unwrap().version;
-    assert_eq!(version(r#"{"old":9}"#), Some((2, Found::Whole(Bytes::from_static(b"9")))));
-    assert_eq!(version(r#"{"old":9,"new":null}"#), Some((0, Found::Other(Bytes::from_static(b"null")))));
+    let mut version = |value| {
+        decoded(&mut codec, Lane::Source, value)
+            .unwrap()
+            .unwrap()
+            .version
+    };
+    assert_eq!(
+        version(r#"{"old":9}"#),
+        Some((2, Found::Whole(Bytes::from_static(b"9"))))
+    );
+    assert_eq!(
+        version(r#"{"old":9,"new":null}"#),
+        Some((0, Found::Other(Bytes::from_static(b"null"))))
+    );
     assert_eq!(version("{}"), None);
 }
 
 #[test]
 fn a_tier_is_read_for_what_does_not_travel_with_the_record() {
-    let found = decoded(&mut codec(EVERYTHING), TIER, r#"{"id":"e-1","op":7,"new":8,"customer":"c"}"#);
-    let Some(Ok(Decoded { event_id: None, operation_id: None, version: Some(_), order_key, .. })) = found
+    let found = decoded(
+        &mut codec(EVERYTHING),
+        TIER,
+        r#"{"id":"e-1","op":7,"new":8,"customer":"c"}"#,
+    );
+    let Some(Ok(Decoded {
+        event_id: None,
+        operation_id: None,
+        version: Some(_),
+        order_key,
+        ..
+    })) = found
     else {
         panic!("{found:?}")
     };
@@ -92,8 +126,14 @@ fn a_tier_is_read_for_what_does_not_travel_with_the_record() {
 #[test]
 fn a_value_that_is_none_is_told_wherever_it_was_to_be_read() {
     for keys in [EVERYTHING, "decode = \"json\""] {
-        let told = decoded(&mut codec(keys), Lane::Source, "{\"id\":").unwrap().unwrap_err();
-        assert!(told.detail.starts_with("the value is no JSON: byte 6 of 6"), "{}", told.detail);
+        let told = decoded(&mut codec(keys), Lane::Source, "{\"id\":")
+            .unwrap()
+            .unwrap_err();
+        assert!(
+            told.detail.starts_with("the value is no JSON: byte 6 of 6"),
+            "{}",
+            told.detail
+        );
     }
     assert!(decoded(&mut codec(EVERYTHING), TIER, "").unwrap().is_err());
 }
@@ -103,21 +143,44 @@ fn tombstones_requests_and_plain_bytes_are_not_read() {
     let mut tombstone = [record(None)];
     codec(EVERYTHING).decode(Lane::Source, &mut tombstone, &mut Awaited::default());
     assert_eq!(tombstone, [record(None)]);
-    assert_eq!(decoded(&mut codec(EVERYTHING), Lane::Control, "no json"), None);
+    assert_eq!(
+        decoded(&mut codec(EVERYTHING), Lane::Control, "no json"),
+        None
+    );
     for lane in [Lane::Source, TIER] {
         assert_eq!(decoded(&mut codec(""), lane, "no json"), None);
-        assert_eq!(decoded(&mut codec("decode = \"bytes\""), lane, "no json"), None);
+        assert_eq!(
+            decoded(&mut codec("decode = \"bytes\""), lane, "no json"),
+            None
+        );
     }
 }
 
 #[test]
 fn what_is_found_shares_the_bytes_of_the_value() {
-    let value = Bytes::from(r#"{"id":"e-1","op":"","new":-0,"old":{},"customer":"a\tb"}"#.to_owned());
-    let mut records = [Record { value: Some(value.clone()), ..record(None) }];
+    let value =
+        Bytes::from(r#"{"id":"e-1","op":"","new":-0,"old":{},"customer":"a\tb"}"#.to_owned());
+    let mut records = [Record {
+        value: Some(value.clone()),
+        ..record(None)
+    }];
     codec(EVERYTHING).decode(Lane::Source, &mut records, &mut Awaited::default());
     let [Record { decoded, .. }] = records;
-    let Ok(Decoded { event_id, operation_id, order_key, version, .. }) = *decoded.unwrap() else { panic!() };
-    let inside = |found: &Found| value.as_ptr_range().contains(&found.name().unwrap().as_ptr());
+    let Ok(Decoded {
+        event_id,
+        operation_id,
+        order_key,
+        version,
+        ..
+    }) = *decoded.unwrap()
+    else {
+        panic!()
+    };
+    let inside = |found: &Found| {
+        value
+            .as_ptr_range()
+            .contains(&found.name().unwrap().as_ptr())
+    };
     assert!(inside(&event_id.unwrap()));
     assert_eq!(operation_id, text(""));
     assert_eq!(order_key, text("a\tb"), "escaped, so it is written anew");

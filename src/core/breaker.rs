@@ -151,7 +151,10 @@ pub(crate) struct Breaker {
 
 impl Breaker {
     pub(crate) fn new(counts: BreakerCounts) -> Self {
-        Self { counts, ..Self::default() }
+        Self {
+            counts,
+            ..Self::default()
+        }
     }
 
     /// What a failed call of this class says about the dependency.
@@ -166,13 +169,20 @@ impl Breaker {
             Cause::NotSent
             | Cause::NoToken
             | Cause::TimedOut
-            | Cause::Status { status: 401 | 408 | 429 | 502..=504, .. }
-            | Cause::Named { class: Class::Throttled | Class::Unknown, .. } => Sign::Failure,
+            | Cause::Status {
+                status: 401 | 408 | 429 | 502..=504,
+                ..
+            }
+            | Cause::Named {
+                class: Class::Throttled | Class::Unknown,
+                ..
+            } => Sign::Failure,
             // A TCP proxy does this while the handler is down, and some servers when the handler raises an exception.
             Cause::Cut => Sign::Inconclusive,
-            Cause::Status { .. } | Cause::Named { .. } | Cause::NoSchema | Cause::Undecodable(_) => {
-                Sign::Refusal
-            }
+            Cause::Status { .. }
+            | Cause::Named { .. }
+            | Cause::NoSchema
+            | Cause::Undecodable(_) => Sign::Refusal,
         }
     }
 
@@ -203,13 +213,26 @@ impl Breaker {
     }
 
     /// From now on it goes by these. It does not stay open for a limit that is gone.
-    pub(crate) fn go_by(&mut self, policy: Option<BreakerPolicy>, flood: Option<Rate>, now: Monotonic) {
+    pub(crate) fn go_by(
+        &mut self,
+        policy: Option<BreakerPolicy>,
+        flood: Option<Rate>,
+        now: Monotonic,
+    ) {
         (self.policy, self.flood) = (policy, flood);
         match self.phase {
-            Phase::Open { trip: Trip::Failing, .. } if policy.is_none() => self.reset(now),
-            Phase::Open { trip: Trip::Flood, .. } if flood.is_none() => self.reset(now),
+            Phase::Open {
+                trip: Trip::Failing,
+                ..
+            } if policy.is_none() => self.reset(now),
+            Phase::Open {
+                trip: Trip::Flood, ..
+            } if flood.is_none() => self.reset(now),
             Phase::Open { trip, probe_at } => {
-                self.phase = Phase::Open { trip, probe_at: probe_at.min(self.next_probe(trip, now)) };
+                self.phase = Phase::Open {
+                    trip,
+                    probe_at: probe_at.min(self.next_probe(trip, now)),
+                };
             }
             Phase::Closed | Phase::Closing { .. } => {}
         }
@@ -217,13 +240,17 @@ impl Breaker {
 
     /// When the next probe goes through; `None` where a call may begin now.
     pub(crate) fn shut_until(&self, now: Monotonic) -> Option<Monotonic> {
-        let Phase::Open { probe_at, .. } = self.phase else { return None };
+        let Phase::Open { probe_at, .. } = self.phase else {
+            return None;
+        };
         (probe_at > now).then_some(probe_at)
     }
 
     /// While it closes: the most calls at a time, and until when.
     pub(crate) fn step(&self) -> Option<(usize, Monotonic)> {
-        let Phase::Closing { step, until, .. } = self.phase else { return None };
+        let Phase::Closing { step, until, .. } = self.phase else {
+            return None;
+        };
         Some((usize::try_from(step).ok()?, until))
     }
 
@@ -237,7 +264,10 @@ impl Breaker {
     /// A record goes through: where it is open, that is the probe.
     pub(crate) fn pass(&mut self, now: Monotonic) {
         if let Phase::Open { trip, .. } = self.phase {
-            self.phase = Phase::Open { trip, probe_at: self.next_probe(trip, now) };
+            self.phase = Phase::Open {
+                trip,
+                probe_at: self.next_probe(trip, now),
+            };
         }
     }
 
@@ -256,10 +286,16 @@ impl Breaker {
             return;
         }
         let has_failed = matches!(sign, Sign::Failure | Sign::Inconclusive);
-        self.consecutive_failures = if has_failed { self.consecutive_failures.saturating_add(1) } else { 0 };
+        self.consecutive_failures = if has_failed {
+            self.consecutive_failures.saturating_add(1)
+        } else {
+            0
+        };
         // After a busy `over`, the share alone would let an outage use up short tiers before it is noticed.
         let is_down = self.counts_outages()
-            && self.policy.is_some_and(|policy| self.consecutive_failures >= policy.min);
+            && self
+                .policy
+                .is_some_and(|policy| self.consecutive_failures >= policy.min);
         if is_down && !self.state().is_open() {
             return self.open(Trip::Failing, now);
         }
@@ -270,7 +306,10 @@ impl Breaker {
             }
             return;
         }
-        let call = Tally { calls: 1, failed: u32::from(sign == Sign::Failure) };
+        let call = Tally {
+            calls: 1,
+            failed: u32::from(sign == Sign::Failure),
+        };
         match self.phase {
             Phase::Closed => self.count(call, now),
             Phase::Open { trip, .. } => match (trip, sign) {
@@ -293,8 +332,11 @@ impl Breaker {
 
     /// A record is a dead letter.
     pub(crate) fn dead_letter(&mut self, now: Monotonic) {
-        let Some(Rate { count, per }) = self.flood else { return };
-        self.dead.drain(..self.dead.partition_point(|at| now.since(*at) >= per));
+        let Some(Rate { count, per }) = self.flood else {
+            return;
+        };
+        self.dead
+            .drain(..self.dead.partition_point(|at| now.since(*at) >= per));
         self.dead.push_back(now);
         if usize::try_from(count).is_ok_and(|count| self.dead.len() > count) {
             self.open(Trip::Flood, now);
@@ -304,7 +346,10 @@ impl Breaker {
     pub(crate) fn open(&mut self, trip: Trip, now: Monotonic) {
         if self.state() != BreakerState::Open(trip) {
             self.opened = now;
-            self.enter(Phase::Open { trip, probe_at: self.next_probe(trip, now) });
+            self.enter(Phase::Open {
+                trip,
+                probe_at: self.next_probe(trip, now),
+            });
         }
     }
 
@@ -318,13 +363,25 @@ impl Breaker {
 
     fn count(&mut self, call: Tally, now: Monotonic) {
         let Some(policy) = self.policy else { return };
-        match self.slices.back_mut().filter(|(since, _)| now.since(*since) < policy.over / SLICES) {
+        match self
+            .slices
+            .back_mut()
+            .filter(|(since, _)| now.since(*since) < policy.over / SLICES)
+        {
             Some((_, tally)) => *tally = tally.plus(call),
             None => self.slices.push_back((now, call)),
         }
-        self.slices.drain(..self.slices.partition_point(|(since, _)| now.since(*since) > policy.over));
+        self.slices.drain(
+            ..self
+                .slices
+                .partition_point(|(since, _)| now.since(*since) > policy.over),
+        );
         if call.failed > 0 {
-            let all = self.slices.iter().map(|(_, tally)| *tally).fold(Tally::default(), Tally::plus);
+            let all = self
+                .slices
+                .iter()
+                .map(|(_, tally)| *tally)
+                .fold(Tally::default(), Tally::plus);
             if all.calls >= policy.min && all.fails(&policy) {
                 self.open(Trip::Failing, now);
             }
@@ -334,7 +391,9 @@ impl Breaker {
     fn next_probe(&self, trip: Trip, now: Monotonic) -> Monotonic {
         let every = self.policy.map_or(FLOOD_PROBE, |policy| policy.probe_every);
         now.plus(match trip {
-            Trip::Failing if self.counts_outages() => now.since(self.opened).max(FIRST_PROBE).min(every),
+            Trip::Failing if self.counts_outages() => {
+                now.since(self.opened).max(FIRST_PROBE).min(every)
+            }
             Trip::Failing | Trip::Flood => every,
             Trip::NoToken => TOKEN_PROBE,
         })
@@ -349,5 +408,9 @@ impl Breaker {
 }
 
 fn step_of(step: u32, now: Monotonic) -> Phase {
-    Phase::Closing { step, tally: Tally::default(), until: now.plus(LONGEST_STEP) }
+    Phase::Closing {
+        step,
+        tally: Tally::default(),
+        until: now.plus(LONGEST_STEP),
+    }
 }

@@ -27,12 +27,17 @@ impl Bucket {
 
     /// From now on it fills at this rate per second.
     pub(crate) fn fill_at(&mut self, rate: Option<f64>, now: Monotonic) {
-        *self = Self { rate, tokens: self.tokens(now), at: now };
+        *self = Self {
+            rate,
+            tokens: self.tokens(now),
+            at: now,
+        };
     }
 
     pub(crate) fn tokens(&self, now: Monotonic) -> f64 {
         let filled = |rate: f64| self.tokens + rate * now.since(self.at).as_secs_f64();
-        self.rate.map_or(0.0, |rate| filled(rate).min(1.0 + rate * SAVED))
+        self.rate
+            .map_or(0.0, |rate| filled(rate).min(1.0 + rate * SAVED))
     }
 
     /// When there is a token again; `None` where there is one now.
@@ -56,7 +61,11 @@ pub(crate) struct Rota(ByShare<i64>);
 
 impl Rota {
     /// Whose turn it is; that turn is used up.
-    pub(crate) fn next(&mut self, Shares(weights): &Shares, wants: impl Fn(Share) -> bool) -> Option<Share> {
+    pub(crate) fn next(
+        &mut self,
+        Shares(weights): &Shares,
+        wants: impl Fn(Share) -> bool,
+    ) -> Option<Share> {
         let wanting = || Share::ALL.into_iter().filter(|share| wants(*share));
         let weight = |share| i64::from(*weights.of(share));
         wanting().for_each(|share| *self.0.of_mut(share) += weight(share));
@@ -87,16 +96,31 @@ impl Usage {
 
     /// Calls per second, lately.
     pub(crate) fn recent(&self, now: Monotonic) -> ByShare<f64> {
-        let Self { since, current, before, .. } = self.rolled(now);
+        let Self {
+            since,
+            current,
+            before,
+            ..
+        } = self.rolled(now);
         let seconds = (RECENT + now.since(since)).as_secs_f64();
-        ByShare::from_fn(|share| (f64::from(*current.of(share)) + f64::from(*before.of(share))) / seconds)
+        ByShare::from_fn(|share| {
+            (f64::from(*current.of(share)) + f64::from(*before.of(share))) / seconds
+        })
     }
 
     fn rolled(&self, now: Monotonic) -> Self {
-        let fresh = Self { total: self.total, since: now, ..Self::default() };
+        let fresh = Self {
+            total: self.total,
+            since: now,
+            ..Self::default()
+        };
         match now.since(self.since) {
             age if age < RECENT => Self { ..*self },
-            age if age < RECENT * 2 => Self { since: self.since.plus(RECENT), before: self.current, ..fresh },
+            age if age < RECENT * 2 => Self {
+                since: self.since.plus(RECENT),
+                before: self.current,
+                ..fresh
+            },
             _ => fresh,
         }
     }

@@ -37,9 +37,18 @@ pub(crate) struct CallCounts {
 impl CallCounts {
     pub(crate) fn add_failure(&mut self, mut kind: FailureKind, detail: &str) {
         if self.failed.len() >= MAX_KINDS && !self.failed.contains_key(&kind) {
-            kind = FailureKind { class: kind.class, reason: Reason::Named(OTHER), status: None };
+            kind = FailureKind {
+                class: kind.class,
+                reason: Reason::Named(OTHER),
+                status: None,
+            };
         }
-        self.failed.entry(kind).or_insert_with(|| Failures { count: 0, detail: detail.to_owned() }).count +=
-            1;
+        self.failed
+            .entry(kind)
+            .or_insert_with(|| Failures {
+                count: 0,
+                detail: detail.to_owned(),
+            })
+            .count += 1;
     }
 }

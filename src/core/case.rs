@@ -42,9 +42,15 @@ impl FromStr for CaseId {
         let read = || {
             let (origin, number) = text.rsplit_once('#')?;
             let number = number.parse().ok().filter(|number| *number > 0)?;
-            Some(Self { origin: Origin::read(origin)?, number })
+            Some(Self {
+                origin: Origin::read(origin)?,
+                number,
+            })
         };
-        read().ok_or_else(|| UnknownWord { kind: "case, like `orders/3/17#1`", word: format!("{text:.300}") })
+        read().ok_or_else(|| UnknownWord {
+            kind: "case, like `orders/3/17#1`",
+            word: format!("{text:.300}"),
+        })
     }
 }
 
@@ -135,7 +141,11 @@ impl State {
 /// For people: `open`, `closed(wont-fix)`.
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if self.is_closed() { write!(f, "closed({})", self.as_str()) } else { f.write_str(self.as_str()) }
+        if self.is_closed() {
+            write!(f, "closed({})", self.as_str())
+        } else {
+            f.write_str(self.as_str())
+        }
     }
 }
 
@@ -144,7 +154,10 @@ impl FromStr for State {
 
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
         let known = Self::ALL.into_iter().find(|state| state.as_str() == word);
-        known.ok_or_else(|| UnknownWord { kind: "state of a case", word: format!("{word:.64}") })
+        known.ok_or_else(|| UnknownWord {
+            kind: "state of a case",
+            word: format!("{word:.64}"),
+        })
     }
 }
 
@@ -192,23 +205,36 @@ impl Case {
 
     /// Its state, where a lease that has ended counts as released.
     pub fn state_at(&self, now: Timestamp) -> State {
-        if self.lease_end().is_some_and(|end| end <= now) { State::Open } else { self.state }
+        if self.lease_end().is_some_and(|end| end <= now) {
+            State::Open
+        } else {
+            self.state
+        }
     }
 
     /// When its claim ends, or has ended.
     pub fn lease_end(&self) -> Option<Timestamp> {
-        let holder = self.holder.as_ref().filter(|_| self.state == State::Claimed)?;
+        let holder = self
+            .holder
+            .as_ref()
+            .filter(|_| self.state == State::Claimed)?;
         Some(self.changed.plus(holder.lease))
     }
 
     /// The person who has it.
     pub fn owner(&self, now: Timestamp) -> Option<&str> {
-        self.holder.as_ref().filter(|_| self.state_at(now) == State::Claimed).map(|holder| &*holder.name)
+        self.holder
+            .as_ref()
+            .filter(|_| self.state_at(now) == State::Claimed)
+            .map(|holder| &*holder.name)
     }
 
     /// The replay that has it, or has ended it.
     pub fn replay(&self) -> Option<&str> {
-        self.holder.as_ref().filter(|_| self.state != State::Claimed).map(|holder| &*holder.name)
+        self.holder
+            .as_ref()
+            .filter(|_| self.state != State::Claimed)
+            .map(|holder| &*holder.name)
     }
 
     /// Its state with whoever has it, for people.
@@ -223,7 +249,13 @@ impl Case {
     /// After one more change.
     #[must_use]
     pub(crate) fn next(&self, state: State, holder: Option<Holder>, now: Timestamp) -> Self {
-        Self { state, holder, version: self.version.saturating_add(1), changed: now, ..*self }
+        Self {
+            state,
+            holder,
+            version: self.version.saturating_add(1),
+            changed: now,
+            ..*self
+        }
     }
 }
 

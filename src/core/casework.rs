@@ -45,10 +45,15 @@ pub(crate) enum Sought {
 impl Casework {
     /// A transaction was committed: what its lanes had in hand is free.
     pub(crate) fn committed(&mut self, lanes: &[LaneState]) {
-        let is_open =
-            |lane: Lane, offset: Offset| lanes.get(lane.index()).is_some_and(|lane| lane.committed <= offset);
-        self.asked.retain(|_, (_, offset)| is_open(Lane::Control, *offset));
-        self.copied.retain(|_, offset| is_open(Lane::Replay, *offset));
+        let is_open = |lane: Lane, offset: Offset| {
+            lanes
+                .get(lane.index())
+                .is_some_and(|lane| lane.committed <= offset)
+        };
+        self.asked
+            .retain(|_, (_, offset)| is_open(Lane::Control, *offset));
+        self.copied
+            .retain(|_, offset| is_open(Lane::Replay, *offset));
         self.withdrawn.retain(|(lane, offset), (_, request)| {
             request.take_if(|request| !is_open(Lane::Control, *request));
             request.is_some() || is_open(*lane, *offset)

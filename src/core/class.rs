@@ -23,8 +23,13 @@ pub enum Class {
 
 impl Class {
     /// Every class, in the order of the documentation.
-    pub const ALL: [Self; 5] =
-        [Self::Permanent, Self::Transient, Self::Throttled, Self::Unknown, Self::Poison];
+    pub const ALL: [Self; 5] = [
+        Self::Permanent,
+        Self::Transient,
+        Self::Throttled,
+        Self::Unknown,
+        Self::Poison,
+    ];
 
     /// The word that stands in headers, metrics and the topology file.
     pub const fn as_str(self) -> &'static str {
@@ -59,7 +64,10 @@ impl FromStr for Class {
 
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
         let known = Self::ALL.into_iter().find(|class| class.as_str() == word);
-        known.ok_or_else(|| UnknownWord { kind: "failure class", word: word.to_owned() })
+        known.ok_or_else(|| UnknownWord {
+            kind: "failure class",
+            word: word.to_owned(),
+        })
     }
 }
 
@@ -135,7 +143,10 @@ impl ReasonName {
     ///
     /// Where `name` is no reason name and the call is not in a constant.
     pub const fn from_static(name: &'static str) -> Self {
-        assert!(fits(name.as_bytes()), "a reason is 1 to 64 characters of a-z, 0-9 and -, first a letter");
+        assert!(
+            fits(name.as_bytes()),
+            "a reason is 1 to 64 characters of a-z, 0-9 and -, first a letter"
+        );
         Self(Name::Static(name))
     }
 
@@ -197,7 +208,10 @@ impl FromStr for ReasonName {
             Ok(Self(Name::Shared(Arc::from(word))))
         } else {
             let shown = word.chars().take(Self::LONGEST).collect();
-            Err(UnknownWord { kind: "reason (a-z, 0-9 and -, at most 64)", word: shown })
+            Err(UnknownWord {
+                kind: "reason (a-z, 0-9 and -, at most 64)",
+                word: shown,
+            })
         }
     }
 }
@@ -259,7 +273,10 @@ impl FromStr for Reason {
             "connect" => Self::Connect,
             "cut" => Self::Cut,
             "timeout" => Self::Timeout,
-            _ => match word.strip_prefix("http-").and_then(|status| status.parse().ok()) {
+            _ => match word
+                .strip_prefix("http-")
+                .and_then(|status| status.parse().ok())
+            {
                 Some(status @ 100..=599) => Self::Http(status),
                 Some(_) | None => Self::Named(word.parse()?),
             },
@@ -285,7 +302,9 @@ mod tests {
         for good in ["a", "no-stock", "e42", &longest] {
             assert!(good.parse::<ReasonName>().is_ok(), "{good}");
         }
-        for bad in ["", "-a", "4e", "No-stock", "no_stock", "no stock", "stück", &long] {
+        for bad in [
+            "", "-a", "4e", "No-stock", "no_stock", "no stock", "stück", &long,
+        ] {
             assert!(bad.parse::<ReasonName>().is_err(), "{bad}");
         }
     }

@@ -19,43 +19,100 @@ pub struct Classified {
 
 /// Of a failed execution. Total: every failure has a class.
 pub fn classify(rules: &[Rule], failure: &Failure) -> Classified {
-    by_rules(rules, Stage::of(&failure.cause), Some(failure), built_in(failure))
+    by_rules(
+        rules,
+        Stage::of(&failure.cause),
+        Some(failure),
+        built_in(failure),
+    )
 }
 
 /// Of a verification that told nothing: unknown again, unless a rule of that stage says otherwise.
 pub fn classify_unverified(rules: &[Rule], failure: &Failure) -> Classified {
-    by_rules(rules, Stage::Verify, Some(failure), Verdict { class: Class::Unknown, ..built_in(failure) })
+    by_rules(
+        rules,
+        Stage::Verify,
+        Some(failure),
+        Verdict {
+            class: Class::Unknown,
+            ..built_in(failure)
+        },
+    )
 }
 
 /// Of a value that is not of its format. It is a dead letter whatever its class.
 pub fn classify_undecodable(rules: &[Rule], reason: Reason) -> Classified {
-    by_rules(rules, Stage::Decode, None, Verdict { class: Class::Poison, reason })
+    by_rules(
+        rules,
+        Stage::Decode,
+        None,
+        Verdict {
+            class: Class::Poison,
+            reason,
+        },
+    )
 }
 
-fn by_rules(rules: &[Rule], stage: Stage, failure: Option<&Failure>, built_in: Verdict) -> Classified {
+fn by_rules(
+    rules: &[Rule],
+    stage: Stage,
+    failure: Option<&Failure>,
+    built_in: Verdict,
+) -> Classified {
     let cause = failure.map(|failure| &failure.cause);
     let retry_after = failure.and_then(|failure| failure.retry_after);
-    match rules.iter().enumerate().find(|(_, rule)| rule.when.matches(stage, cause)) {
+    match rules
+        .iter()
+        .enumerate()
+        .find(|(_, rule)| rule.when.matches(stage, cause))
+    {
         Some((place, rule)) => {
             let reason = rule.reason.clone().map_or(built_in.reason, Reason::Named);
-            Classified { verdict: Verdict { class: rule.class, reason }, rule: Some(place), retry_after }
+            Classified {
+                verdict: Verdict {
+                    class: rule.class,
+                    reason,
+                },
+                rule: Some(place),
+                retry_after,
+            }
         }
-        None => Classified { verdict: built_in, rule: None, retry_after },
+        None => Classified {
+            verdict: built_in,
+            rule: None,
+            retry_after,
+        },
     }
 }
 
 fn built_in(failure: &Failure) -> Verdict {
     match &failure.cause {
-        Cause::Named { class, reason } => Verdict { class: *class, reason: Reason::Named(reason.clone()) },
-        Cause::NotSent | Cause::NoToken | Cause::NoSchema => {
-            Verdict { class: Class::Transient, reason: Reason::Connect }
-        }
-        Cause::Undecodable(reason) => Verdict { class: Class::Poison, reason: reason.clone() },
-        Cause::TimedOut => Verdict { class: Class::Unknown, reason: Reason::Timeout },
-        Cause::Cut => Verdict { class: Class::Unknown, reason: Reason::Cut },
+        Cause::Named { class, reason } => Verdict {
+            class: *class,
+            reason: Reason::Named(reason.clone()),
+        },
+        Cause::NotSent | Cause::NoToken | Cause::NoSchema => Verdict {
+            class: Class::Transient,
+            reason: Reason::Connect,
+        },
+        Cause::Undecodable(reason) => Verdict {
+            class: Class::Poison,
+            reason: reason.clone(),
+        },
+        Cause::TimedOut => Verdict {
+            class: Class::Unknown,
+            reason: Reason::Timeout,
+        },
+        Cause::Cut => Verdict {
+            class: Class::Unknown,
+            reason: Reason::Cut,
+        },
         Cause::Status { status, reason, .. } => {
             let class = class_of_status(*status, Asked::of(failure));
-            Verdict { class, reason: reason_of_status(*status, reason.as_ref()) }
+            Verdict {
+                class,
+                reason: reason_of_status(*status, reason.as_ref()),
+            }
         }
     }
 }
@@ -69,7 +126,11 @@ enum Asked {
 
 impl Asked {
     fn of(failure: &Failure) -> Self {
-        if failure.retry_after.is_some() { Self::ToWait } else { Self::Nothing }
+        if failure.retry_after.is_some() {
+            Self::ToWait
+        } else {
+            Self::Nothing
+        }
     }
 }
 
@@ -95,7 +156,12 @@ mod tests {
 
     fn class(status: u16, retry_after: Option<Duration>) -> Class {
         let cause = Cause::status(status);
-        built_in(&Failure { cause, detail: String::new(), retry_after }).class
+        built_in(&Failure {
+            cause,
+            detail: String::new(),
+            retry_after,
+        })
+        .class
     }
 
     #[test]
@@ -109,15 +175,43 @@ mod tests {
                 500..=599 => [Class::Transient, Class::Transient],
                 _ => [Class::Permanent, Class::Permanent],
             };
-            assert_eq!([class(status, None), class(status, wait)], expected, "status {status}");
+            assert_eq!(
+                [class(status, None), class(status, wait)],
+                expected,
+                "status {status}"
+            );
         }
     }
 
     #[test]
     fn a_request_that_was_never_sent_is_transient_and_one_without_a_verdict_unknown() {
-        let verdict = |cause| built_in(&Failure { cause, detail: String::new(), retry_after: None });
-        assert_eq!(verdict(Cause::NotSent), Verdict { class: Class::Transient, reason: Reason::Connect });
-        assert_eq!(verdict(Cause::TimedOut), Verdict { class: Class::Unknown, reason: Reason::Timeout });
-        assert_eq!(verdict(Cause::Cut), Verdict { class: Class::Unknown, reason: Reason::Cut });
+        let verdict = |cause| {
+            built_in(&Failure {
+                cause,
+                detail: String::new(),
+                retry_after: None,
+            })
+        };
+        assert_eq!(
+            verdict(Cause::NotSent),
+            Verdict {
+                class: Class::Transient,
+                reason: Reason::Connect
+            }
+        );
+        assert_eq!(
+            verdict(Cause::TimedOut),
+            Verdict {
+                class: Class::Unknown,
+                reason: Reason::Timeout
+            }
+        );
+        assert_eq!(
+            verdict(Cause::Cut),
+            Verdict {
+                class: Class::Unknown,
+                reason: Reason::Cut
+            }
+        );
     }
 }

@@ -21,7 +21,8 @@ impl Clock {
 
     /// What it shows.
     pub(crate) fn at(&self, now: Monotonic) -> Duration {
-        self.ran.saturating_add(self.since.map(|since| now.since(since)).unwrap_or_default())
+        self.ran
+            .saturating_add(self.since.map(|since| now.since(since)).unwrap_or_default())
     }
 
     /// Lets it run, or stand. Says whether that is a change.
@@ -29,7 +30,10 @@ impl Clock {
         if self.since.is_some() == runs {
             return false;
         }
-        *self = Self { ran: self.at(now), since: runs.then_some(now) };
+        *self = Self {
+            ran: self.at(now),
+            since: runs.then_some(now),
+        };
         true
     }
 

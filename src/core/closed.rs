@@ -45,27 +45,40 @@ pub(crate) fn smallest(lanes: &[LaneState], most: &[usize]) -> Vec<usize> {
     let from = |(lane, _): (usize, &usize)| {
         let mut counts = none();
         *counts.get_mut(lane)? = 1;
-        grow(lanes, counts).filter(|counts| counts.iter().zip(most).all(|(count, most)| count <= most))
+        grow(lanes, counts)
+            .filter(|counts| counts.iter().zip(most).all(|(count, most)| count <= most))
     };
-    ready.filter_map(from).min_by_key(|counts| counts.iter().sum::<usize>()).unwrap_or_else(none)
+    ready
+        .filter_map(from)
+        .min_by_key(|counts| counts.iter().sum::<usize>())
+        .unwrap_or_else(none)
 }
 
 /// A record of these prefixes, by lane and place, that follows one beyond them.
 fn open_end(lanes: &[LaneState], counts: &[usize]) -> Option<(usize, Place, usize)> {
     let taken = |(lane, offset): Place| {
-        let Some(state) = lanes.get(lane.index()) else { return true };
+        let Some(state) = lanes.get(lane.index()) else {
+            return true;
+        };
         let count = counts.get(lane.index()).copied().unwrap_or_default();
-        state.window.get(count).is_none_or(|first_left| offset < first_left.offset)
+        state
+            .window
+            .get(count)
+            .is_none_or(|first_left| offset < first_left.offset)
     };
-    lanes.iter().zip(counts).enumerate().find_map(|(lane, (state, count))| {
-        let records = state.window.iter().take(*count).enumerate();
-        records.filter_map(|(at, entry)| Some((at, entry.stage.settled()?.follows?))).find_map(
-            |(at, place)| {
-                let open = !taken(place);
-                open.then_some((lane, place, at))
-            },
-        )
-    })
+    lanes
+        .iter()
+        .zip(counts)
+        .enumerate()
+        .find_map(|(lane, (state, count))| {
+            let records = state.window.iter().take(*count).enumerate();
+            records
+                .filter_map(|(at, entry)| Some((at, entry.stage.settled()?.follows?)))
+                .find_map(|(at, place)| {
+                    let open = !taken(place);
+                    open.then_some((lane, place, at))
+                })
+        })
 }
 
 #[cfg(test)]
@@ -85,11 +98,22 @@ mod tests {
     const TIER: Lane = Lane::Tier(TierIndex(0));
 
     fn envelope() -> Envelope {
-        let origin = Origin { topic: TopicName::new("t"), partition: Partition(0), offset: Offset(0) };
+        let origin = Origin {
+            topic: TopicName::new("t"),
+            partition: Partition(0),
+            offset: Offset(0),
+        };
         let timestamp = Timestamp::from_millis(0);
         let (key, value, headers, unnamed_headers) = (None, None, Vec::new(), 0);
-        let record =
-            Record { offset: Offset(0), timestamp, key, value, headers, unnamed_headers, decoded: None };
+        let record = Record {
+            offset: Offset(0),
+            timestamp,
+            key,
+            value,
+            headers,
+            unnamed_headers,
+            decoded: None,
+        };
         from_source(record, None, origin, &IdentityPolicy::default()).0
     }
 
@@ -97,7 +121,12 @@ mod tests {
     fn lane(lane: Lane, records: &[Option<Option<Place>>]) -> LaneState {
         let mut state = LaneState::new(Offset(0), None);
         for (offset, record) in (0..).map(Offset).zip(records) {
-            let id = DeliveryId { partition: Partition(0), epoch: Epoch(1), lane, offset };
+            let id = DeliveryId {
+                partition: Partition(0),
+                epoch: Epoch(1),
+                lane,
+                offset,
+            };
             let stage = match record {
                 None => Stage::Queued(Pending::new(Arc::new(envelope()), None)),
                 Some(follows) => Stage::Settled(Settled {

@@ -16,8 +16,12 @@ pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId,
 
 /// Cuts a text to so many bytes, on a character border, and takes what moves a terminal's cursor out of it.
 fn shown(text: &str, most: usize) -> String {
-    let text = text.get(..text.floor_char_boundary(most)).unwrap_or_default();
-    text.chars().map(|letter| if letter.is_control() { ' ' } else { letter }).collect()
+    let text = text
+        .get(..text.floor_char_boundary(most))
+        .unwrap_or_default();
+    text.chars()
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
 }
 
 #[cfg(test)]

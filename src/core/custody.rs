@@ -43,7 +43,9 @@ impl Custody {
     pub(crate) fn charge_after(&self) -> Option<Charge> {
         match (self.suspect, self.charge) {
             (None, charge) => charge,
-            (Some(suspect), Some(charge)) if charge.record() == suspect => Some(Charge::Lethal(suspect)),
+            (Some(suspect), Some(charge)) if charge.record() == suspect => {
+                Some(Charge::Lethal(suspect))
+            }
             (Some(suspect), _) => Some(Charge::Accused(suspect)),
         }
     }
@@ -73,8 +75,12 @@ impl fmt::Display for Custody {
         if self.doubt > 0 {
             write!(f, " doubt={}", self.doubt)?;
         }
-        self.doubt_held.iter().try_for_each(|offset| write!(f, " doubt-held={offset}"))?;
-        self.suspect.iter().try_for_each(|offset| write!(f, " suspect={offset}"))?;
+        self.doubt_held
+            .iter()
+            .try_for_each(|offset| write!(f, " doubt-held={offset}"))?;
+        self.suspect
+            .iter()
+            .try_for_each(|offset| write!(f, " suspect={offset}"))?;
         match self.charge {
             Some(Charge::Accused(offset)) => write!(f, " accused={offset}"),
             Some(Charge::Lethal(offset)) => write!(f, " lethal={offset}"),

@@ -66,7 +66,10 @@ pub struct AsJson {
 
 /// The id of the schema that a value names, whether it could be read or not.
 pub(crate) fn schema_id_in(decoding: &Decoding) -> Option<u32> {
-    decoding.as_deref()?.as_ref().map_or_else(|not| not.schema_id, |decoded| decoded.schema_id)
+    decoding
+        .as_deref()?
+        .as_ref()
+        .map_or_else(|not| not.schema_id, |decoded| decoded.schema_id)
 }
 
 /// So much of what stands at a place is shown, in characters.
@@ -84,7 +87,11 @@ impl Found {
 
     /// The version that it is, by the rules of a header: a number of 64 bits, or a time.
     pub fn version(&self) -> Option<Version> {
-        if let Self::Version(version) = self { Some(*version) } else { Version::from_header(self.name()?) }
+        if let Self::Version(version) = self {
+            Some(*version)
+        } else {
+            Version::from_header(self.name()?)
+        }
     }
 }
 
@@ -99,7 +106,10 @@ impl fmt::Display for Found {
             Self::Text(found) => ("the text ", found),
             Self::Whole(found) | Self::Other(found) => ("", found),
         };
-        let shown: String = String::from_utf8_lossy(found).chars().take(LONGEST_SHOWN).collect();
+        let shown: String = String::from_utf8_lossy(found)
+            .chars()
+            .take(LONGEST_SHOWN)
+            .collect();
         write!(f, "{kind}`{}`", shown.escape_debug())
     }
 }
@@ -166,7 +176,10 @@ mod tests {
         assert_eq!(other("null").to_string(), "`null`");
         assert_eq!(whole("7").to_string(), "`7`");
         assert_eq!(text("a\nb").to_string(), "the text `a\\nb`");
-        assert_eq!(text(&"é".repeat(500)).to_string(), format!("the text `{}`", "é".repeat(40)));
+        assert_eq!(
+            text(&"é".repeat(500)).to_string(),
+            format!("the text `{}`", "é".repeat(40))
+        );
     }
 
     #[test]

@@ -52,7 +52,10 @@ pub struct Identity {
 impl Envelope {
     /// The event id: as configured, else the origin.
     pub fn event_id(&self) -> Bytes {
-        self.identity.event_id.clone().unwrap_or_else(|| self.origin.spelled(|parts| parts.concat().into()))
+        self.identity
+            .event_id
+            .clone()
+            .unwrap_or_else(|| self.origin.spelled(|parts| parts.concat().into()))
     }
 
     /// About how many bytes of memory it takes.
@@ -60,13 +63,21 @@ impl Envelope {
         /// Everything that has no length of its own.
         const FIXED: usize = 512;
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
-        let headers = self.foreign.iter().map(|header| length(&header.value).saturating_add(FIXED / 8));
-        headers.chain([length(&self.key), length(&self.value)]).fold(FIXED, usize::saturating_add)
+        let headers = self
+            .foreign
+            .iter()
+            .map(|header| length(&header.value).saturating_add(FIXED / 8));
+        headers
+            .chain([length(&self.key), length(&self.value)])
+            .fold(FIXED, usize::saturating_add)
     }
 
     /// The operation id, the same on every attempt: as configured, else the event id.
     pub fn operation_id(&self) -> Bytes {
-        self.identity.operation_id.clone().unwrap_or_else(|| self.event_id())
+        self.identity
+            .operation_id
+            .clone()
+            .unwrap_or_else(|| self.event_id())
     }
 }
 

@@ -19,7 +19,9 @@ use crate::core::time::Timestamp;
 
 pub use report::{Dropped, Fate, FateKind, Report, StopReason};
 pub use restored::{LaneStart, Restored};
-pub use result::{AbortCause, Flaw, Generation, Slot, Suspects, Target, TransactionId, TransactionResult};
+pub use result::{
+    AbortCause, Flaw, Generation, Slot, Suspects, Target, TransactionId, TransactionResult,
+};
 
 mod report;
 mod restored;
@@ -307,7 +309,10 @@ pub struct Delivery {
 impl Delivery {
     /// The value as the topology says that its handler gets it; `None` for a tombstone.
     pub fn body(&self) -> Option<&Bytes> {
-        self.json.as_ref().map(|json| &json.value).or(self.envelope.value.as_ref())
+        self.json
+            .as_ref()
+            .map(|json| &json.value)
+            .or(self.envelope.value.as_ref())
     }
 }
 

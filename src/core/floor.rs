@@ -41,7 +41,9 @@ impl Arbiter {
         }
         let floor = match self.holder {
             None => Floor::Shared,
-            Some(holder) if holder == worker && self.calling.iter().all(|other| *other == worker.0) => {
+            Some(holder)
+                if holder == worker && self.calling.iter().all(|other| *other == worker.0) =>
+            {
                 Floor::Ours
             }
             Some(_) => Floor::Taken,

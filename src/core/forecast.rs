@@ -16,9 +16,15 @@ pub struct Backlog {
 impl Backlog {
     /// Partitions as one, which completes no more per second than `downstream` takes.
     pub fn together(partitions: &[Self], downstream: Option<f64>) -> Self {
-        let completions: f64 = partitions.iter().map(|partition| partition.completions).sum();
+        let completions: f64 = partitions
+            .iter()
+            .map(|partition| partition.completions)
+            .sum();
         Self {
-            records: partitions.iter().map(|partition| partition.records).fold(0, u64::saturating_add),
+            records: partitions
+                .iter()
+                .map(|partition| partition.records)
+                .fold(0, u64::saturating_add),
             arrivals: partitions.iter().map(|partition| partition.arrivals).sum(),
             completions: downstream.map_or(completions, |most| completions.min(most)),
         }
@@ -40,7 +46,9 @@ impl Backlog {
 pub fn forecast(partitions: &[Backlog], downstream: Option<f64>) -> Option<Duration> {
     let together = Backlog::together(partitions, downstream).drains_in()?;
     let mut behind = partitions.iter().filter(|partition| partition.records > 0);
-    behind.try_fold(together, |slowest, partition| Some(slowest.max(partition.drains_in()?)))
+    behind.try_fold(together, |slowest, partition| {
+        Some(slowest.max(partition.drains_in()?))
+    })
 }
 
 /// A count over a time as a rate; `None` where no time has passed.
@@ -49,7 +57,10 @@ pub fn per_second(count: u64, time: Duration) -> Option<f64> {
 }
 
 /// A count to calculate with.
-#[expect(clippy::as_conversions, reason = "exact up to 2^53, and an estimate anyway")]
+#[expect(
+    clippy::as_conversions,
+    reason = "exact up to 2^53, and an estimate anyway"
+)]
 pub const fn approximate(count: u64) -> f64 {
     count as f64
 }
@@ -61,21 +72,35 @@ mod tests {
     use super::*;
 
     fn vectors(name: &str) -> Vec<Value> {
-        let all: Value = serde_json::from_str(include_str!("../../tests/cases/backlog.json")).unwrap();
-        all[name].as_array().filter(|cases| !cases.is_empty()).unwrap().clone()
+        let all: Value =
+            serde_json::from_str(include_str!("../../tests/cases/backlog.json")).unwrap();
+        all[name]
+            .as_array()
+            .filter(|cases| !cases.is_empty())
+            .unwrap()
+            .clone()
     }
 
     const fn backlog(records: u64, arrivals: f64, completions: f64) -> Backlog {
-        Backlog { records, arrivals, completions }
+        Backlog {
+            records,
+            arrivals,
+            completions,
+        }
     }
 
     #[test]
     fn the_forecast_is_that_of_the_vectors() {
         for case in vectors("cases") {
-            let [lambda, mu, net] = ["lambda", "mu", "net"].map(|name| case[name].as_f64().unwrap());
+            let [lambda, mu, net] =
+                ["lambda", "mu", "net"].map(|name| case[name].as_f64().unwrap());
             let backlog = backlog(case["backlog"].as_u64().unwrap(), lambda, mu);
             let seconds = case["seconds"].as_u64().map(Duration::from_secs);
-            assert_eq!((backlog.net(), forecast(&[backlog], None)), (net, seconds), "{case}");
+            assert_eq!(
+                (backlog.net(), forecast(&[backlog], None)),
+                (net, seconds),
+                "{case}"
+            );
         }
     }
 
@@ -84,21 +109,37 @@ mod tests {
         for case in vectors("capacity") {
             let one = backlog(1, 0.0, case["per_partition"].as_f64().unwrap());
             let all = vec![one; case["partitions"].as_u64().unwrap().try_into().unwrap()];
-            assert_eq!(case["capacity"], Backlog::together(&all, case["downstream"].as_f64()).completions);
+            assert_eq!(
+                case["capacity"],
+                Backlog::together(&all, case["downstream"].as_f64()).completions
+            );
         }
     }
 
     #[test]
     fn the_slowest_partition_decides_unless_the_downstream_rate_is_slower() {
-        let (quick, hot, idle) = (backlog(100, 0.0, 100.0), backlog(900, 90.0, 100.0), backlog(0, 0.0, 0.0));
-        assert_eq!(forecast(&[quick, hot, idle], None), Some(Duration::from_secs(90)));
-        assert_eq!(forecast(&[quick, hot], Some(95.0)), Some(Duration::from_secs(200)));
+        let (quick, hot, idle) = (
+            backlog(100, 0.0, 100.0),
+            backlog(900, 90.0, 100.0),
+            backlog(0, 0.0, 0.0),
+        );
+        assert_eq!(
+            forecast(&[quick, hot, idle], None),
+            Some(Duration::from_secs(90))
+        );
+        assert_eq!(
+            forecast(&[quick, hot], Some(95.0)),
+            Some(Duration::from_secs(200))
+        );
         assert_eq!(forecast(&[quick, backlog(1, 5.0, 5.0)], None), None);
     }
 
     #[test]
     fn a_backlog_is_never_gone_in_no_time_or_in_an_endless_one() {
-        assert_eq!(backlog(1, 0.0, 1e30).drains_in(), Some(Duration::from_secs(1)));
+        assert_eq!(
+            backlog(1, 0.0, 1e30).drains_in(),
+            Some(Duration::from_secs(1))
+        );
         for completions in [f64::MIN_POSITIVE, f64::INFINITY, f64::NAN] {
             assert_eq!(backlog(u64::MAX, 0.0, completions).drains_in(), None);
         }

@@ -47,8 +47,14 @@ impl Layout {
 
     /// Whether the key belongs there with any number of partitions from `least` on.
     fn explains(self, key: &[u8], on: Partition, least: u32) -> bool {
-        let mut counts = (least..=self.source.get()).rev().filter_map(NonZeroU32::new);
-        counts.any(|count| self.partitioner.place(key, count).is_none_or(|place| place == on))
+        let mut counts = (least..=self.source.get())
+            .rev()
+            .filter_map(NonZeroU32::new);
+        counts.any(|count| {
+            self.partitioner
+                .place(key, count)
+                .is_none_or(|place| place == on)
+        })
     }
 }
 
@@ -153,11 +159,14 @@ impl Census {
             Ok(StateEntry::Held { key, place, .. }) => (key, Kind::Held(place), headers()),
             Ok(StateEntry::Blockers { key, .. }) => (key, Kind::Blockers, Vec::new()),
             Ok(StateEntry::Clock(clock)) => {
-                self.clocks.insert(on, clock.map_or(Duration::ZERO, |clock| clock.0));
+                self.clocks
+                    .insert(on, clock.map_or(Duration::ZERO, |clock| clock.0));
                 return;
             }
             Ok(StateEntry::Position { position, .. }) => {
-                return self.positions.extend(position.map(|noted| ((noted.topic.clone(), on), noted)));
+                return self
+                    .positions
+                    .extend(position.map(|noted| ((noted.topic.clone(), on), noted)));
             }
             Ok(StateEntry::Pause(pause)) => return drop(self.pauses.insert(on, pause)),
             Ok(StateEntry::Unknown) | Err(BadStateEntry::Key) => return,
@@ -168,7 +177,13 @@ impl Census {
         };
         let id = (of.into(), kind, on);
         match value {
-            Some(value) => self.entries.insert(id, Stored { value: value.into(), headers: headers.into() }),
+            Some(value) => self.entries.insert(
+                id,
+                Stored {
+                    value: value.into(),
+                    headers: headers.into(),
+                },
+            ),
             None => self.entries.remove(&id),
         };
     }
@@ -184,10 +199,19 @@ impl Census {
     /// Notes for the partitions that have appeared since the pipeline first started: they are read from their beginning, also where
     /// the group's offsets are gone by then and `start` would count. Those of a paused pipeline are paused.
     pub fn beginnings(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
-        let Some(old) = self.positions.values().find(|noted| noted.topic == policy.source) else {
+        let Some(old) = self
+            .positions
+            .values()
+            .find(|noted| noted.topic == policy.source)
+        else {
             return Vec::new();
         };
-        let value = LanePosition { offset: Offset(0), standing: Standing::Exact, ..old.clone() }.to_bytes();
+        let value = LanePosition {
+            offset: Offset(0),
+            standing: Standing::Exact,
+            ..old.clone()
+        }
+        .to_bytes();
         let key = position_key(&policy.word(Lane::Source));
         let is_new = |on: &Partition| {
             !old.founding.includes(*on) && !self.positions.contains_key(&(old.topic.clone(), *on))
@@ -211,7 +235,11 @@ impl Census {
     }
 
     /// What becomes of each key.
-    pub fn moves<'a>(&'a self, order: &'a OrderPolicy, layout: Layout) -> impl Iterator<Item = Move<'a>> {
+    pub fn moves<'a>(
+        &'a self,
+        order: &'a OrderPolicy,
+        layout: Layout,
+    ) -> impl Iterator<Item = Move<'a>> {
         let mut entries = self.entries.iter().peekable();
         std::iter::from_fn(move || {
             let ((key, ..), _) = *entries.peek()?;
@@ -220,10 +248,12 @@ impl Census {
                 entries.next_if(|(id, _)| id.0 == *key)
             {
                 match kind {
-                    Kind::Applied => of.applied.extend(Applied::read(value).map(|applied| (*on, applied))),
-                    Kind::Held(place) => {
-                        of.held.extend(Held::read(value).map(|held| (*on, *place, held, &**headers)))
-                    }
+                    Kind::Applied => of
+                        .applied
+                        .extend(Applied::read(value).map(|applied| (*on, applied))),
+                    Kind::Held(place) => of
+                        .held
+                        .extend(Held::read(value).map(|held| (*on, *place, held, &**headers))),
                     Kind::Blockers => of.blockers.push((*on, value)),
                 }
             }
@@ -231,25 +261,52 @@ impl Census {
         })
     }
 
-    fn decide<'a>(&self, key: &'a [u8], of: &OfKey<'_>, order: &OrderPolicy, layout: Layout) -> Move<'a> {
-        let mut made = Move { key, ..Move::default() };
-        let newest = of.applied.iter().max_by_key(|(_, applied)| (applied.version, applied.at));
-        let applied = newest.into_iter().chain(&of.applied).map(|(on, applied)| (*on, applied.record_key));
-        let mut seen = applied.chain(of.held.iter().map(|(on, _, held, _)| (*on, held.record_key)));
+    fn decide<'a>(
+        &self,
+        key: &'a [u8],
+        of: &OfKey<'_>,
+        order: &OrderPolicy,
+        layout: Layout,
+    ) -> Move<'a> {
+        let mut made = Move {
+            key,
+            ..Move::default()
+        };
+        let newest = of
+            .applied
+            .iter()
+            .max_by_key(|(_, applied)| (applied.version, applied.at));
+        let applied = newest
+            .into_iter()
+            .chain(&of.applied)
+            .map(|(on, applied)| (*on, applied.record_key));
+        let mut seen = applied.chain(
+            of.held
+                .iter()
+                .map(|(on, _, held, _)| (*on, held.record_key)),
+        );
         let seen = match order.key {
             OrderKey::Partition => return made,
-            OrderKey::Record => {
-                seen.next().map(|seen| seen.0).or(of.blockers.first().map(|seen| seen.0)).zip(Some(key))
-            }
+            OrderKey::Record => seen
+                .next()
+                .map(|seen| seen.0)
+                .or(of.blockers.first().map(|seen| seen.0))
+                .zip(Some(key)),
             OrderKey::Value(_) => seen.find_map(|(on, key)| Some((on, key?))),
         };
         made.is_unexplained = seen.is_some_and(|(on, key)| !layout.explains(key, on, 1));
-        let put = |partition, key, value| Put { partition, key, value, headers: Vec::new() };
+        let put = |partition, key, value| Put {
+            partition,
+            key,
+            value,
+            headers: Vec::new(),
+        };
         let version_for = |to| {
             let lacking = newest.filter(|(_, applied)| !of.applied.contains(&(to, *applied)));
             lacking.map(|(_, applied)| put(to, applied_key(key), Some(applied.to_bytes())))
         };
-        let Some(to) = seen.and_then(|(_, key)| layout.partitioner.place(key, layout.partitions)) else {
+        let Some(to) = seen.and_then(|(_, key)| layout.partitioner.place(key, layout.partitions))
+        else {
             made.puts.extend(layout.all().filter_map(version_for));
             made.is_copied = !made.puts.is_empty();
             return made;
@@ -257,47 +314,71 @@ impl Census {
         let counts = matches!(order.guard, Guard::Contiguous(_));
         let mut neighbours = of.held.iter().zip(of.held.iter().skip(1));
         // The places of parked records are counted by each task for itself.
-        let collides =
-            neighbours.any(|((on, place, ..), (other, next, ..))| on != other && (!counts || place == next));
+        let collides = neighbours
+            .any(|((on, place, ..), (other, next, ..))| on != other && (!counts || place == next));
         // It would be stale, though it was never applied. One within the count is a duplicate.
         let is_passed = newest.is_some_and(|(at, applied)| {
             counts
-                && of
-                    .held
-                    .iter()
-                    .any(|(on, place, ..)| on != at && *place < applied.first.unwrap_or(applied.version).0)
+                && of.held.iter().any(|(on, place, ..)| {
+                    on != at && *place < applied.first.unwrap_or(applied.version).0
+                })
         });
         let retrying = of.blockers.iter().find(|(on, value)| {
             *on == to && Blockers::read(value).is_some_and(|blockers| blockers.in_tiers())
         });
-        let is_overtaken = !counts && retrying.is_some() && of.held.iter().any(|(on, ..)| *on != to);
+        let is_overtaken =
+            !counts && retrying.is_some() && of.held.iter().any(|(on, ..)| *on != to);
         if collides || is_passed || is_overtaken {
-            return Move { is_in_conflict: true, ..made };
+            return Move {
+                is_in_conflict: true,
+                ..made
+            };
         }
         made.is_merged = of.applied.len() > 1;
         made.puts.extend(version_for(to));
         made.puts.extend(
-            of.applied.iter().filter(|(on, _)| *on != to).map(|(on, _)| put(*on, applied_key(key), None)),
+            of.applied
+                .iter()
+                .filter(|(on, _)| *on != to)
+                .map(|(on, _)| put(*on, applied_key(key), None)),
         );
         let clock = |of| self.clocks.get(&of).copied().unwrap_or_default();
         for (on, place, held, headers) in of.held.iter().filter(|(on, ..)| *on != to) {
             // A parked record has no gap, and is known by that.
-            let left = held.due.saturating_sub(clock(*on)).max(Duration::from_millis(1));
-            let due = if held.due.is_zero() { held.due } else { clock(to).saturating_add(left) };
+            let left = held
+                .due
+                .saturating_sub(clock(*on))
+                .max(Duration::from_millis(1));
+            let due = if held.due.is_zero() {
+                held.due
+            } else {
+                clock(to).saturating_add(left)
+            };
             let value = Some(Held { due, ..*held }.to_bytes());
-            made.puts.push(Put { headers: headers.to_vec(), ..put(to, held_key(key, *place), value) });
+            made.puts.push(Put {
+                headers: headers.to_vec(),
+                ..put(to, held_key(key, *place), value)
+            });
             made.puts.push(put(*on, held_key(key, *place), None));
             made.held = made.held.saturating_add(1);
         }
         // Nothing waits in the tiers that the key leaves: there blockers matter only to the records that are held beside them.
         let beside = of.held.first().map(|(on, ..)| *on);
-        let kept = of.blockers.iter().find(|(on, _)| beside.is_none_or(|beside| beside == *on));
+        let kept = of
+            .blockers
+            .iter()
+            .find(|(on, _)| beside.is_none_or(|beside| beside == *on));
         let kept = retrying.or(kept);
         let moved = kept.filter(|(on, _)| *on != to);
+        made.puts.extend(
+            moved.map(|(_, value)| put(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))),
+        );
+        let ended = of
+            .blockers
+            .iter()
+            .filter(|(on, _)| *on != to || kept.is_none());
         made.puts
-            .extend(moved.map(|(_, value)| put(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))));
-        let ended = of.blockers.iter().filter(|(on, _)| *on != to || kept.is_none());
-        made.puts.extend(ended.map(|(on, _)| put(*on, blockers_key(key), None)));
+            .extend(ended.map(|(on, _)| put(*on, blockers_key(key), None)));
         made
     }
 }

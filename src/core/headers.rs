@@ -83,15 +83,28 @@ pub fn from_source(
     origin: Origin,
     policy: &IdentityPolicy,
 ) -> (Envelope, Result<(), NoOperationId>) {
-    let (in_event_place, in_operation_place) =
-        decoded.map(|found| (found.event_id.as_ref(), found.operation_id.as_ref())).unwrap_or_default();
-    let event_id = policy.event_id.as_ref().and_then(|source| id(&record.headers, in_event_place, source));
-    let operation_id =
-        policy.operation_id.as_ref().and_then(|source| id(&record.headers, in_operation_place, source));
+    let (in_event_place, in_operation_place) = decoded
+        .map(|found| (found.event_id.as_ref(), found.operation_id.as_ref()))
+        .unwrap_or_default();
+    let event_id = policy
+        .event_id
+        .as_ref()
+        .and_then(|source| id(&record.headers, in_event_place, source));
+    let operation_id = policy
+        .operation_id
+        .as_ref()
+        .and_then(|source| id(&record.headers, in_operation_place, source));
     let found = match (&policy.operation_id, &operation_id) {
         (Some(source), None) => {
-            let unfit = if let Some(Found::Unfit(words)) = in_operation_place { Some(*words) } else { None };
-            Err(NoOperationId { source: source.clone(), unfit })
+            let unfit = if let Some(Found::Unfit(words)) = in_operation_place {
+                Some(*words)
+            } else {
+                None
+            };
+            Err(NoOperationId {
+                source: source.clone(),
+                unfit,
+            })
         }
         (Some(_), Some(_)) | (None, _) => Ok(()),
     };
@@ -99,7 +112,10 @@ pub fn from_source(
         key: record.key,
         value: record.value,
         foreign: foreign(record.headers),
-        identity: Identity { event_id, operation_id },
+        identity: Identity {
+            event_id,
+            operation_id,
+        },
         origin,
         origin_timestamp: record.timestamp,
         version: None,
@@ -127,8 +143,13 @@ impl fmt::Display for NoOperationId {
             Source::Header(_) => "UTF-8",
             Source::Value(_) => "text or digits",
         };
-        write!(f, "{} holds no operation id of 1 to {LONGEST_ID} bytes of {kind}", self.source)?;
-        self.unfit.map_or(Ok(()), |words| write!(f, ": it is {words}"))
+        write!(
+            f,
+            "{} holds no operation id of 1 to {LONGEST_ID} bytes of {kind}",
+            self.source
+        )?;
+        self.unfit
+            .map_or(Ok(()), |words| write!(f, ": it is {words}"))
     }
 }
 
@@ -138,7 +159,12 @@ fn id(headers: &[Header], in_value: Option<&Found>, source: &Source) -> Option<B
     match source {
         Source::Header(name) => {
             let header = headers.iter().rev().find(|header| header.name == *name)?;
-            header.value.as_ref().filter(fits).filter(|id| std::str::from_utf8(id).is_ok()).cloned()
+            header
+                .value
+                .as_ref()
+                .filter(fits)
+                .filter(|id| std::str::from_utf8(id).is_ok())
+                .cloned()
         }
         Source::Value(_) => in_value.and_then(Found::name).filter(fits).cloned(),
     }

@@ -130,16 +130,22 @@ impl OfKey {
 
     /// The place of a further record that is held in the order of arrival.
     pub(crate) fn next_place(&self) -> i64 {
-        self.records.last_key_value().map_or(0, |(last, _)| last.saturating_add(1))
+        self.records
+            .last_key_value()
+            .map_or(0, |(last, _)| last.saturating_add(1))
     }
 
     /// Whether the gap between the newest applied version and this one may still close by what is there: one in between waits for
     /// its retry, or the next one is on its way. Any other that is held or put aside waits itself, and all would wait for ever.
     pub(crate) fn awaits(&self, newest: Option<Version>, version: Version) -> bool {
-        let missing = |found: Version| newest.is_none_or(|newest| found > newest) && found < version;
+        let missing =
+            |found: Version| newest.is_none_or(|newest| found > newest) && found < version;
         let is_there =
             |Version(next)| self.records.contains_key(&next) || self.blockers.aside.contains(&next);
-        self.blockers.waiting.iter().any(|blocker| blocker.version.is_some_and(missing))
+        self.blockers
+            .waiting
+            .iter()
+            .any(|blocker| blocker.version.is_some_and(missing))
             || newest.and_then(Version::next).is_some_and(is_there)
     }
 }
@@ -165,17 +171,37 @@ impl Held {
     }
 
     /// A record that stands in the state topic.
-    pub(crate) fn restore(&mut self, (key, place): HeldAt, entry: HeldEntry, due: Option<Duration>) {
+    pub(crate) fn restore(
+        &mut self,
+        (key, place): HeldAt,
+        entry: HeldEntry,
+        due: Option<Duration>,
+    ) {
         if let Some(due) = due {
             self.gaps.open((key, place), due);
         }
-        let HeldEntry { offset, weight, tag, stamp, .. } = entry;
+        let HeldEntry {
+            offset,
+            weight,
+            tag,
+            stamp,
+            ..
+        } = entry;
         self.ages.add(stamp);
         self.standing = self.standing.saturating_add(1);
         self.last_stored = self.last_stored.max(Some(offset));
-        let record = HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, tag, stamp };
+        let record = HeldRecord {
+            stage: HeldStage::Held,
+            body: Body::At { offset, weight },
+            tag,
+            stamp,
+        };
         self.count = self.count.saturating_add(1);
-        self.keys.entry(key).or_default().records.insert(place, record);
+        self.keys
+            .entry(key)
+            .or_default()
+            .records
+            .insert(place, record);
         self.ready.insert(key);
         self.prune(key);
     }
@@ -198,8 +224,12 @@ impl Held {
         if let Disposition::Hold { place, due } = settled.fate {
             let tag = fingerprint(settled.envelope.value.as_deref());
             let body = Body::Here(Arc::clone(&settled.envelope));
-            let record =
-                HeldRecord { stage: HeldStage::Settled, body, tag, stamp: settled.envelope.origin_timestamp };
+            let record = HeldRecord {
+                stage: HeldStage::Settled,
+                body,
+                tag,
+                stamp: settled.envelope.origin_timestamp,
+            };
             self.ages.add(record.stamp);
             self.count = self.count.saturating_add(1);
             let of_key = self.keys.entry(key).or_default();
@@ -210,7 +240,10 @@ impl Held {
                 self.gaps.open((key, place), due);
             }
         }
-        let waits = matches!(settled.fate, Disposition::Retry { .. } | Disposition::Hop { .. });
+        let waits = matches!(
+            settled.fate,
+            Disposition::Retry { .. } | Disposition::Hop { .. }
+        );
         if waits || settled.dead.is_some() || self.keys.contains_key(&key) {
             step(&mut self.keys.entry(key).or_default().blockers, settled);
             self.prune(key);
@@ -225,7 +258,10 @@ impl Held {
         settled: impl Iterator<Item = &'a Settled>,
     ) -> Option<Blockers> {
         let empty = Blockers::default();
-        let committed = self.keys.get(&key).map_or(&empty, |of_key| &of_key.committed);
+        let committed = self
+            .keys
+            .get(&key)
+            .map_or(&empty, |of_key| &of_key.committed);
         let mut after = committed.clone();
         settled.for_each(|settled| step(&mut after, settled));
         (after != *committed || self.outdated.contains_key(&key)).then_some(after)
@@ -247,13 +283,18 @@ impl Held {
         }
         if let Some(place) = settled.held {
             let released = HeldStage::Released(settled.id.offset);
-            if of_key.records.get(&place).is_some_and(|record| record.stage == released)
+            if of_key
+                .records
+                .get(&place)
+                .is_some_and(|record| record.stage == released)
                 && let Some(gone) = of_key.records.remove(&place)
             {
                 self.forget_record(key, place, &gone);
             }
         }
-        let Some(of_key) = self.keys.get_mut(&key) else { return };
+        let Some(of_key) = self.keys.get_mut(&key) else {
+            return;
+        };
         if let Disposition::Hold { place, .. } = settled.fate
             && let Some(record) = of_key.records.get_mut(&place)
             && record.stage == HeldStage::Settled
@@ -262,7 +303,10 @@ impl Held {
             // A state topic that was made anew tells offsets once more, and each must stand for one record.
             if let Some(offset) = stored.filter(|_| stored > self.last_stored) {
                 self.last_stored = stored;
-                record.body = Body::At { offset, weight: settled.envelope.weight() };
+                record.body = Body::At {
+                    offset,
+                    weight: settled.envelope.weight(),
+                };
                 self.bodies.keep(offset, Arc::clone(&settled.envelope));
             }
         }
@@ -273,7 +317,9 @@ impl Held {
     /// Sets what holds a key up anew: the fate of one of its settled records has changed. `settled`: those that are not
     /// committed, in their order.
     pub(crate) fn again<'a>(&mut self, key: KeyHash, settled: impl Iterator<Item = &'a Settled>) {
-        let Some(of_key) = self.keys.get_mut(&key) else { return };
+        let Some(of_key) = self.keys.get_mut(&key) else {
+            return;
+        };
         let mut blockers = of_key.committed.clone();
         settled.for_each(|settled| step(&mut blockers, settled));
         of_key.blockers = blockers;
@@ -284,7 +330,10 @@ impl Held {
     /// The hold of a record is taken back.
     pub(crate) fn unhold(&mut self, key: KeyHash, place: i64) {
         if let Some(of_key) = self.keys.get_mut(&key)
-            && of_key.records.get(&place).is_some_and(|record| record.stage == HeldStage::Settled)
+            && of_key
+                .records
+                .get(&place)
+                .is_some_and(|record| record.stage == HeldStage::Settled)
             && let Some(gone) = of_key.records.remove(&place)
         {
             self.forget_record(key, place, &gone);
@@ -305,11 +354,15 @@ impl Held {
     }
 
     /// How many stand in the state topic once these records are committed.
-    pub(crate) fn standing_after<'a>(&self, settled: impl IntoIterator<Item = &'a Settled>) -> usize {
+    pub(crate) fn standing_after<'a>(
+        &self,
+        settled: impl IntoIterator<Item = &'a Settled>,
+    ) -> usize {
         let change = |settled: &Settled| {
             isize::from(settled.fate.holds_at().is_some()) - isize::from(settled.held.is_some())
         };
-        self.standing.saturating_add_signed(settled.into_iter().map(change).sum())
+        self.standing
+            .saturating_add_signed(settled.into_iter().map(change).sum())
     }
 
     /// Forgets a key that holds nothing up any more, and sees whether there is room behind it.
@@ -339,14 +392,29 @@ impl Held {
     }
 
     /// What of a key is to be released next: `next` is the version that it may be, where the guard counts.
-    pub(crate) fn next_of(&self, key: KeyHash, counts: bool, next: Option<Version>) -> Option<Next> {
+    pub(crate) fn next_of(
+        &self,
+        key: KeyHash,
+        counts: bool,
+        next: Option<Version>,
+    ) -> Option<Next> {
         let of_key = self.keys.get(&key)?;
         if counts {
-            let is_held =
-                |place: &i64| of_key.records.get(place).is_some_and(|record| record.stage == HeldStage::Held);
-            let mut due = of_key.records.range(..=next.map_or(i64::MAX, |next| next.0));
-            let first = due.find(|(_, record)| record.stage == HeldStage::Held).map(|(place, _)| *place);
-            return first.or_else(|| self.gaps.over(key).find(is_held)).map(Next::Turn);
+            let is_held = |place: &i64| {
+                of_key
+                    .records
+                    .get(place)
+                    .is_some_and(|record| record.stage == HeldStage::Held)
+            };
+            let mut due = of_key
+                .records
+                .range(..=next.map_or(i64::MAX, |next| next.0));
+            let first = due
+                .find(|(_, record)| record.stage == HeldStage::Held)
+                .map(|(place, _)| *place);
+            return first
+                .or_else(|| self.gaps.over(key).find(is_held))
+                .map(Next::Turn);
         }
         // Strictly one after another: the first must be committed before any other can be released.
         let is_first = |record: &HeldRecord| !matches!(record.stage, HeldStage::Released(_));
@@ -354,11 +422,19 @@ impl Held {
         if record.stage != HeldStage::Held {
             return None;
         }
-        let followed_to = of_key.blockers.dead.as_ref().and_then(|dead| dead.followed_to);
+        let followed_to = of_key
+            .blockers
+            .dead
+            .as_ref()
+            .and_then(|dead| dead.followed_to);
         if followed_to.is_some_and(|last| *place <= last) {
             return Some(Next::Follows(*place));
         }
-        of_key.blockers.waiting.is_empty().then_some(Next::Turn(*place))
+        of_key
+            .blockers
+            .waiting
+            .is_empty()
+            .then_some(Next::Turn(*place))
     }
 
     /// Releases a held record: its offset in `Lane::Held`. One that is not in memory is to be [recalled](Self::recall) instead.
@@ -387,7 +463,8 @@ impl Held {
     /// A released record is held again, as it was.
     pub(crate) fn unrelease(&mut self, key: KeyHash, place: i64) {
         let record = self.record(key, place);
-        if let Some(record) = record.filter(|record| matches!(record.stage, HeldStage::Released(_))) {
+        if let Some(record) = record.filter(|record| matches!(record.stage, HeldStage::Released(_)))
+        {
             record.stage = HeldStage::Held;
         }
     }

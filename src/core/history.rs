@@ -39,8 +39,10 @@ pub struct History {
 impl History {
     /// Adds one failure, seen in `lane` at `at`. The text form stays within [`LONGEST`] bytes.
     pub fn add(&mut self, lane: &str, verdict: &Verdict, at: Timestamp) {
-        let known =
-            self.entries.iter_mut().find(|entry| entry.lane == lane && alike(&entry.verdict, verdict));
+        let known = self
+            .entries
+            .iter_mut()
+            .find(|entry| entry.lane == lane && alike(&entry.verdict, verdict));
         if let Some(entry) = known {
             entry.count = entry.count.saturating_add(1);
             entry.last = at;
@@ -48,10 +50,20 @@ impl History {
         }
         let verdict = verdict.clone();
         self.entries.reserve_exact(1);
-        self.entries.push(Entry { lane: lane.to_owned(), verdict, count: 1, first: at, last: at });
+        self.entries.push(Entry {
+            lane: lane.to_owned(),
+            verdict,
+            count: 1,
+            first: at,
+            last: at,
+        });
         // Room for every count and the rest to grow to the longest number: the text never grows past the bound later.
         let digits = self.entries.len().saturating_add(1).saturating_mul(20);
-        let at_most: usize = self.entries.iter().map(|entry| entry.lane.len() + BESIDE_LANE).sum();
+        let at_most: usize = self
+            .entries
+            .iter()
+            .map(|entry| entry.lane.len() + BESIDE_LANE)
+            .sum();
         if at_most + digits > LONGEST && self.to_string().len().saturating_add(digits) > LONGEST {
             self.entries.pop();
             self.uncounted = self.uncounted.saturating_add(1);
@@ -72,8 +84,18 @@ impl History {
 impl fmt::Display for History {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut separator = "";
-        for Entry { lane, verdict: Verdict { class, reason }, count, first, last } in &self.entries {
-            write!(f, "{separator}{lane} {class} {reason} {count} {first} {last}")?;
+        for Entry {
+            lane,
+            verdict: Verdict { class, reason },
+            count,
+            first,
+            last,
+        } in &self.entries
+        {
+            write!(
+                f,
+                "{separator}{lane} {class} {reason} {count} {first} {last}"
+            )?;
             separator = "; ";
         }
         if self.uncounted > 0 {
@@ -126,7 +148,13 @@ fn entry(part: &str) -> Option<Entry> {
     let count = words.next()?.parse().ok()?;
     let first = Timestamp::from_millis(words.next()?.parse().ok()?);
     let last = Timestamp::from_millis(words.next()?.parse().ok()?);
-    words.next().is_none().then_some(Entry { lane, verdict: Verdict { class, reason }, count, first, last })
+    words.next().is_none().then_some(Entry {
+        lane,
+        verdict: Verdict { class, reason },
+        count,
+        first,
+        last,
+    })
 }
 
 #[cfg(test)]
@@ -135,7 +163,10 @@ mod tests {
 
     #[test]
     fn a_reason_named_like_one_of_redrives_own_takes_one_entry_however_often_it_is_read_back() {
-        let verdict = Verdict { class: Class::Unknown, reason: Reason::Named("timeout".parse().unwrap()) };
+        let verdict = Verdict {
+            class: Class::Unknown,
+            reason: Reason::Named("timeout".parse().unwrap()),
+        };
         let mut history = History::default();
         for pass in 1..=3 {
             history.add("retry.5s", &verdict, Timestamp::from_millis(pass));

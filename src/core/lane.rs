@@ -27,7 +27,11 @@ pub(crate) enum Disposition {
     /// Handled: these are its output.
     Emit(Vec<Output>),
     /// Failed: waits in a tier until `due`, at the earliest the tier's delay after the copy is written.
-    Retry { tier: TierIndex, due: Timestamp, verdict: Verdict },
+    Retry {
+        tier: TierIndex,
+        due: Timestamp,
+        verdict: Verdict,
+    },
     /// Must wait on: goes to another tier, without an attempt.
     Hop { tier: TierIndex, due: Timestamp },
     /// Waits behind its key, in the state topic: at this place among those of the key, and until `due` by the task's clock at
@@ -135,7 +139,10 @@ impl Pending {
     pub(crate) fn asks_first(&self, policy: &Policy) -> bool {
         policy.verifies()
             && self.envelope.life.in_doubt
-            && self.inquiry.as_ref().is_none_or(|inquiry| !inquiry.not_applied)
+            && self
+                .inquiry
+                .as_ref()
+                .is_none_or(|inquiry| !inquiry.not_applied)
     }
 
     /// A record that nothing has happened to in this delivery.
@@ -161,10 +168,18 @@ impl Pending {
     /// A record whose fate is taken back, as it was before.
     pub(crate) fn again(settled: &Settled) -> Self {
         let mut envelope = Arc::clone(&settled.envelope);
-        if let Some(life) = settled.judged.as_deref().filter(|life| **life != envelope.life) {
+        if let Some(life) = settled
+            .judged
+            .as_deref()
+            .filter(|life| **life != envelope.life)
+        {
             Arc::make_mut(&mut envelope).life = life.clone();
         }
-        Self { due: settled.due, held: settled.held, ..Self::new(envelope, settled.key) }
+        Self {
+            due: settled.due,
+            held: settled.held,
+            ..Self::new(envelope, settled.key)
+        }
     }
 }
 
@@ -345,12 +360,18 @@ impl LaneState {
 
     /// A lane whose topic is gone, in a task that goes on without it.
     pub(crate) fn absent() -> Self {
-        Self { presence: Presence::Absent, ..Self::new(Offset(0), None) }
+        Self {
+            presence: Presence::Absent,
+            ..Self::new(Offset(0), None)
+        }
     }
 
     /// When the record at the front may be handed on, if that is still to come.
     pub(crate) fn held_until(&self, now: Monotonic) -> Option<Monotonic> {
-        self.unread.front()?.release.filter(|release| *release > now)
+        self.unread
+            .front()?
+            .release
+            .filter(|release| *release > now)
     }
 
     /// Whether nothing that was there when the task was taken over stands behind the first `count` records.
@@ -365,7 +386,11 @@ impl LaneState {
 
     /// Whether a record that waits for a call, or may come to wait for another in place, stands before one that was called.
     pub(crate) fn has_hole(&self, policy: &Policy) -> bool {
-        let mut waits = self.window.iter().skip(self.settled).map(|entry| entry.stage.waiting().is_some());
+        let mut waits = self
+            .window
+            .iter()
+            .skip(self.settled)
+            .map(|entry| entry.stage.waiting().is_some());
         waits.any(|waits| waits || policy.in_place.executions > 1) && waits.any(|waits| !waits)
     }
 
@@ -376,7 +401,10 @@ impl LaneState {
             (Lead::Granted, Presence::There) => self.ready().min(self.done / DONE_PER_LEAD),
             (Lead::Withheld, _) | (_, Presence::Absent) => 0,
         };
-        self.window.len().saturating_sub(self.in_transaction).saturating_sub(ahead)
+        self.window
+            .len()
+            .saturating_sub(self.in_transaction)
+            .saturating_sub(ahead)
     }
 
     /// Records that the next transaction can take.
@@ -391,7 +419,10 @@ impl LaneState {
         // Offsets are dense but for markers and compaction: the guess is mostly right, else a little too far.
         let place = match self.window.get(guess) {
             Some(entry) if entry.offset == offset => guess,
-            Some(_) | None => self.window.binary_search_by_key(&offset, |entry| entry.offset).ok()?,
+            Some(_) | None => self
+                .window
+                .binary_search_by_key(&offset, |entry| entry.offset)
+                .ok()?,
         };
         self.window.get_mut(place)
     }
@@ -403,7 +434,10 @@ impl LaneState {
 
     /// Counts the settled entries at the front anew, after an entry was settled. Returns by how many they grew.
     pub(crate) fn extend_settled(&mut self) -> usize {
-        let more = self.window.range(self.settled..).take_while(|entry| entry.stage.settled().is_some());
+        let more = self
+            .window
+            .range(self.settled..)
+            .take_while(|entry| entry.stage.settled().is_some());
         let grown = more.count();
         self.settled = self.settled.saturating_add(grown);
         grown
@@ -419,8 +453,13 @@ impl LaneState {
     /// before the first record that is left.
     pub(crate) fn offset_after(&self, count: usize) -> Offset {
         let unread = || self.unread.front().map(|unread| unread.record.offset);
-        let left = self.window.get(count).map(|entry| entry.offset).or_else(unread);
-        self.behind(count).max(left.map_or(self.passed, |left| left.min(self.passed)))
+        let left = self
+            .window
+            .get(count)
+            .map(|entry| entry.offset)
+            .or_else(unread);
+        self.behind(count)
+            .max(left.map_or(self.passed, |left| left.min(self.passed)))
     }
 
     /// Everything before `next` that is a record was handed over.
@@ -445,7 +484,9 @@ impl LaneState {
 
     /// The settled records that the next transaction takes.
     pub(crate) fn ready_records(&self) -> impl Iterator<Item = &Settled> {
-        let ready = self.window.range(self.in_transaction.min(self.settled)..self.settled);
+        let ready = self
+            .window
+            .range(self.in_transaction.min(self.settled)..self.settled);
         ready.filter_map(|entry| entry.stage.settled())
     }
 
@@ -460,7 +501,11 @@ impl LaneState {
     }
 
     /// Takes the entries of the open transaction out: it was committed up to `offset`.
-    pub(crate) fn commit(&mut self, offset: Offset, now: Monotonic) -> impl Iterator<Item = Entry> + '_ {
+    pub(crate) fn commit(
+        &mut self,
+        offset: Offset,
+        now: Monotonic,
+    ) -> impl Iterator<Item = Entry> + '_ {
         let count = self.in_transaction.min(self.window.len());
         self.settled = self.settled.saturating_sub(count);
         self.done = self.done.saturating_add(count);

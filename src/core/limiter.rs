@@ -129,7 +129,10 @@ impl Limiter {
             credit: 0.0,
             threshold: ceiling,
             target: None,
-            round: Round { size: MIN_ROUND, ..Round::default() },
+            round: Round {
+                size: MIN_ROUND,
+                ..Round::default()
+            },
             first_late: None,
             full_at: None,
             grows_from: Monotonic::default(),
@@ -150,7 +153,9 @@ impl Limiter {
             self.full_at = Some(now);
         }
         // The calls of a revoked task never end.
-        if self.round.started == self.round.size && now.since(self.round.last_start) > self.timeout * 2 {
+        if self.round.started == self.round.size
+            && now.since(self.round.last_start) > self.timeout * 2
+        {
             self.next_round();
         }
         let round = &mut self.round;
@@ -158,7 +163,10 @@ impl Limiter {
         if has_room {
             (round.started, round.last_start) = (round.started + 1, now);
         }
-        Ticket { started: now, round: has_room.then_some(round.id) }
+        Ticket {
+            started: now,
+            round: has_room.then_some(round.id),
+        }
     }
 
     /// A call has ended.
@@ -167,7 +175,8 @@ impl Limiter {
         if self.target.is_none() && load == Load::Success {
             self.set_target_above(latency);
         }
-        let is_late = load == Load::TimedOut || latency > self.target.unwrap_or(self.default_target());
+        let is_late =
+            load == Load::TimedOut || latency > self.target.unwrap_or(self.default_target());
         let needs_more = match load {
             Load::Success => {
                 self.fastest_error = Duration::MAX;
@@ -179,7 +188,10 @@ impl Limiter {
             }
             Load::Rejected | Load::Unavailable | Load::TimedOut | Load::NoInformation => false,
         };
-        if needs_more && !is_late && self.full_at >= Some(ticket.started) && ticket.started >= self.grows_from
+        if needs_more
+            && !is_late
+            && self.full_at >= Some(ticket.started)
+            && ticket.started >= self.grows_from
         {
             self.increase(latency, now);
         } else if is_late && self.is_cautious() {
@@ -217,7 +229,16 @@ impl Limiter {
     }
 
     fn judge_round(&mut self, now: Monotonic) -> Verdict {
-        let Round { size, ended, fast, on_time, late, late_latency, timed_out, .. } = self.round;
+        let Round {
+            size,
+            ended,
+            fast,
+            on_time,
+            late,
+            late_latency,
+            timed_out,
+            ..
+        } = self.round;
         if fast * 4 > size {
             self.target = Some(self.default_target());
         }
@@ -241,7 +262,10 @@ impl Limiter {
 
     fn note_overrun(&mut self, now: Monotonic) {
         if self.limit > 1 {
-            let again = self.overrun.filter(|last| last.limit == self.limit).map(|last| last.avoided_for * 2);
+            let again = self
+                .overrun
+                .filter(|last| last.limit == self.limit)
+                .map(|last| last.avoided_for * 2);
             let first = self.timeout * HOLD_AFTER_TIMEOUTS;
             self.overrun = Some(Overrun {
                 limit: self.limit,
@@ -253,13 +277,22 @@ impl Limiter {
 
     /// Whether one more queued call could cause a timeout: the handler is slow, and not yet known to work in parallel.
     fn is_cautious(&self) -> bool {
-        self.limit < MIN_ROUND && self.target.is_some_and(|target| target > self.default_target())
+        self.limit < MIN_ROUND
+            && self
+                .target
+                .is_some_and(|target| target > self.default_target())
     }
 
     fn late_round(&mut self, latency: Duration, now: Monotonic) {
-        let this = LateRound { limit: self.limit, latency };
-        let first =
-            *self.first_late.insert(self.first_late.filter(|first| first.limit > this.limit).unwrap_or(this));
+        let this = LateRound {
+            limit: self.limit,
+            latency,
+        };
+        let first = *self.first_late.insert(
+            self.first_late
+                .filter(|first| first.limit > this.limit)
+                .unwrap_or(this),
+        );
         if self.limit <= (first.limit / 2).max(1) {
             let has_not_helped = latency >= first.latency.mul_f64(0.85);
             if has_not_helped || self.limit == 1 {
@@ -273,18 +306,26 @@ impl Limiter {
     }
 
     fn increase(&mut self, latency: Duration, now: Monotonic) {
-        let is_avoided =
-            |overrun: Overrun| self.limit + 1 >= overrun.limit && now.since(overrun.at) < overrun.avoided_for;
+        let is_avoided = |overrun: Overrun| {
+            self.limit + 1 >= overrun.limit && now.since(overrun.at) < overrun.avoided_for
+        };
         if self.is_cautious() && self.overrun.is_some_and(is_avoided) {
             return;
         }
         // If calls queue, latency grows with the limit. Growth slows down so that it stays below the timeout even then.
-        let headroom =
-            (self.timeout.mul_f64(0.9).div_duration_f64(latency) - 1.0).max(1.0 / CALLS_PER_INCREASE);
+        let headroom = (self.timeout.mul_f64(0.9).div_duration_f64(latency) - 1.0)
+            .max(1.0 / CALLS_PER_INCREASE);
         // The first call of a batch never queues, so its latency alone proves nothing.
-        let headroom = if self.is_cautious() { headroom.min(0.5) } else { headroom };
-        let step =
-            if self.limit < self.threshold { 1.0 } else { 1.0 / float(self.limit).min(CALLS_PER_INCREASE) };
+        let headroom = if self.is_cautious() {
+            headroom.min(0.5)
+        } else {
+            headroom
+        };
+        let step = if self.limit < self.threshold {
+            1.0
+        } else {
+            1.0 / float(self.limit).min(CALLS_PER_INCREASE)
+        };
         self.credit += step.min(headroom);
         if self.credit >= 1.0 {
             self.credit -= 1.0;
@@ -295,18 +336,27 @@ impl Limiter {
     fn decrease(&mut self, limit: usize, now: Monotonic) {
         self.limit = limit.max(1);
         // An outage takes the limit down to one, and says nothing about the capacity after it.
-        self.threshold = if self.limit == 1 { self.ceiling } else { self.limit };
+        self.threshold = if self.limit == 1 {
+            self.ceiling
+        } else {
+            self.limit
+        };
         (self.credit, self.rejection_score) = (0.0, 0);
         (self.decreased_at, self.grows_from) = (now, now);
     }
 
     fn next_round(&mut self) {
-        self.round =
-            Round { id: self.round.id.wrapping_add(1), size: self.limit.max(MIN_ROUND), ..Round::default() };
+        self.round = Round {
+            id: self.round.id.wrapping_add(1),
+            size: self.limit.max(MIN_ROUND),
+            ..Round::default()
+        };
     }
 
     fn set_target_above(&mut self, latency: Duration) {
-        let with_margin = latency.mul_f64(1.5).clamp(self.default_target(), self.timeout * 4 / 5);
+        let with_margin = latency
+            .mul_f64(1.5)
+            .clamp(self.default_target(), self.timeout * 4 / 5);
         self.target = Some(with_margin.max(latency.mul_f64(1.1)).min(self.timeout));
     }
 

@@ -101,7 +101,11 @@ pub struct ByShare<T> {
 impl<T> ByShare<T> {
     /// Each by a function.
     pub fn from_fn(mut of: impl FnMut(Share) -> T) -> Self {
-        Self { new: of(Share::New), retry: of(Share::Retry), replay: of(Share::Replay) }
+        Self {
+            new: of(Share::New),
+            retry: of(Share::Retry),
+            replay: of(Share::Replay),
+        }
     }
 
     /// That of one share.
@@ -128,7 +132,11 @@ pub struct Shares(pub ByShare<u32>);
 
 impl Default for Shares {
     fn default() -> Self {
-        Self(ByShare { new: 70, retry: 20, replay: 10 })
+        Self(ByShare {
+            new: 70,
+            retry: 20,
+            replay: 10,
+        })
     }
 }
 

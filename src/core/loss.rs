@@ -20,10 +20,12 @@ pub struct Lost {
 impl Lost {
     /// So many records, on top of what was lost `before`.
     pub(crate) fn after(before: Option<Self>, records: u64, now: Timestamp) -> Self {
-        before.filter(|before| before.is_shown(now)).map_or(Self { records, at: now }, |before| Self {
-            records: before.records.saturating_add(records),
-            at: now.max(before.at.plus(Duration::from_millis(1))),
-        })
+        before
+            .filter(|before| before.is_shown(now))
+            .map_or(Self { records, at: now }, |before| Self {
+                records: before.records.saturating_add(records),
+                at: now.max(before.at.plus(Duration::from_millis(1))),
+            })
     }
 
     /// Whether it is young enough to be shown.
@@ -33,7 +35,10 @@ impl Lost {
 
     pub(crate) fn read(text: &str) -> Option<Self> {
         let (records, at) = text.split_once('@')?;
-        Some(Self { records: records.parse().ok()?, at: Timestamp::from_millis(at.parse().ok()?) })
+        Some(Self {
+            records: records.parse().ok()?,
+            at: Timestamp::from_millis(at.parse().ok()?),
+        })
     }
 }
 

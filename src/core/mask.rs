@@ -34,7 +34,9 @@ pub struct Secrets {
 impl Mask {
     /// Whether a header is masked.
     pub fn hides(&self, name: &str) -> bool {
-        self.headers.iter().any(|masked| masked.as_str().eq_ignore_ascii_case(name))
+        self.headers
+            .iter()
+            .any(|masked| masked.as_str().eq_ignore_ascii_case(name))
     }
 
     /// Whether nothing is masked.
@@ -53,7 +55,10 @@ impl Mask {
             return found;
         }
         let is_field = |step: &&str| *step != fields::WILDCARD && step.parse::<usize>().is_err();
-        let mut names = self.headers.iter().filter_map(|name| fields::steps(name.as_str()).rfind(is_field));
+        let mut names = self
+            .headers
+            .iter()
+            .filter_map(|name| fields::steps(name.as_str()).rfind(is_field));
         names.any(|name| fields::occurs_in(name, value))
     }
 
@@ -62,7 +67,9 @@ impl Mask {
         if self.is_empty() {
             return Secrets::default();
         }
-        let hidden = headers.iter().filter(|header| self.hides(header.name.as_str()));
+        let hidden = headers
+            .iter()
+            .filter(|header| self.hides(header.name.as_str()));
         let mut texts: Vec<String> = hidden
             .filter_map(|header| Some(String::from_utf8_lossy(header.value.as_ref()?).into_owned()))
             .collect();
@@ -71,9 +78,19 @@ impl Mask {
         if let Some(json) = &mut json {
             fields::visit(self, json, &mut |field| leaves(&field.take(), &mut texts));
         }
-        texts.extend(texts.iter().flat_map(|text| credentials::within(text)).collect::<Vec<_>>());
+        texts.extend(
+            texts
+                .iter()
+                .flat_map(|text| credentials::within(text))
+                .collect::<Vec<_>>(),
+        );
         // As a handler quotes them in JSON.
-        let quoted = |text: &String| Value::from(text.as_str()).to_string().trim_matches('"').to_owned();
+        let quoted = |text: &String| {
+            Value::from(text.as_str())
+                .to_string()
+                .trim_matches('"')
+                .to_owned()
+        };
         texts.extend(texts.iter().map(quoted).collect::<Vec<_>>());
         texts.retain(|text| !text.is_empty());
         texts.sort_by(|one, other| other.len().cmp(&one.len()).then(one.cmp(other)));
@@ -81,7 +98,10 @@ impl Mask {
         Secrets {
             texts,
             written: value.map(|value| {
-                (String::from_utf8_lossy(value).into_owned(), json.map(|json| json.to_string()))
+                (
+                    String::from_utf8_lossy(value).into_owned(),
+                    json.map(|json| json.to_string()),
+                )
             }),
         }
     }
@@ -97,7 +117,11 @@ impl Mask {
         let whole = json.clone();
         fields::visit(self, &mut json, &mut |field| *field = MASKED.into());
         secrets.clear(&mut json);
-        Some(if json == whole { value.to_vec() } else { json.to_string().into_bytes() })
+        Some(if json == whole {
+            value.to_vec()
+        } else {
+            json.to_string().into_bytes()
+        })
     }
 }
 
@@ -113,19 +137,27 @@ impl Secrets {
         if self.texts.is_empty() && self.written.is_none() {
             return text;
         }
-        let text = self.without(text, |secret, end| end.len() > HARMLESS && secret.starts_with(end));
+        let text = self.without(text, |secret, end| {
+            end.len() > HARMLESS && secret.starts_with(end)
+        });
         let compact: Vec<String> = self.texts.iter().map(|secret| compact(secret)).collect();
         let kept = |piece| {
             let word = str::trim_end_matches(piece, is_separator);
-            let is_secret = is_part_of(word, &compact) || self.is_quoted_from_value(word, word != piece);
-            [if is_secret { MASKED } else { word }, str::strip_prefix(piece, word).unwrap_or_default()]
+            let is_secret =
+                is_part_of(word, &compact) || self.is_quoted_from_value(word, word != piece);
+            [
+                if is_secret { MASKED } else { word },
+                str::strip_prefix(piece, word).unwrap_or_default(),
+            ]
         };
         text.split_inclusive(is_separator).flat_map(kept).collect()
     }
 
     /// Whether a word occurs in the value, and only in its masked fields. Only the last word of a text can be cut.
     fn is_quoted_from_value(&self, word: &str, is_whole: bool) -> bool {
-        let Some((value, left)) = &self.written else { return false };
+        let Some((value, left)) = &self.written else {
+            return false;
+        };
         let is_whole = is_whole && left.is_some();
         let has = |text: &str| {
             text.contains(word) && (!is_whole || text.split(is_separator).any(|its| its == word))
@@ -135,7 +167,11 @@ impl Secrets {
 
     /// Whether any of them stands in these bytes.
     pub fn are_in(&self, bytes: &[u8]) -> bool {
-        self.texts.iter().any(|secret| bytes.windows(secret.len()).any(|part| part == secret.as_bytes()))
+        self.texts.iter().any(|secret| {
+            bytes
+                .windows(secret.len())
+                .any(|part| part == secret.as_bytes())
+        })
     }
 
     /// All are looked for in the text as it was: one that is replaced first would hide another that it is a part of.
@@ -146,7 +182,11 @@ impl Secrets {
         let (mut shown, mut hidden_to) = (String::new(), 0);
         for (at, letter) in text.char_indices() {
             let rest = text.get(at..).unwrap_or_default();
-            match self.texts.iter().find(|secret| rest.starts_with(secret.as_str()) || is_cut(secret, rest)) {
+            match self
+                .texts
+                .iter()
+                .find(|secret| rest.starts_with(secret.as_str()) || is_cut(secret, rest))
+            {
                 Some(secret) => {
                     shown.push_str(if at < hidden_to { "" } else { MASKED });
                     hidden_to = hidden_to.max(at.saturating_add(secret.len()));
@@ -160,7 +200,9 @@ impl Secrets {
     fn clear(&self, json: &mut Value) {
         match json {
             Value::String(text) => *text = self.scrub(std::mem::take(text)),
-            Value::Number(number) if self.texts.contains(&number.to_string()) => *json = MASKED.into(),
+            Value::Number(number) if self.texts.contains(&number.to_string()) => {
+                *json = MASKED.into()
+            }
             Value::Array(items) => items.iter_mut().for_each(|item| self.clear(item)),
             Value::Object(members) => {
                 members.values_mut().for_each(|member| self.clear(member));
@@ -185,7 +227,11 @@ fn compact(text: &str) -> String {
 
 /// Whether a word is a part of a secret, and too unusual to be one by chance.
 fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
-    let shortest = if word.contains(|letter: char| letter.is_ascii_digit()) { 4 } else { 8 };
+    let shortest = if word.contains(|letter: char| letter.is_ascii_digit()) {
+        4
+    } else {
+        8
+    };
     word.len() >= shortest && {
         let word = word.to_lowercase();
         compact_secrets.iter().any(|secret| secret.contains(&word))
@@ -215,9 +261,17 @@ mod tests {
         br#"{"card":{"pan":"4111 \"1111","cvc":737},"note":"paid with 4111 \"1111","sum":12}"#;
 
     fn mask() -> (Mask, Secrets) {
-        let mask = Mask { pointers: vec!["/card".parse().unwrap()], headers: vec![HeaderName::new("Token")] };
-        let secrets = mask
-            .secrets(Some(VALUE), &[Header { name: HeaderName::new("token"), value: Some("s3cret".into()) }]);
+        let mask = Mask {
+            pointers: vec!["/card".parse().unwrap()],
+            headers: vec![HeaderName::new("Token")],
+        };
+        let secrets = mask.secrets(
+            Some(VALUE),
+            &[Header {
+                name: HeaderName::new("token"),
+                value: Some("s3cret".into()),
+            }],
+        );
         (mask, secrets)
     }
 
@@ -233,8 +287,14 @@ mod tests {
 
     fn shown(entry: &str, value: &str) -> Option<String> {
         let mask = match entry.parse() {
-            Ok(pointer) => Mask { pointers: vec![pointer], headers: Vec::new() },
-            Err(_) => Mask { pointers: Vec::new(), headers: vec![HeaderName::new(entry)] },
+            Ok(pointer) => Mask {
+                pointers: vec![pointer],
+                headers: Vec::new(),
+            },
+            Err(_) => Mask {
+                pointers: Vec::new(),
+                headers: vec![HeaderName::new(entry)],
+            },
         };
         let shown = mask.value(value.as_bytes(), &mask.secrets(Some(value.as_bytes()), &[]))?;
         Some(String::from_utf8(shown).unwrap())
@@ -243,13 +303,22 @@ mod tests {
     #[test]
     fn names_and_wildcards_mask_every_match() {
         let value = r#"{"items":[{"Card":"one"},{"card":"two","sku":"tea"}]}"#;
-        for entry in
-            ["card", "c_ard", "items.card", "items.*.card", "/items/*/card", "/items/card", "/*/*/card"]
-        {
+        for entry in [
+            "card",
+            "c_ard",
+            "items.card",
+            "items.*.card",
+            "/items/*/card",
+            "/items/card",
+            "/*/*/card",
+        ] {
             let expected = r#"{"items":[{"Card":"***"},{"card":"***","sku":"tea"}]}"#;
             assert_eq!(shown(entry, value).as_deref(), Some(expected), "{entry}");
         }
-        assert_eq!(shown("/items/1/card", value).unwrap(), value.replace("two", MASKED));
+        assert_eq!(
+            shown("/items/1/card", value).unwrap(),
+            value.replace("two", MASKED)
+        );
         assert_eq!(shown("/card", value).unwrap(), value);
     }
 
@@ -257,18 +326,29 @@ mod tests {
     fn json_inside_a_string_is_masked_too() {
         let outbox = r#"{"again":"4111","payload":"{\"card\":\"4111\"}","plain":"[ 1 ]"}"#;
         for entry in ["card", "/payload/card"] {
-            assert_eq!(shown(entry, outbox).unwrap(), outbox.replace("4111", MASKED), "{entry}");
+            assert_eq!(
+                shown(entry, outbox).unwrap(),
+                outbox.replace("4111", MASKED),
+                "{entry}"
+            );
         }
     }
 
     #[test]
     fn json_in_many_levels_of_strings_is_masked_without_growing() {
         let wrap = |inner: String, _| {
-            format!(r#"{{"a":"{}"}}"#, inner.replace('\\', r"\u005c").replace('"', r"\u0022"))
+            format!(
+                r#"{{"a":"{}"}}"#,
+                inner.replace('\\', r"\u005c").replace('"', r"\u0022")
+            )
         };
         let value = (0..16).fold(r#"{"card":"4111"}"#.to_owned(), wrap);
         let shown = shown("card", &value).unwrap();
-        assert!(shown.len() < value.len() && !shown.contains("4111"), "{} bytes", shown.len());
+        assert!(
+            shown.len() < value.len() && !shown.contains("4111"),
+            "{} bytes",
+            shown.len()
+        );
     }
 
     #[test]
@@ -282,14 +362,43 @@ mod tests {
     #[test]
     fn a_detail_loses_parts_of_a_secret_and_keeps_ordinary_words() {
         for (header, detail, expected) in [
-            ("Bearer abc123xyz", "Bearer token abc123xyz expired", "Bearer token *** expired"),
-            ("Bearer eyJhbGciOi.eyJzdWIi", "token eyJhbGci... expired", "token ***... expired"),
-            ("Basic YWRhOmh1bnRlcg==", "wrong password hunter", "wrong password ***"),
-            ("theme=dark; session=letmein", "session letmein is over", "session *** is over"),
-            ("4111222233334444", "card 4111-2222-3333-4444: HTTP 402", "card ***-***-***-***: HTTP 402"),
+            (
+                "Bearer abc123xyz",
+                "Bearer token abc123xyz expired",
+                "Bearer token *** expired",
+            ),
+            (
+                "Bearer eyJhbGciOi.eyJzdWIi",
+                "token eyJhbGci... expired",
+                "token ***... expired",
+            ),
+            (
+                "Basic YWRhOmh1bnRlcg==",
+                "wrong password hunter",
+                "wrong password ***",
+            ),
+            (
+                "theme=dark; session=letmein",
+                "session letmein is over",
+                "session *** is over",
+            ),
+            (
+                "4111222233334444",
+                "card 4111-2222-3333-4444: HTTP 402",
+                "card ***-***-***-***: HTTP 402",
+            ),
         ] {
-            let headers = [Header { name: HeaderName::new("token"), value: Some(header.into()) }];
-            assert_eq!(mask().0.secrets(None, &headers).scrub_cut(detail.to_owned()), expected);
+            let headers = [Header {
+                name: HeaderName::new("token"),
+                value: Some(header.into()),
+            }];
+            assert_eq!(
+                mask()
+                    .0
+                    .secrets(None, &headers)
+                    .scrub_cut(detail.to_owned()),
+                expected
+            );
         }
     }
 
@@ -310,7 +419,10 @@ mod tests {
             mask.value(VALUE, &secrets).unwrap(),
             br#"{"card":"***","note":"paid with ***","sum":12}"#
         );
-        assert_eq!(mask.value(b"{ \"sum\": 1.0 }", &secrets).unwrap(), b"{ \"sum\": 1.0 }");
+        assert_eq!(
+            mask.value(b"{ \"sum\": 1.0 }", &secrets).unwrap(),
+            b"{ \"sum\": 1.0 }"
+        );
         assert_eq!(mask.value(br#"{"card":"41"#, &secrets), None);
     }
 }

@@ -28,14 +28,23 @@ impl Outcome {
     /// The work is done, with one output record: this value under the key and the foreign headers of `envelope`.
     pub fn output(envelope: &Envelope, value: Option<Bytes>) -> Self {
         let (key, headers) = (envelope.key.clone(), envelope.foreign.clone());
-        Self::Done(vec![Output { to: OutputName::Main, key, value, headers }])
+        Self::Done(vec![Output {
+            to: OutputName::Main,
+            key,
+            value,
+            headers,
+        }])
     }
 
     /// The work is not done, of a class and for a reason that the handler knows. `detail` is for people: without the
     /// payload, since it is written to headers and logs.
     pub fn failed(class: Class, reason: ReasonName, detail: impl Into<String>) -> Self {
         let cause = Cause::Named { class, reason };
-        Self::Failed(Failure { cause, detail: detail.into(), retry_after: None })
+        Self::Failed(Failure {
+            cause,
+            detail: detail.into(),
+            retry_after: None,
+        })
     }
 }
 
@@ -110,7 +119,12 @@ pub enum Cause {
 impl Cause {
     /// An answer that says nothing but its status.
     pub const fn status(status: u16) -> Self {
-        Self::Status { status, reason: None, code: None, headers: Vec::new() }
+        Self::Status {
+            status,
+            reason: None,
+            code: None,
+            headers: Vec::new(),
+        }
     }
 
     /// Whether the handler has not seen the record at all.

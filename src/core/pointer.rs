@@ -52,17 +52,28 @@ impl Pointer {
         let named = |name: &str| match name.chars().next() {
             None => Err(BadPointer::NoName),
             Some('/') => Err(BadPointer::Slash),
-            Some(_) => Ok(Step { name: name.into(), item: item(name) }),
+            Some(_) => Ok(Step {
+                name: name.into(),
+                item: item(name),
+            }),
         };
         let names = text.split('.').filter(|_| !text.is_empty());
-        Self::new(text, names.map(named).collect::<Result<_, _>>()?, Notation::Avro)
+        Self::new(
+            text,
+            names.map(named).collect::<Result<_, _>>()?,
+            Notation::Avro,
+        )
     }
 
     fn new(text: &str, steps: Vec<Step>, notation: Notation) -> Result<Self, BadPointer> {
         if steps.len() > Self::MOST_STEPS {
             return Err(BadPointer::TooDeep { found: steps.len() });
         }
-        Ok(Self { text: Arc::from(text), steps: Arc::from(steps), notation })
+        Ok(Self {
+            text: Arc::from(text),
+            steps: Arc::from(steps),
+            notation,
+        })
     }
 
     /// How it was written.
@@ -129,11 +140,16 @@ fn step(escaped: &str) -> Result<Step, BadPointer> {
         name.push(stands_for);
         name.push_str(rest);
     }
-    Ok(Step { name: name.into_boxed_str(), item: item(escaped) })
+    Ok(Step {
+        name: name.into_boxed_str(),
+        item: item(escaped),
+    })
 }
 
 fn item(name: &str) -> Option<usize> {
-    name.parse().ok().filter(|_| name == "0" || name.starts_with(|c: char| matches!(c, '1'..='9')))
+    name.parse()
+        .ok()
+        .filter(|_| name == "0" || name.starts_with(|c: char| matches!(c, '1'..='9')))
 }
 
 impl fmt::Display for Pointer {
@@ -155,7 +171,11 @@ mod tests {
     fn steps(text: &str) -> Vec<(String, Option<usize>)> {
         let pointer: Pointer = text.parse().unwrap();
         assert_eq!(pointer.to_string(), text);
-        pointer.steps().iter().map(|step| (step.name.to_string(), step.item)).collect()
+        pointer
+            .steps()
+            .iter()
+            .map(|step| (step.name.to_string(), step.item))
+            .collect()
     }
 
     #[test]
@@ -183,7 +203,19 @@ mod tests {
         for (text, item) in [("0", Some(0)), ("7", Some(7)), ("120", Some(120))] {
             assert_eq!(steps(&format!("/{text}")), [(text.to_owned(), item)]);
         }
-        for text in ["00", "01", "-", "-1", "+1", "1e0", "1.0", " 1", "1 ", "٧", "99999999999999999999999"] {
+        for text in [
+            "00",
+            "01",
+            "-",
+            "-1",
+            "+1",
+            "1e0",
+            "1.0",
+            " 1",
+            "1 ",
+            "٧",
+            "99999999999999999999999",
+        ] {
             assert_eq!(steps(&format!("/{text}")), [(text.to_owned(), None)]);
         }
     }
@@ -191,7 +223,10 @@ mod tests {
     #[test]
     fn an_avro_path_has_the_steps_of_the_pointer_to_its_place() {
         for (path, pointer) in [("", ""), ("id", "/id"), ("items.0.sku", "/items/0/sku")] {
-            assert_eq!(Pointer::dotted(path).unwrap().steps(), pointer.parse::<Pointer>().unwrap().steps());
+            assert_eq!(
+                Pointer::dotted(path).unwrap().steps(),
+                pointer.parse::<Pointer>().unwrap().steps()
+            );
         }
         for path in [".", "a.", ".a", "a..b"] {
             assert_eq!(Pointer::dotted(path), Err(BadPointer::NoName), "{path}");
@@ -209,6 +244,11 @@ mod tests {
         }
         assert!("/a".repeat(Pointer::MOST_STEPS).parse::<Pointer>().is_ok());
         let deep = "/a".repeat(Pointer::MOST_STEPS + 1);
-        assert_eq!(deep.parse::<Pointer>(), Err(BadPointer::TooDeep { found: Pointer::MOST_STEPS + 1 }));
+        assert_eq!(
+            deep.parse::<Pointer>(),
+            Err(BadPointer::TooDeep {
+                found: Pointer::MOST_STEPS + 1
+            })
+        );
     }
 }

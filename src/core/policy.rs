@@ -126,7 +126,10 @@ impl Policy {
             Lane::Control => "control".to_owned(),
             Lane::Held => "held".to_owned(),
             Lane::Replay => "replay".to_owned(),
-            Lane::Tier(_) => format!("retry.{}", in_words(self.lane_delay(lane).unwrap_or_default())),
+            Lane::Tier(_) => format!(
+                "retry.{}",
+                in_words(self.lane_delay(lane).unwrap_or_default())
+            ),
         }
     }
 }
@@ -253,7 +256,8 @@ impl OrderPolicy {
     pub fn versions(&self) -> &[Source] {
         match &self.guard {
             Guard::None => &[],
-            Guard::Latest(Latest { version, .. }) | Guard::Contiguous(Contiguous { version, .. }) => version,
+            Guard::Latest(Latest { version, .. })
+            | Guard::Contiguous(Contiguous { version, .. }) => version,
         }
     }
 }
@@ -351,7 +355,11 @@ impl HeldBounds {
     pub fn new(per_key: usize, bytes: usize) -> Self {
         /// About what the index takes for a record, its gap included.
         const INDEXED: usize = 256;
-        Self { per_key, bytes, per_worker: bytes.max(HELD_BYTES) / INDEXED }
+        Self {
+            per_key,
+            bytes,
+            per_worker: bytes.max(HELD_BYTES) / INDEXED,
+        }
     }
 }
 

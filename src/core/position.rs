@@ -137,10 +137,15 @@ impl Origin {
     /// Reads the text form.
     pub fn read(text: &str) -> Option<Self> {
         let (rest, offset) = text.rsplit_once('/')?;
-        let (topic, partition) = rest.rsplit_once('/').filter(|(topic, _)| !topic.is_empty())?;
+        let (topic, partition) = rest
+            .rsplit_once('/')
+            .filter(|(topic, _)| !topic.is_empty())?;
         let (partition, offset) = (partition.parse().ok()?, offset.parse().ok()?);
-        let origin =
-            || Self { topic: TopicName::new(topic), partition: Partition(partition), offset: Offset(offset) };
+        let origin = || Self {
+            topic: TopicName::new(topic),
+            partition: Partition(partition),
+            offset: Offset(offset),
+        };
         (partition >= 0 && offset >= 0).then(origin)
     }
 
@@ -259,11 +264,20 @@ pub enum Going {
 
 impl fmt::Display for CommitMark {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "1 seq={} by={:016x} of={}", self.sequence.0, self.writer.0, self.founding.0)?;
+        write!(
+            f,
+            "1 seq={} by={:016x} of={}",
+            self.sequence.0, self.writer.0, self.founding.0
+        )?;
         if let Some(id) = self.topic {
             write!(f, " id={id}")?;
         }
-        write!(f, "{}{}", self.custody, if self.paused { " paused" } else { "" })?;
+        write!(
+            f,
+            "{}{}",
+            self.custody,
+            if self.paused { " paused" } else { "" }
+        )?;
         f.write_str(if self.withdraws { " withdraws" } else { "" })?;
         if let Some(lost) = self.lost {
             write!(f, " lost={lost}")?;
@@ -293,8 +307,12 @@ impl FromStr for LaneMark {
     fn from_str(text: &str) -> Result<Self, BadCommitMark> {
         let mut words = text.split(' ');
         let known = words.next() == Some("1");
-        let id = words.find_map(|word| word.strip_prefix("id=")?.parse().ok()).filter(|_| known);
-        id.map(Self).ok_or_else(|| BadCommitMark { text: text.to_owned() })
+        let id = words
+            .find_map(|word| word.strip_prefix("id=")?.parse().ok())
+            .filter(|_| known);
+        id.map(Self).ok_or_else(|| BadCommitMark {
+            text: text.to_owned(),
+        })
     }
 }
 
@@ -313,7 +331,12 @@ pub struct OffsetRange {
 
 impl fmt::Display for OffsetRange {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topic, partition, from, to } = self;
+        let Self {
+            topic,
+            partition,
+            from,
+            to,
+        } = self;
         write!(f, "{topic}/{partition}/{from}-{to}")
     }
 }
@@ -346,7 +369,9 @@ impl FromStr for OffsetRange {
             };
             (!topic.is_empty() && range.from < range.to).then_some(range)
         };
-        parse().ok_or_else(|| BadOffsetRange { text: text.to_owned() })
+        parse().ok_or_else(|| BadOffsetRange {
+            text: text.to_owned(),
+        })
     }
 }
 
@@ -363,7 +388,9 @@ impl FromStr for CommitMark {
 
     /// Reads the text form; further words, which later versions may add, are passed over.
     fn from_str(text: &str) -> Result<Self, BadCommitMark> {
-        let bad = || BadCommitMark { text: text.to_owned() };
+        let bad = || BadCommitMark {
+            text: text.to_owned(),
+        };
         let mut words = text.split(' ');
         if words.next() != Some("1") {
             return Err(bad());
@@ -395,9 +422,17 @@ impl FromStr for CommitMark {
             }
         }
         match (sequence, writer, founding) {
-            (Some(sequence), Some(writer), Some(founding)) => {
-                Ok(Self { sequence, writer, founding, topic, going, paused, withdraws, custody, lost })
-            }
+            (Some(sequence), Some(writer), Some(founding)) => Ok(Self {
+                sequence,
+                writer,
+                founding,
+                topic,
+                going,
+                paused,
+                withdraws,
+                custody,
+                lost,
+            }),
             (None, ..) | (_, None, _) | (.., None) => Err(bad()),
         }
     }

@@ -153,7 +153,9 @@ impl Timer {
             | Self::Sweep(partition, epoch)
             | Self::Gap(partition, epoch)
             | Self::Clock(partition, epoch) => (*partition, *epoch),
-            Self::Execution(DeliveryId { partition, epoch, .. }) => (*partition, *epoch),
+            Self::Execution(DeliveryId {
+                partition, epoch, ..
+            }) => (*partition, *epoch),
         }
     }
 }
@@ -166,8 +168,16 @@ impl Processor {
     }
 
     /// As [`Processor::new`], with further settings.
-    pub fn with_options(policy: Arc<Policy>, options: Options, writer: WriterId, seed: u64) -> Self {
-        let words = policy.all_lanes().map(|lane| bytes::Bytes::from(policy.word(lane))).collect();
+    pub fn with_options(
+        policy: Arc<Policy>,
+        options: Options,
+        writer: WriterId,
+        seed: u64,
+    ) -> Self {
+        let words = policy
+            .all_lanes()
+            .map(|lane| bytes::Bytes::from(policy.word(lane)))
+            .collect();
         Self {
             gate: Gate::new(&policy, &options),
             default_id: options.default_id,
@@ -215,26 +225,66 @@ impl Processor {
         );
         match event {
             Event::Assigned(partitions) => self.assigned(partitions),
-            Event::Restored { partition, epoch, found } => self.restored(partition, epoch, *found, now),
+            Event::Restored {
+                partition,
+                epoch,
+                found,
+            } => self.restored(partition, epoch, *found, now),
             Event::Revoked(partitions) => self.revoked(partitions, now),
             Event::Lost(partitions) => self.lost(&partitions),
-            Event::Fetched { partition, epoch, lane, records } => {
+            Event::Fetched {
+                partition,
+                epoch,
+                lane,
+                records,
+            } => {
                 self.fetched((partition, epoch, lane), records, now);
             }
-            Event::Passed { partition, epoch, lane, next } => self.passed((partition, epoch, lane), next),
-            Event::Deleted { partition, epoch, lane, offsets } => {
-                self.deleted((partition, epoch, lane), offsets, now)
-            }
+            Event::Passed {
+                partition,
+                epoch,
+                lane,
+                next,
+            } => self.passed((partition, epoch, lane), next),
+            Event::Deleted {
+                partition,
+                epoch,
+                lane,
+                offsets,
+            } => self.deleted((partition, epoch, lane), offsets, now),
             Event::Absent { lane } => self.is_now(lane, Presence::Absent),
             Event::Present { lane } => self.is_now(lane, Presence::There),
-            Event::End { partition, epoch, lane, end } => self.found_end((partition, epoch, lane), end),
-            Event::Recalled { partition, epoch, entries } => self.recalled(partition, epoch, entries),
-            Event::Cases { partition, epoch, docket } => self.cases_read(partition, epoch, docket, now),
+            Event::End {
+                partition,
+                epoch,
+                lane,
+                end,
+            } => self.found_end((partition, epoch, lane), end),
+            Event::Recalled {
+                partition,
+                epoch,
+                entries,
+            } => self.recalled(partition, epoch, entries),
+            Event::Cases {
+                partition,
+                epoch,
+                docket,
+            } => self.cases_read(partition, epoch, docket, now),
             Event::Sought { at, record } => self.sought_is(at, record.map(|record| *record)),
-            Event::Stored { transaction, offsets } => self.stored(transaction, offsets),
-            Event::Swept { partition, epoch, found } => self.swept(partition, epoch, found, now),
+            Event::Stored {
+                transaction,
+                offsets,
+            } => self.stored(transaction, offsets),
+            Event::Swept {
+                partition,
+                epoch,
+                found,
+            } => self.swept(partition, epoch, found, now),
             Event::Handled { delivery, outcome } => self.handled(delivery, outcome, now),
-            Event::Transacted { transaction, result } => self.transacted(transaction, result, now),
+            Event::Transacted {
+                transaction,
+                result,
+            } => self.transacted(transaction, result, now),
             Event::ReadBack { transaction, marks } => self.read_back(transaction, &marks, now),
             Event::Verified { delivery, finding } => self.verified(delivery, finding, now),
             Event::Limits(limits) => self.gate.limits = *limits,
@@ -268,9 +318,15 @@ impl Processor {
     }
 
     /// Takes in what many [`Event::Handled`] would tell. Each task is looked at once for all of them.
-    pub fn handle_outcomes(&mut self, outcomes: impl IntoIterator<Item = (DeliveryId, Outcome)>, now: Now) {
+    pub fn handle_outcomes(
+        &mut self,
+        outcomes: impl IntoIterator<Item = (DeliveryId, Outcome)>,
+        now: Now,
+    ) {
         if self.mode != Mode::Stopped {
-            outcomes.into_iter().for_each(|(delivery, outcome)| self.handled(delivery, outcome, now));
+            outcomes
+                .into_iter()
+                .for_each(|(delivery, outcome)| self.handled(delivery, outcome, now));
             self.handle(Event::Tick, now);
         }
     }
@@ -287,7 +343,10 @@ impl Processor {
     pub fn poll_timeout(&self, now: Now) -> Option<Duration> {
         let timer = self.timers.first().map(|(at, _)| *at);
         let commit = self.next_commit_at();
-        let at = [timer, commit, self.gate.wakes_at(), self.cut_off_at].into_iter().flatten().min()?;
+        let at = [timer, commit, self.gate.wakes_at(), self.cut_off_at]
+            .into_iter()
+            .flatten()
+            .min()?;
         Some(at.since(now.mono))
     }
 
@@ -304,14 +363,24 @@ impl Processor {
         self.lost(&partitions);
         for partition in partitions {
             self.last_epoch = self.last_epoch.next();
-            self.tasks.insert(partition, Task::new(self.last_epoch, self.seed));
-            self.actions.push_back(Action::Restore { partition, epoch: self.last_epoch });
+            self.tasks
+                .insert(partition, Task::new(self.last_epoch, self.seed));
+            self.actions.push_back(Action::Restore {
+                partition,
+                epoch: self.last_epoch,
+            });
         }
     }
 
     fn restored(&mut self, partition: Partition, epoch: Epoch, mut found: Restored, now: Now) {
         let repeats = self.repeats(partition, &found.lanes);
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch)
+        else {
+            return;
+        };
         if task.phase != Phase::Restoring {
             return;
         }
@@ -324,22 +393,39 @@ impl Processor {
         task.founding = found.founding;
         task.topics = std::mem::take(&mut found.topics);
         if !task.topics.is_empty() {
-            task.topics.insert(Lane::Held.index().min(task.topics.len()), None);
+            task.topics
+                .insert(Lane::Held.index().min(task.topics.len()), None);
         }
-        let lost = found.keys.as_ref().zip(found.mark).map_or(0, |(keys, mark)| keys.lost(mark.going));
+        let lost = found
+            .keys
+            .as_ref()
+            .zip(found.mark)
+            .map_or(0, |(keys, mark)| keys.lost(mark.going));
         task.lost = found.mark.and_then(|mark| mark.lost);
-        for records in found.deleted.into_iter().chain(u64::try_from(lost).ok().filter(|held| *held > 0)) {
+        for records in found
+            .deleted
+            .into_iter()
+            .chain(u64::try_from(lost).ok().filter(|held| *held > 0))
+        {
             task.lost = Some(Lost::after(task.lost, records, now.wall));
         }
         if lost > 0 {
-            self.actions.push_back(Action::Report(Report::HeldLost { partition, count: lost }));
+            self.actions.push_back(Action::Report(Report::HeldLost {
+                partition,
+                count: lost,
+            }));
             // Or the next owner would count the same loss again.
             self.pace.wanted.insert(partition);
         }
         let order = &self.policy.order;
-        task.guarded = found.keys.take().map(|keys| Box::new(Guarded::new(*keys, order, self.seed)));
-        let fresh =
-            found.lanes.iter().any(|lane| !matches!(lane, LaneStart::Committed(_) | LaneStart::Absent));
+        task.guarded = found
+            .keys
+            .take()
+            .map(|keys| Box::new(Guarded::new(*keys, order, self.seed)));
+        let fresh = found
+            .lanes
+            .iter()
+            .any(|lane| !matches!(lane, LaneStart::Committed(_) | LaneStart::Absent));
         task.lanes = found
             .lanes
             .iter()
@@ -351,24 +437,42 @@ impl Processor {
                 LaneStart::Absent => LaneState::absent(),
             })
             .collect();
-        task.lanes.iter_mut().zip(&found.ends).for_each(|(lane, end)| lane.inherited_to = *end);
-        task.catches_up = task.lanes.get(Lane::Control.index()).is_some_and(|lane| !lane.has_caught_up(0));
         task.lanes
-            .insert(Lane::Held.index().min(task.lanes.len()), LaneState::new(Offset(0), Some(now.mono)));
+            .iter_mut()
+            .zip(&found.ends)
+            .for_each(|(lane, end)| lane.inherited_to = *end);
+        task.catches_up = task
+            .lanes
+            .get(Lane::Control.index())
+            .is_some_and(|lane| !lane.has_caught_up(0));
+        task.lanes.insert(
+            Lane::Held.index().min(task.lanes.len()),
+            LaneState::new(Offset(0), Some(now.mono)),
+        );
         let recommit = now.mono.plus(self.policy.flow.recommit);
-        self.timers.insert((recommit, Timer::Recommit(partition, epoch)));
+        self.timers
+            .insert((recommit, Timer::Recommit(partition, epoch)));
         // A pause outlives the loss of either the state topic or the group's offsets.
-        let pause = found.pause.take().or(found.mark.filter(|mark| mark.paused).map(|_| Pause::default()));
+        let pause = found.pause.take().or(found
+            .mark
+            .filter(|mark| mark.paused)
+            .map(|_| Pause::default()));
         task.pause_is_noted = pause.is_some();
         self.set_pause(partition, pause, now);
         self.inherit(partition, &found);
         self.inherit_withdrawn(partition, std::mem::take(&mut found.withdrawn));
-        self.actions.push_back(Action::ReadCases { partition, epoch });
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        self.actions
+            .push_back(Action::ReadCases { partition, epoch });
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         if !repeats.is_empty() {
             task.stale = Some(Stale::Asked(repeats.clone()));
             self.begin(partition, now);
-            self.actions.push_back(Action::Report(Report::Stale { partition, ranges: repeats }));
+            self.actions.push_back(Action::Report(Report::Stale {
+                partition,
+                ranges: repeats,
+            }));
         } else if fresh {
             task.phase = Phase::Starting;
             task.notes.due = true;
@@ -380,13 +484,19 @@ impl Processor {
 
     /// Opens the lanes of a task whose start is committed.
     fn begin(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         task.phase = Phase::Running;
         task.notes.begun = task.stale.is_none();
         let read = task.lanes().filter(|(lane, _)| *lane != Lane::Held);
         let lanes = read.map(|(lane, state)| (lane, state.committed)).collect();
         let epoch = task.epoch;
-        self.actions.push_back(Action::Open { partition, epoch, lanes });
+        self.actions.push_back(Action::Open {
+            partition,
+            epoch,
+            lanes,
+        });
         self.apportion(now);
         self.time_first_sweep(partition, epoch, now);
         self.touched.insert(partition);
@@ -403,7 +513,11 @@ impl Processor {
             }
             self.timers.pop_first();
             let (partition, epoch) = timer.task();
-            let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else {
+            let Some(task) = self
+                .tasks
+                .get_mut(&partition)
+                .filter(|task| task.epoch == epoch)
+            else {
                 continue;
             };
             match timer {
@@ -416,7 +530,10 @@ impl Processor {
                 Timer::Execution(delivery) => self.execute(delivery, now),
                 Timer::Recommit(..) => {
                     let kept_since = now.wall.minus(self.policy.dead_letters.cases_retention());
-                    task.casework.docket.iter_mut().for_each(|docket| docket.forget(kept_since));
+                    task.casework
+                        .docket
+                        .iter_mut()
+                        .for_each(|docket| docket.forget(kept_since));
                     self.pace.wanted.insert(partition);
                     let next = now.mono.plus(self.policy.flow.recommit);
                     self.timers.insert((next, timer));
@@ -433,7 +550,8 @@ impl Processor {
 
     /// Tells that something happened that must never happen.
     fn broken(&mut self, id: InvariantId, detail: String) {
-        self.actions.push_back(Action::Report(Report::Broken(Breach { id, detail })));
+        self.actions
+            .push_back(Action::Report(Report::Broken(Breach { id, detail })));
     }
 
     fn stop(&mut self, reason: StopReason) {

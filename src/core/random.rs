@@ -22,7 +22,11 @@ impl Random {
     /// A duration uniform in `[0, at_most]`, by the microsecond. The bias of the modulo is below 2⁻²⁰ up to a year.
     pub(crate) fn up_to(&mut self, at_most: Duration) -> Duration {
         let micros = u64::try_from(at_most.as_micros()).unwrap_or(u64::MAX);
-        Duration::from_micros(self.next().checked_rem(micros.saturating_add(1)).unwrap_or(0))
+        Duration::from_micros(
+            self.next()
+                .checked_rem(micros.saturating_add(1))
+                .unwrap_or(0),
+        )
     }
 }
 
@@ -40,6 +44,9 @@ mod tests {
             assert!(drawn <= bound);
             tenths[usize::try_from(drawn.as_micros() * 10 / 100_001).unwrap()] += 1;
         }
-        assert!(tenths.iter().all(|count| (9_500..10_500).contains(count)), "{tenths:?}");
+        assert!(
+            tenths.iter().all(|count| (9_500..10_500).contains(count)),
+            "{tenths:?}"
+        );
     }
 }

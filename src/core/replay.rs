@@ -31,7 +31,10 @@ impl FromStr for ReplayId {
         if (1..=64).contains(&text.len()) && text.bytes().all(plain) {
             return Ok(Self(text.into()));
         }
-        Err(UnknownWord { kind: "replay id (1 to 64 letters, digits, - and _)", word: format!("{text:.80}") })
+        Err(UnknownWord {
+            kind: "replay id (1 to 64 letters, digits, - and _)",
+            word: format!("{text:.80}"),
+        })
     }
 }
 
@@ -87,7 +90,10 @@ impl FromStr for Errand {
             ("import", _) => Ok(Self::Import),
             ("expedite", _) => Ok(Self::Expedite),
             (_, Some(words)) => Ok(Self::Cancel(words.to_owned())),
-            (_, None) => Err(UnknownWord { kind: "errand", word: format!("{text:.64}") }),
+            (_, None) => Err(UnknownWord {
+                kind: "errand",
+                word: format!("{text:.64}"),
+            }),
         }
     }
 }

@@ -30,7 +30,9 @@ pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
         Class::Permanent | Class::Throttled | Class::Poison => false,
     };
     if heals_soon && executions < policy.in_place.executions {
-        Next::InPlace { at_most: longest_wait(&policy.in_place, executions) }
+        Next::InPlace {
+            at_most: longest_wait(&policy.in_place, executions),
+        }
     } else {
         Next::Over
     }
@@ -39,7 +41,11 @@ pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
 /// The longest wait after execution `executions` (from 1): `min(cap, base·2^executions)`.
 pub fn longest_wait(in_place: &InPlace, executions: u32) -> Duration {
     let factor = 1u32.checked_shl(executions).unwrap_or(u32::MAX);
-    in_place.base.checked_mul(factor).unwrap_or(Duration::MAX).min(in_place.cap)
+    in_place
+        .base
+        .checked_mul(factor)
+        .unwrap_or(Duration::MAX)
+        .min(in_place.cap)
 }
 
 /// Whether a wait inside a delivery ends within its budget and before the deadline.
@@ -96,7 +102,9 @@ pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timest
 
 /// The most attempts of a record that goes on failing like this.
 pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
-    policy.ladder.attempts_with(tiers_for(policy, failure).count())
+    policy
+        .ladder
+        .attempts_with(tiers_for(policy, failure).count())
 }
 
 /// The ladder of the rule that matched.
@@ -104,8 +112,13 @@ fn tiers_for<'a>(
     policy: &'a Policy,
     failure: &Classified,
 ) -> impl Iterator<Item = (TierIndex, Duration)> + 'a {
-    let own = failure.rule.and_then(|rule| policy.failure.rules.get(rule)?.tiers.as_ref());
-    policy.ladder.tiers().filter(move |(tier, _)| own.is_none_or(|own| own.contains(tier)))
+    let own = failure
+        .rule
+        .and_then(|rule| policy.failure.rules.get(rule)?.tiers.as_ref());
+    policy
+        .ladder
+        .tiers()
+        .filter(move |(tier, _)| own.is_none_or(|own| own.contains(tier)))
 }
 
 fn schedule(
@@ -134,14 +147,18 @@ fn rung(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierInde
         let fitting = tiers().find(|(_, delay)| *delay >= asked);
         return fitting.or_else(|| tiers().last().map(|(tier, _)| (tier, asked)));
     }
-    tiers().take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX)).last()
+    tiers()
+        .take(usize::try_from(attempt.max(1)).unwrap_or(usize::MAX))
+        .last()
 }
 
 /// The tier that a record hops to which must still wait for `remaining`: the longest whose delay fits, else the
 /// shortest. `None` where there are no tiers.
 pub fn hop(ladder: &Ladder, remaining: Duration) -> Option<TierIndex> {
     let fitting = ladder.tiers().rev().find(|(_, delay)| *delay <= remaining);
-    fitting.or_else(|| ladder.tiers().next()).map(|(tier, _)| tier)
+    fitting
+        .or_else(|| ladder.tiers().next())
+        .map(|(tier, _)| tier)
 }
 
 #[cfg(test)]

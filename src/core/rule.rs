@@ -51,7 +51,13 @@ pub enum Stage {
 
 impl Stage {
     /// Every stage.
-    pub const ALL: [Self; 5] = [Self::Decode, Self::Connect, Self::Send, Self::Response, Self::Verify];
+    pub const ALL: [Self; 5] = [
+        Self::Decode,
+        Self::Connect,
+        Self::Send,
+        Self::Response,
+        Self::Verify,
+    ];
 
     /// Its word in the topology.
     pub const fn as_str(self) -> &'static str {
@@ -86,20 +92,25 @@ impl Condition {
         if self.status.is_empty() {
             return !(self.code.is_empty() && self.headers.is_empty());
         }
-        self.status.iter().any(|range| *range.start() < 300 && *range.end() >= 200)
+        self.status
+            .iter()
+            .any(|range| *range.start() < 300 && *range.end() >= 200)
     }
 
     /// Whether it holds of a failure. One of decoding has no cause.
     pub(crate) fn matches(&self, stage: Stage, cause: Option<&Cause>) -> bool {
         let (status, code, headers) = match cause {
-            Some(Cause::Status { status: 200..300, .. })
-                if stage != Stage::Verify && !self.may_match_success() =>
-            {
+            Some(Cause::Status {
+                status: 200..300, ..
+            }) if stage != Stage::Verify && !self.may_match_success() => {
                 return false;
             }
-            Some(Cause::Status { status, code, headers, .. }) => {
-                (Some(status), code.as_deref(), headers.as_slice())
-            }
+            Some(Cause::Status {
+                status,
+                code,
+                headers,
+                ..
+            }) => (Some(status), code.as_deref(), headers.as_slice()),
             // A handler that knows the class is overruled by name only.
             Some(Cause::Named { .. }) if self.code.is_empty() => return false,
             Some(Cause::Named { reason, .. }) => (None, Some(reason.as_str()), [].as_slice()),
@@ -114,14 +125,21 @@ impl Condition {
             | None => (None, None, [].as_slice()),
         };
         let has = |(name, value): &(String, String)| {
-            headers.iter().any(|(found, with)| found.eq_ignore_ascii_case(name) && with == value)
+            headers
+                .iter()
+                .any(|(found, with)| found.eq_ignore_ascii_case(name) && with == value)
         };
         // A rule that names no stage speaks of executions: what a 500 means there, it does not mean of a verification.
-        self.stage.map_or(!matches!(stage, Stage::Decode | Stage::Verify), |wanted| wanted == stage)
+        self.stage
+            .map_or(!matches!(stage, Stage::Decode | Stage::Verify), |wanted| {
+                wanted == stage
+            })
             && self.sent.is_none_or(|sent| sent == stage.is_sent())
             && (self.status.is_empty()
-                || status.is_some_and(|status| self.status.iter().any(|range| range.contains(status))))
-            && (self.code.is_empty() || self.code.iter().any(|wanted| Some(wanted.as_str()) == code))
+                || status
+                    .is_some_and(|status| self.status.iter().any(|range| range.contains(status))))
+            && (self.code.is_empty()
+                || self.code.iter().any(|wanted| Some(wanted.as_str()) == code))
             && self.headers.iter().all(has)
     }
 }

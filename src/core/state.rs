@@ -164,32 +164,62 @@ impl<'a> StateEntry<'a> {
         let mut rest = Rest(key.unwrap_or_default());
         match rest.part().ok_or(BadStateEntry::Key)? {
             POSITION => {
-                let lane = rest.part().filter(|_| rest.0.is_empty()).ok_or(BadStateEntry::Key)?;
-                let lane = str::from_utf8(lane).map_err(|_| BadStateEntry::Key)?.to_owned();
-                let bad = |format, length| BadStateEntry::Position { lane: lane.clone(), format, length };
+                let lane = rest
+                    .part()
+                    .filter(|_| rest.0.is_empty())
+                    .ok_or(BadStateEntry::Key)?;
+                let lane = str::from_utf8(lane)
+                    .map_err(|_| BadStateEntry::Key)?
+                    .to_owned();
+                let bad = |format, length| BadStateEntry::Position {
+                    lane: lane.clone(),
+                    format,
+                    length,
+                };
                 let position = present(value, LanePosition::read, bad)?;
                 Ok(Self::Position { lane, position })
             }
             APPLIED => {
-                let key = rest.part().filter(|_| rest.0.is_empty()).ok_or(BadStateEntry::Key)?;
-                let bad = |format, length| BadStateEntry::Applied { key: key.to_vec(), format, length };
+                let key = rest
+                    .part()
+                    .filter(|_| rest.0.is_empty())
+                    .ok_or(BadStateEntry::Key)?;
+                let bad = |format, length| BadStateEntry::Applied {
+                    key: key.to_vec(),
+                    format,
+                    length,
+                };
                 let applied = present(value, Applied::read, bad)?;
                 Ok(Self::Applied { key, applied })
             }
             HELD => {
                 let key = rest.part().ok_or(BadStateEntry::Key)?;
-                let place = rest.part().and_then(|place| place.try_into().ok()).filter(|_| rest.0.is_empty());
+                let place = rest
+                    .part()
+                    .and_then(|place| place.try_into().ok())
+                    .filter(|_| rest.0.is_empty());
                 let place = place.map(i64::from_be_bytes).ok_or(BadStateEntry::Key)?;
                 let bad = |format, length| {
                     let problem = format!("format `{format}`, `{length}` bytes");
-                    BadStateEntry::Held { key: key.to_vec(), place, problem }
+                    BadStateEntry::Held {
+                        key: key.to_vec(),
+                        place,
+                        problem,
+                    }
                 };
                 let held = present(value, Held::read, bad)?;
                 Ok(Self::Held { key, place, held })
             }
             BLOCKERS => {
-                let key = rest.part().filter(|_| rest.0.is_empty()).ok_or(BadStateEntry::Key)?;
-                let bad = |format, length| BadStateEntry::Blockers { key: key.to_vec(), format, length };
+                let key = rest
+                    .part()
+                    .filter(|_| rest.0.is_empty())
+                    .ok_or(BadStateEntry::Key)?;
+                let bad = |format, length| BadStateEntry::Blockers {
+                    key: key.to_vec(),
+                    format,
+                    length,
+                };
                 let blockers = present(value, Blockers::read, bad)?;
                 Ok(Self::Blockers { key, blockers })
             }
@@ -212,7 +242,9 @@ fn present<'a, T>(
 ) -> Result<Option<T>, BadStateEntry> {
     let Some(value) = value else { return Ok(None) };
     let format = value.first().copied().unwrap_or_default();
-    read(value).map(Some).ok_or_else(|| bad(format, value.len()))
+    read(value)
+        .map(Some)
+        .ok_or_else(|| bad(format, value.len()))
 }
 
 /// The key of a lane's position.
@@ -239,7 +271,9 @@ impl LanePosition {
 
     fn read(value: &[u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [POSITION_FORMAT] = rest.array()? else { return None };
+        let [POSITION_FORMAT] = rest.array()? else {
+            return None;
+        };
         let standing = match rest.array()? {
             [0] => Standing::AtLeast,
             [1] => Standing::Exact,
@@ -253,13 +287,21 @@ impl LanePosition {
             [] => None,
             id => Some(TopicId(id.try_into().ok()?)),
         };
-        rest.0.is_empty().then_some(Self { offset, standing, at, founding, topic, id })
+        rest.0.is_empty().then_some(Self {
+            offset,
+            standing,
+            at,
+            founding,
+            topic,
+            id,
+        })
     }
 }
 
 /// A key of these parts.
 pub(crate) fn key_of(parts: &[&[u8]]) -> Bytes {
-    let mut key = BytesMut::with_capacity(parts.iter().map(|part| part.len().saturating_add(4)).sum());
+    let mut key =
+        BytesMut::with_capacity(parts.iter().map(|part| part.len().saturating_add(4)).sum());
     parts.iter().for_each(|part| put_part(&mut key, part));
     key.freeze()
 }

@@ -57,20 +57,32 @@ impl Sieve {
     /// at the earliest, so that what has waited through a standstill meets the versions that it would have met without it.
     pub fn new(sweep: &Sweep, backlog: &[Timestamp], room: usize) -> Self {
         let at = backlog.iter().copied().fold(sweep.at, Timestamp::min);
-        Self { at, age: sweep.age, room, used: 0, found: Swept::default() }
+        Self {
+            at,
+            age: sweep.age,
+            room,
+            used: 0,
+            found: Swept::default(),
+        }
     }
 
     /// Takes in the next committed record of the partition.
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let Ok(StateEntry::Applied { key, applied }) = StateEntry::read(key, value) else { return };
+        let Ok(StateEntry::Applied { key, applied }) = StateEntry::read(key, value) else {
+            return;
+        };
         let weight = key.len().saturating_add(PER_KEY);
         if self.found.old.remove(key).is_some() {
             self.used = self.used.saturating_sub(weight);
         }
-        let Some(applied) = applied.filter(|applied| self.at.since(applied.at) >= self.age) else { return };
+        let Some(applied) = applied.filter(|applied| self.at.since(applied.at) >= self.age) else {
+            return;
+        };
         if self.used < self.room {
             self.used = self.used.saturating_add(weight);
-            self.found.old.insert(Bytes::copy_from_slice(key), applied.version);
+            self.found
+                .old
+                .insert(Bytes::copy_from_slice(key), applied.version);
         } else {
             self.found.more.get_or_insert(offset);
         }

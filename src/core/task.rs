@@ -142,12 +142,21 @@ impl Guarded {
             Guard::None | Guard::Latest(_) if order.parks().is_some() => Mode::Arrival,
             Guard::None | Guard::Latest(_) => Mode::Newest,
         };
-        let Keys { versions, held: records, blockers, clock, has_unread_tier, .. } = keys;
+        let Keys {
+            versions,
+            held: records,
+            blockers,
+            clock,
+            has_unread_tier,
+            ..
+        } = keys;
         let mut held = Held::new(seed, (mode == Mode::Arrival).then_some(order.held.per_key));
         if mode.holds() {
             for ((key, place), entry) in records {
                 // The timeout may have been shortened since.
-                let due = order.gap_timeout().map(|timeout| entry.due.min(clock.saturating_add(timeout)));
+                let due = order
+                    .gap_timeout()
+                    .map(|timeout| entry.due.min(clock.saturating_add(timeout)));
                 held.restore((versions.hash(&key), place), entry, due);
             }
             for (key, blockers) in blockers {
@@ -186,20 +195,33 @@ impl Guarded {
 
     /// Takes note of a record that is settled.
     pub(crate) fn settled(&mut self, settled: &Settled) {
-        self.crossings = self.crossings.saturating_add(usize::from(settled.follows.is_some()));
+        self.crossings = self
+            .crossings
+            .saturating_add(usize::from(settled.follows.is_some()));
         let at = (settled.id.lane, settled.id.offset);
         if let Some(key) = settled.key.filter(|_| self.mode.holds()) {
-            let newest = settled.effect.map(|effect| effect.newest).or_else(|| self.staged.get(&key)?.newest);
+            let newest = settled
+                .effect
+                .map(|effect| effect.newest)
+                .or_else(|| self.staged.get(&key)?.newest);
             self.staged.insert(key, Staged { at, newest });
             self.held.settled(key, settled, self.mode == Mode::Count);
         } else if let Some(Effect { key, newest }) = settled.effect {
-            self.staged.insert(key, Staged { at, newest: Some(newest) });
+            self.staged.insert(
+                key,
+                Staged {
+                    at,
+                    newest: Some(newest),
+                },
+            );
         }
     }
 
     /// Takes note of a record that is not settled any more: it is committed, or is judged anew.
     pub(crate) fn leaves(&mut self, settled: &Settled) {
-        self.crossings = self.crossings.saturating_sub(usize::from(settled.follows.is_some()));
+        self.crossings = self
+            .crossings
+            .saturating_sub(usize::from(settled.follows.is_some()));
     }
 
     /// What the committed record at a place changes of its key; what was applied before.
@@ -223,11 +245,18 @@ impl Guarded {
 
     /// The newest version of a key that the record at this place is judged by, and whatever must be committed with that record
     /// or before it: what stands ahead of it in its own lane is anyway.
-    pub(crate) fn newest(&self, key: KeyHash, (lane, offset): Place) -> (Option<Entry>, Option<Place>) {
+    pub(crate) fn newest(
+        &self,
+        key: KeyHash,
+        (lane, offset): Place,
+    ) -> (Option<Entry>, Option<Place>) {
         match self.staged.get(&key) {
             Some(Staged { at, newest }) => {
                 let is_ahead = at.0 == lane && at.1 < offset;
-                (newest.or_else(|| self.applied.get(key)), (!is_ahead).then_some(*at))
+                (
+                    newest.or_else(|| self.applied.get(key)),
+                    (!is_ahead).then_some(*at),
+                )
             }
             None => (self.applied.get(key), None),
         }
@@ -329,12 +358,18 @@ impl Task {
     /// A record of the window that waits for a call.
     pub(crate) fn waiting(&self, id: DeliveryId) -> Option<&Pending> {
         let lane = self.lanes.get(id.lane.index())?;
-        lane.window.get(lane.place_behind(id.offset).checked_sub(1)?)?.stage.waiting()
+        lane.window
+            .get(lane.place_behind(id.offset).checked_sub(1)?)?
+            .stage
+            .waiting()
     }
 
     /// The lanes with their names.
     pub(crate) fn lanes(&self) -> impl Iterator<Item = (Lane, &LaneState)> {
-        self.lanes.iter().enumerate().map(|(index, state)| (Lane::at(index), state))
+        self.lanes
+            .iter()
+            .enumerate()
+            .map(|(index, state)| (Lane::at(index), state))
     }
 
     /// Why a part of it does not go on. Where the state topic cannot be written, neither does: what moves a lane notes it there.
@@ -342,7 +377,10 @@ impl Task {
         match part {
             Part::Records => self.casework.awaited.as_ref().or(self.block.as_ref()),
             Part::Requests => {
-                let stateless = self.block.as_ref().filter(|block| block.target == Target::State);
+                let stateless = self
+                    .block
+                    .as_ref()
+                    .filter(|block| block.target == Target::State);
                 self.mute.as_ref().or(stateless)
             }
         }
@@ -358,7 +396,8 @@ impl Task {
 
     /// Whether records of a lane may be taken on.
     pub(crate) fn processes(&self, lane: Lane) -> bool {
-        let open = self.stale.is_none() && self.pause.is_none() && !self.catches_up || lane == Lane::Control;
+        let open = self.stale.is_none() && self.pause.is_none() && !self.catches_up
+            || lane == Lane::Control;
         // What was asked before is read even while it cannot be answered: records wait for that.
         let unblocked = self.block_of(Part::of(lane)).is_none() || self.catches_up;
         // There is room again once what is held is released, which waits for nothing behind the source.
@@ -369,17 +408,24 @@ impl Task {
 
     /// Whether its source is read no further until held records are released.
     pub(crate) fn is_full(&self) -> bool {
-        self.guarded.as_ref().is_some_and(|guarded| guarded.stops_source())
+        self.guarded
+            .as_ref()
+            .is_some_and(|guarded| guarded.stops_source())
     }
 
     /// Whether a lane that is processed has room for one more record now.
     pub(crate) fn admits(&self, lane: Lane, policy: &Policy, lead: Lead) -> bool {
         // Each try of a transaction that is aborted would make room for another window.
-        let is_known =
-            |state: &LaneState| policy.most_in_doubt().is_none_or(|most| state.window.len() < most);
+        let is_known = |state: &LaneState| {
+            policy
+                .most_in_doubt()
+                .is_none_or(|most| state.window.len() < most)
+        };
         // A lethal record must be committed before the next one ends the process: the mark names only one.
         let is_next = |state: &LaneState| {
-            self.tenure.standing != Standing::OnTrial || lane == Lane::Control || state.window.is_empty()
+            self.tenure.standing != Standing::OnTrial
+                || lane == Lane::Control
+                || state.window.is_empty()
         };
         self.lanes
             .get(lane.index())
@@ -402,24 +448,51 @@ impl Task {
     pub(crate) fn room(&self, lane: Lane, window: usize, lead: Lead) -> usize {
         // What follows a record of another lane may have to wait for long.
         let lead = if self.crosses() { Lead::Withheld } else { lead };
-        let in_flight = |lane: Lane| self.lanes.get(lane.index()).map_or(0, |state| state.in_flight(lead));
-        let tiers = self.lanes.get(Lane::Tier(TierIndex(0)).index()..).unwrap_or_default();
-        let share = if tiers.is_empty() { window } else { window.saturating_sub(window / 4) };
+        let in_flight = |lane: Lane| {
+            self.lanes
+                .get(lane.index())
+                .map_or(0, |state| state.in_flight(lead))
+        };
+        let tiers = self
+            .lanes
+            .get(Lane::Tier(TierIndex(0)).index()..)
+            .unwrap_or_default();
+        let share = if tiers.is_empty() {
+            window
+        } else {
+            window.saturating_sub(window / 4)
+        };
         // What was held has waited, like what comes from the tiers.
-        let waited = tiers.iter().map(|state| state.in_flight(lead)).sum::<usize>();
+        let waited = tiers
+            .iter()
+            .map(|state| state.in_flight(lead))
+            .sum::<usize>();
         // It has no lead: an earlier owner may have died of any held record.
-        let held = self.lanes.get(Lane::Held.index()).map_or(0, |held| held.in_flight(Lead::Withheld));
+        let held = self
+            .lanes
+            .get(Lane::Held.index())
+            .map_or(0, |held| held.in_flight(Lead::Withheld));
         // Replays take a quarter at most, of the room of what has waited.
         let replays = in_flight(Lane::Replay);
-        let most = if lane == Lane::Replay { (window / 4).max(1).saturating_sub(replays) } else { window };
-        let (source, tiers) = (in_flight(Lane::Source), waited.saturating_add(held).saturating_add(replays));
+        let most = if lane == Lane::Replay {
+            (window / 4).max(1).saturating_sub(replays)
+        } else {
+            window
+        };
+        let (source, tiers) = (
+            in_flight(Lane::Source),
+            waited.saturating_add(held).saturating_add(replays),
+        );
         let own = match lane {
             Lane::Source => source,
             Lane::Tier(_) | Lane::Held | Lane::Replay => tiers,
             // Requests run no handler and are few.
             Lane::Control => return window.saturating_sub(in_flight(Lane::Control)),
         };
-        window.saturating_sub(source.saturating_add(tiers)).min(share.saturating_sub(own)).min(most)
+        window
+            .saturating_sub(source.saturating_add(tiers))
+            .min(share.saturating_sub(own))
+            .min(most)
     }
 
     /// Whether a lane has passed offsets without any record that are not committed.
@@ -443,7 +516,9 @@ impl Task {
 
     /// Records that the next transaction can take.
     pub(crate) fn ready(&self) -> usize {
-        self.takes(|_, state| state.ready()).map(|(_, count)| count).sum()
+        self.takes(|_, state| state.ready())
+            .map(|(_, count)| count)
+            .sum()
     }
 
     /// How many records of each lane the next transaction can take where it may take `most` of them by themselves.
@@ -452,8 +527,11 @@ impl Task {
         most: impl Fn(Lane, &LaneState) -> usize,
     ) -> impl Iterator<Item = (&LaneState, usize)> {
         let taken = |(lane, state): (Lane, &LaneState)| {
-            let writable = state.presence == Presence::There && self.block_of(Part::of(lane)).is_none();
-            state.in_transaction.saturating_add(if writable { most(lane, state) } else { 0 })
+            let writable =
+                state.presence == Presence::There && self.block_of(Part::of(lane)).is_none();
+            state
+                .in_transaction
+                .saturating_add(if writable { most(lane, state) } else { 0 })
         };
         let mut counts: Vec<usize> = self.lanes().map(taken).collect();
         self.close(&mut counts);
@@ -465,14 +543,27 @@ impl Task {
 
     /// Whether a record is settled, with whatever must be committed with it.
     pub(crate) fn is_whole(&self, (lane, offset): Place) -> bool {
-        let place = |(at, state): (Lane, &LaneState)| if at == lane { state.place_behind(offset) } else { 0 };
+        let place = |(at, state): (Lane, &LaneState)| {
+            if at == lane {
+                state.place_behind(offset)
+            } else {
+                0
+            }
+        };
         let counts = closed::grow(&self.lanes, self.lanes().map(place).collect());
-        counts.is_some_and(|counts| self.lanes.iter().zip(counts).all(|(lane, count)| count <= lane.settled))
+        counts.is_some_and(|counts| {
+            self.lanes
+                .iter()
+                .zip(counts)
+                .all(|(lane, count)| count <= lane.settled)
+        })
     }
 
     /// Whether a settled record follows one that does not stand ahead of it in its lane.
     pub(crate) fn crosses(&self) -> bool {
-        self.guarded.as_ref().is_some_and(|guarded| guarded.crossings > 0)
+        self.guarded
+            .as_ref()
+            .is_some_and(|guarded| guarded.crossings > 0)
     }
 
     /// Leaves out of the first so many records of each lane what cannot be committed without something that is left out.

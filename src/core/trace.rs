@@ -40,18 +40,31 @@ impl TraceContext {
 
     /// The one in these headers. Of several of one name the last counts, as Kafka's own clients read them.
     pub fn of(headers: &[Header]) -> Option<Self> {
-        let last = |name| headers.iter().rfind(|header| header.name.as_str() == name)?.value.as_ref();
+        let last = |name| {
+            headers
+                .iter()
+                .rfind(|header| header.name.as_str() == name)?
+                .value
+                .as_ref()
+        };
         let mut parts = last(TRACEPARENT)?.trim_ascii().split(|byte| *byte == b'-');
         let mut number = |digits| hex(parts.next().filter(|part| part.len() == digits)?);
-        let (version, trace_id, span_id, flags) = (number(2)?, number(32)?, number(16)?, number(2)?);
+        let (version, trace_id, span_id, flags) =
+            (number(2)?, number(32)?, number(16)?, number(2)?);
         // Later versions may have more parts (section 3.2.4).
-        if version == 0xff || (version == 0 && parts.next().is_some()) || trace_id == 0 || span_id == 0 {
+        if version == 0xff
+            || (version == 0 && parts.next().is_some())
+            || trace_id == 0
+            || span_id == 0
+        {
             return None;
         }
-        let state = last(TRACESTATE).map(|state| state.slice_ref(state.trim_ascii())).filter(|state| {
-            (1..=LONGEST_STATE).contains(&state.len())
-                && state.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'))
-        });
+        let state = last(TRACESTATE)
+            .map(|state| state.slice_ref(state.trim_ascii()))
+            .filter(|state| {
+                (1..=LONGEST_STATE).contains(&state.len())
+                    && state.iter().all(|byte| matches!(byte, b'\t' | b' '..=b'~'))
+            });
         Some(Self {
             trace_id,
             span_id: span_id.try_into().ok()?,
@@ -62,7 +75,10 @@ impl TraceContext {
 
     /// Makes this the only context in these headers.
     pub fn put(&self, headers: &mut Vec<Header>) {
-        let header = |name, value| Header { name: HeaderName::from_static(name), value: Some(value) };
+        let header = |name, value| Header {
+            name: HeaderName::from_static(name),
+            value: Some(value),
+        };
         headers.retain(|header| !matches!(header.name.as_str(), TRACEPARENT | TRACESTATE));
         headers.push(header(TRACEPARENT, self.traceparent()));
         headers.extend(self.state.clone().map(|state| header(TRACESTATE, state)));
@@ -81,15 +97,24 @@ impl TraceContext {
 
 impl fmt::Display for TraceContext {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "00-{:032x}-{:016x}-{:02x}", self.trace_id, self.span_id, self.flags)
+        write!(
+            f,
+            "00-{:032x}-{:016x}-{:02x}",
+            self.trace_id, self.span_id, self.flags
+        )
     }
 }
 
 /// Gives the context in `headers` to every output that has no `traceparent`.
 pub fn pass_on(headers: &[Header], outcome: &mut Outcome) {
-    let Outcome::Done(outputs) = outcome else { return };
+    let Outcome::Done(outputs) = outcome else {
+        return;
+    };
     for output in outputs {
-        if !output.headers.iter().any(|header| header.name.as_str() == TRACEPARENT)
+        if !output
+            .headers
+            .iter()
+            .any(|header| header.name.as_str() == TRACEPARENT)
             && let Some(context) = TraceContext::of(headers)
         {
             context.put(&mut output.headers);
@@ -100,7 +125,9 @@ pub fn pass_on(headers: &[Header], outcome: &mut Outcome) {
 /// Lower case only, and no sign.
 fn hex(digits: &[u8]) -> Option<u128> {
     digits.iter().try_fold(0, |number: u128, digit| {
-        let value = char::from(*digit).to_digit(16).filter(|_| !digit.is_ascii_uppercase())?;
+        let value = char::from(*digit)
+            .to_digit(16)
+            .filter(|_| !digit.is_ascii_uppercase())?;
         Some(number << 4 | u128::from(value))
     })
 }
@@ -128,7 +155,11 @@ mod tests {
             format!(" {GOOD}\t"),
             format!("cc{}-more", &GOOD[2..]),
         ] {
-            assert_eq!(read(&[(TRACEPARENT, &text)]).unwrap().traceparent(), GOOD, "{text}");
+            assert_eq!(
+                read(&[(TRACEPARENT, &text)]).unwrap().traceparent(),
+                GOOD,
+                "{text}"
+            );
         }
     }
 
@@ -145,8 +176,16 @@ mod tests {
             GOOD.replace(&GOOD[3..35], &"0".repeat(32)),
             GOOD.replace(&GOOD[36..52], &"0".repeat(16)),
         ];
-        for text in spoilt.iter().map(String::as_str).chain((0..GOOD.len()).map(|end| &GOOD[..end])) {
-            assert_eq!(read(&[(TRACEPARENT, text), (TRACESTATE, "a=1")]), None, "{text}");
+        for text in spoilt
+            .iter()
+            .map(String::as_str)
+            .chain((0..GOOD.len()).map(|end| &GOOD[..end]))
+        {
+            assert_eq!(
+                read(&[(TRACEPARENT, text), (TRACESTATE, "a=1")]),
+                None,
+                "{text}"
+            );
         }
     }
 
@@ -158,7 +197,11 @@ mod tests {
 
     #[test]
     fn a_state_that_could_spoil_a_call_is_left_out() {
-        let state = |text: &str| read(&[(TRACEPARENT, GOOD), (TRACESTATE, text)]).unwrap().state;
+        let state = |text: &str| {
+            read(&[(TRACEPARENT, GOOD), (TRACESTATE, text)])
+                .unwrap()
+                .state
+        };
         assert_eq!(state(" a=1, b=2 ").unwrap(), "a=1, b=2");
         assert!(state(&"a".repeat(512)).is_some());
         for text in ["", " ", "a=1\r\nb: 2", "a=ö", &"a".repeat(513)] {

@@ -12,8 +12,14 @@ use crate::core::options::DefaultId;
 impl DefaultId {
     /// The id for a record that is as it was in the source. `None` if it has an event id, or if its origin serves as one.
     pub(crate) fn of(&self, envelope: &Envelope) -> Option<Bytes> {
-        let Self::Unique { scope } = self else { return None };
-        envelope.identity.event_id.is_none().then(|| unique(envelope, scope))
+        let Self::Unique { scope } = self else {
+            return None;
+        };
+        envelope
+            .identity
+            .event_id
+            .is_none()
+            .then(|| unique(envelope, scope))
     }
 }
 
@@ -27,9 +33,12 @@ pub(crate) fn origin_in(id: &str) -> Option<crate::core::position::Origin> {
 /// Whether an operator means this id. An origin such as `orders/3/17` also names the unique id of that record.
 #[cfg(feature = "runtime")]
 pub(crate) fn is_named_by(id: &str, typed: &str) -> bool {
-    let is_hash = |hash: &str| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hash =
+        |hash: &str| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
     id == typed
-        || id.rsplit_once('-').is_some_and(|(origin, hash)| origin == typed && is_hash(hash))
+        || id
+            .rsplit_once('-')
+            .is_some_and(|(origin, hash)| origin == typed && is_hash(hash))
             && crate::core::position::Origin::read(typed).is_some()
 }
 
@@ -37,8 +46,14 @@ pub(crate) fn is_named_by(id: &str, typed: &str) -> bool {
 fn unique(envelope: &Envelope, scope: &str) -> Bytes {
     let mut hash = Xxh3Default::new();
     hash.update(&envelope.origin_timestamp.as_millis().to_be_bytes());
-    for part in [Some(scope.as_bytes()), envelope.key.as_deref(), envelope.value.as_deref()] {
-        let length = part.and_then(|part| i64::try_from(part.len()).ok()).unwrap_or(-1);
+    for part in [
+        Some(scope.as_bytes()),
+        envelope.key.as_deref(),
+        envelope.value.as_deref(),
+    ] {
+        let length = part
+            .and_then(|part| i64::try_from(part.len()).ok())
+            .unwrap_or(-1);
         hash.update(&length.to_be_bytes());
         hash.update(part.unwrap_or_default());
     }

@@ -22,7 +22,12 @@ pub(crate) struct Action<'a> {
 
 impl Office {
     /// Notes that something was done, with its counts.
-    pub(crate) fn audit(&self, action: &Action<'_>, words: &str, counts: Value) -> Result<(), DlqError> {
+    pub(crate) fn audit(
+        &self,
+        action: &Action<'_>,
+        words: &str,
+        counts: Value,
+    ) -> Result<(), DlqError> {
         self.note(self.audited(action, Compliance::Obeyed, words, counts))
     }
 
@@ -31,7 +36,9 @@ impl Office {
         let (words, _) = why.split_once('\n').unwrap_or((why, ""));
         match self.note(self.audited(action, Compliance::Refused, words, Value::Null)) {
             Ok(()) => DlqError::Refused(why.to_owned()),
-            Err(error) => DlqError::Refused(format!("{why}\nthis refusal is not in the audit: {error}")),
+            Err(error) => {
+                DlqError::Refused(format!("{why}\nthis refusal is not in the audit: {error}"))
+            }
         }
     }
 
@@ -43,7 +50,14 @@ impl Office {
         words: &str,
         counts: Value,
     ) -> Line<'_> {
-        let (Action { actor, what, filter }, now) = (action, self.now());
+        let (
+            Action {
+                actor,
+                what,
+                filter,
+            },
+            now,
+        ) = (action, self.now());
         let line = json!({
             "version": 1, "at": now.as_millis(), "by": actor.by, "what": what, "pipeline": self.pipeline.name,
             "ticket": actor.ticket, "result": result.as_str(), "words": words, "filter": self.told(filter), "counts": counts,
@@ -57,13 +71,15 @@ impl Office {
 
     /// A filter without what it says of masked headers.
     pub(super) fn told(&self, filter: &[String]) -> Vec<String> {
-        let told =
-            |word: &String| match word.strip_prefix("--header=").and_then(|header| header.split_once('=')) {
-                Some((name, _)) if self.pipeline.policy.dead_letters.mask.hides(name) => {
-                    format!("--header={name}={MASKED}")
-                }
-                Some(_) | None => word.clone(),
-            };
+        let told = |word: &String| match word
+            .strip_prefix("--header=")
+            .and_then(|header| header.split_once('='))
+        {
+            Some((name, _)) if self.pipeline.policy.dead_letters.mask.hides(name) => {
+                format!("--header={name}={MASKED}")
+            }
+            Some(_) | None => word.clone(),
+        };
         filter.iter().map(told).collect()
     }
 

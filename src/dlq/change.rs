@@ -51,9 +51,17 @@ pub(crate) struct Wish {
 
 /// Covers each case, its claim version and whether it has an obstacle, in any order of `wishes`.
 pub(crate) fn digest(wishes: &[Wish]) -> Digest {
-    let version = |wish: &Wish| if let Command::Case { seen, .. } = wish.command { Some(seen) } else { None };
-    let cases: BTreeSet<_> =
-        wishes.iter().map(|wish| (&wish.subject, version(wish), wish.obstacle.is_some())).collect();
+    let version = |wish: &Wish| {
+        if let Command::Case { seen, .. } = wish.command {
+            Some(seen)
+        } else {
+            None
+        }
+    };
+    let cases: BTreeSet<_> = wishes
+        .iter()
+        .map(|wish| (&wish.subject, version(wish), wish.obstacle.is_some()))
+        .collect();
     Digest::of(&cases)
 }
 
@@ -97,19 +105,36 @@ impl Office {
             },
             then: None,
         };
-        let first = if let Guard::Contiguous(rules) = &policy.order.guard { Some(rules.first) } else { None };
+        let first = if let Guard::Contiguous(rules) = &policy.order.guard {
+            Some(rules.first)
+        } else {
+            None
+        };
         let counts = matches!(change, Change::Close(..)) && first.is_some();
-        let mut versions = if counts { self.versions()? } else { self.no_versions() };
+        let mut versions = if counts {
+            self.versions()?
+        } else {
+            self.no_versions()
+        };
         let mut wishes = Vec::new();
         self.scan(&Shelf::Own, &filter, |letter| {
             let task = letter.place.partition;
-            let missing = counts.then(|| versions.key_of(&letter)).flatten().and_then(|(key, version)| {
-                let to = version.filter(|version| {
-                    versions.applied(&key, task).is_none_or(|(_, applied)| applied.version < *version)
-                })?;
-                Some(Command::SkipVersions { key, to })
+            let missing =
+                counts
+                    .then(|| versions.key_of(&letter))
+                    .flatten()
+                    .and_then(|(key, version)| {
+                        let to = version.filter(|version| {
+                            versions
+                                .applied(&key, task)
+                                .is_none_or(|(_, applied)| applied.version < *version)
+                        })?;
+                        Some(Command::SkipVersions { key, to })
+                    });
+            wishes.push(Wish {
+                then: missing,
+                ..wish(task, &letter.id, &letter.case)
             });
-            wishes.push(Wish { then: missing, ..wish(task, &letter.id, &letter.case) });
             ControlFlow::Continue(())
         })?;
         versions.were_read()?;
@@ -117,8 +142,10 @@ impl Office {
             && (filter.cases.is_empty() || wishes.len() < filter.cases.len())
         {
             let found: BTreeSet<String> = wishes.iter().map(|wish| wish.subject.clone()).collect();
-            let lost =
-                self.without_evidence(&filter)?.into_iter().map(|(task, id, case)| wish(task, &id, &case));
+            let lost = self
+                .without_evidence(&filter)?
+                .into_iter()
+                .map(|(task, id, case)| wish(task, &id, &case));
             wishes.extend(lost.filter(|wish| !found.contains(&wish.subject)));
         }
         let blocking = wishes.iter().filter(|wish| wish.then.is_some()).count();
@@ -127,28 +154,48 @@ impl Office {
                 "later versions of their keys wait for `{blocking}` of these cases\n\
                  hint: --skip-version lets them go on without, --keep-blocked leaves them waiting"
             ))),
-            Followers::Unsaid | Followers::Blocked => {
-                Ok(wishes.into_iter().map(|wish| Wish { then: None, ..wish }).collect())
-            }
+            Followers::Unsaid | Followers::Blocked => Ok(wishes
+                .into_iter()
+                .map(|wish| Wish { then: None, ..wish })
+                .collect()),
             Followers::Released => skips_no_other(&wishes, &versions, first).map(|()| wishes),
         }
     }
 
     /// Makes requests, and waits for their answers as long as any come. Where there are none to make, that is refused.
-    pub(crate) fn ask(&self, action: &Action<'_>, wishes: &[Wish]) -> Result<Vec<Response>, DlqError> {
+    pub(crate) fn ask(
+        &self,
+        action: &Action<'_>,
+        wishes: &[Wish],
+    ) -> Result<Vec<Response>, DlqError> {
         if wishes.is_empty() {
-            return Err(self.refuse(action, "nothing matches, among those to which that can be done"));
+            return Err(self.refuse(
+                action,
+                "nothing matches, among those to which that can be done",
+            ));
         }
         let desk = Desk::open(&self.topology.kafka, &self.pipeline)?;
         let mut responses = self.ask_at(&desk, action.actor, wishes)?;
-        let obeyed = wishes.iter().zip(&responses).filter(|(_, response)| response.is_obeyed());
+        let obeyed = wishes
+            .iter()
+            .zip(&responses)
+            .filter(|(_, response)| response.is_obeyed());
         let mut next: Vec<Wish> = obeyed
-            .filter_map(|(wish, _)| Some(Wish { command: wish.then.clone()?, ..wish.clone() }))
+            .filter_map(|(wish, _)| {
+                Some(Wish {
+                    command: wish.then.clone()?,
+                    ..wish.clone()
+                })
+            })
             .collect();
         // Versions are skipped in their order, wherever their dead letters stand.
-        next.sort_by_key(
-            |wish| if let Command::SkipVersions { to, .. } = wish.command { Some(to) } else { None },
-        );
+        next.sort_by_key(|wish| {
+            if let Command::SkipVersions { to, .. } = wish.command {
+                Some(to)
+            } else {
+                None
+            }
+        });
         let queued = wishes
             .iter()
             .zip(&responses)
@@ -162,15 +209,28 @@ impl Office {
             request: String::new(),
         };
         let owed: Vec<Response> = queued.map(owed).collect();
-        responses.extend(self.ask_at(&desk, action.actor, &next)?.into_iter().chain(owed));
+        responses.extend(
+            self.ask_at(&desk, action.actor, &next)?
+                .into_iter()
+                .chain(owed),
+        );
         // Owners note each request, and know nothing of a filter.
         if action.filter.is_empty() || action.filter.iter().any(|word| word.starts_with("--")) {
-            self.audit(action, "by a filter; each request has a line of its own", json!(tally(&responses)))?;
+            self.audit(
+                action,
+                "by a filter; each request has a line of its own",
+                json!(tally(&responses)),
+            )?;
         }
         Ok(responses)
     }
 
-    fn ask_at(&self, desk: &Desk<'_>, actor: &Actor, wishes: &[Wish]) -> Result<Vec<Response>, DlqError> {
+    fn ask_at(
+        &self,
+        desk: &Desk<'_>,
+        actor: &Actor,
+        wishes: &[Wish],
+    ) -> Result<Vec<Response>, DlqError> {
         let (mut responses, mut patience) = (Vec::with_capacity(wishes.len()), PATIENCE);
         for wishes in wishes.chunks(AT_ONCE) {
             let (ids, mut answers) = desk.ask(
@@ -188,7 +248,12 @@ impl Office {
                     Some(Err(bad)) => ("unreadable", bad.to_string()),
                     None => (QUEUED, "no worker is running".to_owned()),
                 };
-                Response { subject: wish.subject.clone(), result, words, request: id.to_string() }
+                Response {
+                    subject: wish.subject.clone(),
+                    result,
+                    words,
+                    request: id.to_string(),
+                }
             }));
         }
         Ok(responses)
@@ -198,12 +263,18 @@ impl Office {
 /// How many have each result.
 pub(crate) fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
     let mut results = BTreeMap::new();
-    responses.iter().for_each(|response| *results.entry(response.result).or_default() += 1);
+    responses
+        .iter()
+        .for_each(|response| *results.entry(response.result).or_default() += 1);
     results
 }
 
 /// A skip is of all versions up to one: those between must be closed with it, or they would turn stale unseen.
-fn skips_no_other(wishes: &[Wish], versions: &Versions<'_>, first: Option<First>) -> Result<(), DlqError> {
+fn skips_no_other(
+    wishes: &[Wish],
+    versions: &Versions<'_>,
+    first: Option<First>,
+) -> Result<(), DlqError> {
     let mut closed = BTreeMap::new();
     for wish in wishes.iter().filter(|wish| wish.obstacle.is_none()) {
         if let Some(Command::SkipVersions { key, to }) = &wish.then {

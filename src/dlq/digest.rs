@@ -20,6 +20,8 @@ impl Digest {
     pub(crate) fn refusal(&self, previewed: Option<&Self>) -> Option<String> {
         previewed
             .is_some_and(|previewed| previewed != self)
-            .then(|| "the selection has changed since the preview\nhint: preview it again".to_owned())
+            .then(|| {
+                "the selection has changed since the preview\nhint: preview it again".to_owned()
+            })
     }
 }

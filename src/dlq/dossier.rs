@@ -45,26 +45,46 @@ pub(crate) struct Moment {
 
 impl Office {
     /// The dossier of a case.
-    pub(crate) fn dossier(&self, shelf: &Shelf, id: &str, sight: Sight) -> Result<Dossier, DlqError> {
-        let terms = Terms { cases: vec![id.to_owned()], ..Terms::default() };
-        let filter = self.with_case_numbers(shelf, &terms)?.read(&[], self.now())?;
+    pub(crate) fn dossier(
+        &self,
+        shelf: &Shelf,
+        id: &str,
+        sight: Sight,
+    ) -> Result<Dossier, DlqError> {
+        let terms = Terms {
+            cases: vec![id.to_owned()],
+            ..Terms::default()
+        };
+        let filter = self
+            .with_case_numbers(shelf, &terms)?
+            .read(&[], self.now())?;
         let steps = self.history_of_named(shelf, &filter)?;
         let mut letter = None;
-        self.scan_in(shelf, self.shelved_by(shelf, &filter, &steps)?, &filter, |found| {
-            letter = Some(found);
-            ControlFlow::Break(())
-        })?;
+        self.scan_in(
+            shelf,
+            self.shelved_by(shelf, &filter, &steps)?,
+            &filter,
+            |found| {
+                letter = Some(found);
+                ControlFlow::Break(())
+            },
+        )?;
         let last = steps
             .iter()
             .rev()
             .find(|(_, step)| filter.cases.contains(&step.id))
             .map(|(_, step)| (&step.id, &step.case));
-        let Some((id, case)) = letter.as_ref().map(|letter| (&letter.id, &letter.case)).or(last) else {
+        let Some((id, case)) = letter
+            .as_ref()
+            .map(|letter| (&letter.id, &letter.case))
+            .or(last)
+        else {
             return Err(DlqError::NotFound(format!(
                 "there is no case `{id}`\nhint: redrive dlq ls --state any"
             )));
         };
-        let is_lost = letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
+        let is_lost =
+            letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
         let mut timeline = vec![Moment {
             at: case.born.as_millis(),
             place: id.origin.to_string(),
@@ -73,16 +93,29 @@ impl Office {
         timeline.extend(letter.iter().flat_map(failures));
         timeline.extend(self.moments(steps.iter().map(|(_, step)| step))?);
         // The source's own time may be anything.
-        timeline.get_mut(1..).into_iter().for_each(|later| later.sort_by_key(|moment| moment.at));
-        let mut versions = if letter.is_some() { self.versions()? } else { self.no_versions() };
+        timeline
+            .get_mut(1..)
+            .into_iter()
+            .for_each(|later| later.sort_by_key(|moment| moment.at));
+        let mut versions = if letter.is_some() {
+            self.versions()?
+        } else {
+            self.no_versions()
+        };
         let line = letter.as_ref().map(|letter| self.line(letter, sight));
         let applied = letter.as_ref().and_then(|letter| {
-            versions.key_of(letter).and_then(|(key, _)| versions.applied(&key, letter.place.partition))
+            versions
+                .key_of(letter)
+                .and_then(|(key, _)| versions.applied(&key, letter.place.partition))
         });
         let policy = &self.pipeline.policy.dead_letters;
         Ok(Dossier {
             case: id.to_string(),
-            state: if is_lost { State::EvidenceLost.to_string() } else { case.in_words(self.now()) },
+            state: if is_lost {
+                State::EvidenceLost.to_string()
+            } else {
+                case.in_words(self.now())
+            },
             claim_version: case.version,
             // Where its own version is masked, so is that of its key.
             applied_version: applied
@@ -101,12 +134,27 @@ impl Office {
         steps: impl Iterator<Item = &'a Step> + Clone,
     ) -> Result<Vec<Moment>, DlqError> {
         let is_replayed = steps.clone().any(|step| step.case.replay().is_some());
-        let jobs = if is_replayed { self.jobs()? } else { Vec::new() };
+        let jobs = if is_replayed {
+            self.jobs()?
+        } else {
+            Vec::new()
+        };
         let jobs: BTreeMap<&str, _> = jobs.iter().map(|job| (job.id.as_str(), job)).collect();
         let moment = |step: &Step| {
-            let (Story { what, by, ticket, note }, case) = (step.story(), &step.case);
+            let (
+                Story {
+                    what,
+                    by,
+                    ticket,
+                    note,
+                },
+                case,
+            ) = (step.story(), &step.case);
             let job = case.replay().and_then(|id| jobs.get(id));
-            let by = by.or(job.map(|job| job.by.clone())).map(|by| format!(" by {by}")).unwrap_or_default();
+            let by = by
+                .or(job.map(|job| job.by.clone()))
+                .map(|by| format!(" by {by}"))
+                .unwrap_or_default();
             let ticket = ticket
                 .or(job.and_then(|job| job.ticket.clone()))
                 .map(|ticket| format!(" ({ticket})"))
@@ -114,7 +162,11 @@ impl Office {
             let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
             let note = note.map(|note| format!(": {note}")).unwrap_or_default();
             let what = format!("{what}{replay}{by}{ticket} → {}{note}", case.state);
-            Moment { at: case.changed.as_millis(), place: format!("case #{}", step.id.number), what }
+            Moment {
+                at: case.changed.as_millis(),
+                place: format!("case #{}", step.id.number),
+                what,
+            }
         };
         Ok(steps.map(moment).collect())
     }
@@ -123,9 +175,18 @@ impl Office {
 /// The failures of its last life, as its history has them.
 fn failures(letter: &Letter) -> Vec<Moment> {
     let history: History = letter.parsed(&name::HISTORY).unwrap_or_default();
-    let moment = |Entry { lane, verdict, count, first, last }: &Entry| {
-        let times =
-            if *count > 1 { format!(" {count} times, until {}", last.to_rfc3339()) } else { String::new() };
+    let moment = |Entry {
+                      lane,
+                      verdict,
+                      count,
+                      first,
+                      last,
+                  }: &Entry| {
+        let times = if *count > 1 {
+            format!(" {count} times, until {}", last.to_rfc3339())
+        } else {
+            String::new()
+        };
         Moment {
             at: first.as_millis(),
             place: lane.clone(),

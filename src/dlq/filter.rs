@@ -87,7 +87,12 @@ pub(crate) struct Terms {
 }
 
 /// The states of cases that await a person.
-pub(crate) const AWAITING: &[State] = &[State::Open, State::Claimed, State::Replaying, State::EvidenceLost];
+pub(crate) const AWAITING: &[State] = &[
+    State::Open,
+    State::Claimed,
+    State::Replaying,
+    State::EvidenceLost,
+];
 
 /// Terms that are understood.
 #[derive(Clone, Debug)]
@@ -125,11 +130,24 @@ impl Terms {
 
     /// As the words of a command line, unquoted.
     pub(crate) fn words(&self) -> Vec<String> {
-        let (all, mut words) = (serde_json::to_value(self).unwrap_or_default(), self.cases.clone());
-        for (name, value) in all.as_object().into_iter().flatten().filter(|(name, _)| *name != "cases") {
-            let values = value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice);
-            let text =
-                |value: &serde_json::Value| value.as_str().map_or_else(|| value.to_string(), str::to_owned);
+        let (all, mut words) = (
+            serde_json::to_value(self).unwrap_or_default(),
+            self.cases.clone(),
+        );
+        for (name, value) in all
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| *name != "cases")
+        {
+            let values = value
+                .as_array()
+                .map_or(std::slice::from_ref(value), Vec::as_slice);
+            let text = |value: &serde_json::Value| {
+                value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned)
+            };
             words.extend(
                 values
                     .iter()
@@ -145,39 +163,60 @@ impl Terms {
         let bad = |flag: &str, text: &str, wanted: &str| {
             DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
         };
-        let time =
-            |flag, text: &Option<String>| text.as_deref().map(|text| time_of(flag, text, now)).transpose();
-        let classes =
-            self.class.as_deref().map(|words| list(words).map(|word| Class::from_str(&word)).collect());
+        let time = |flag, text: &Option<String>| {
+            text.as_deref()
+                .map(|text| time_of(flag, text, now))
+                .transpose()
+        };
+        let classes = self
+            .class
+            .as_deref()
+            .map(|words| list(words).map(|word| Class::from_str(&word)).collect());
         let classes: Option<Vec<Class>> = classes.transpose().map_err(|error: UnknownWord| {
-            DlqError::Input(format!("{error}\nhint: permanent, transient, throttled, unknown or poison"))
+            DlqError::Input(format!(
+                "{error}\nhint: permanent, transient, throttled, unknown or poison"
+            ))
         })?;
         let group = |text: &String| {
-            GroupId::parse(text).ok_or_else(|| bad("group", text, "a group id\nhint: redrive dlq groups"))
+            GroupId::parse(text)
+                .ok_or_else(|| bad("group", text, "a group id\nhint: redrive dlq groups"))
         };
         let groups: Vec<GroupId> = self.group.iter().map(group).collect::<Result<_, _>>()?;
         let states = match &self.state {
-            Some(words) => list(words).map(|word| states(&word)).collect::<Result<Vec<_>, _>>()?.concat(),
+            Some(words) => list(words)
+                .map(|word| states(&word))
+                .collect::<Result<Vec<_>, _>>()?
+                .concat(),
             None if self.owner.is_some() => vec![State::Claimed],
             None if !self.cases.is_empty() || self.replayed_by.is_some() => State::ALL.to_vec(),
             None if groups.iter().any(|group| group.kind == Kind::State) => State::ALL.to_vec(),
             None => usual.to_vec(),
         };
         let key = |text: &String| match text.strip_prefix("base64:") {
-            Some(coded) => STANDARD.decode(coded).map_err(|_| bad("key", text, "base64")),
+            Some(coded) => STANDARD
+                .decode(coded)
+                .map_err(|_| bad("key", text, "base64")),
             None => Ok(text.clone().into_bytes()),
         };
         let header = |text: &String| {
-            let (name, value) = text.split_once('=').ok_or_else(|| bad("header", text, "NAME=VALUE"))?;
+            let (name, value) = text
+                .split_once('=')
+                .ok_or_else(|| bad("header", text, "NAME=VALUE"))?;
             Ok::<_, DlqError>((name.to_owned(), value.to_owned()))
         };
         let origin = |text: &String| {
             origins(text).ok_or_else(|| bad("origin", text, "TOPIC[/PARTITION[/OFFSET[-TO]]]"))
         };
-        let attempts = |text: &String| attempts(text).ok_or_else(|| bad("attempts", text, "N or FROM-TO"));
+        let attempts =
+            |text: &String| attempts(text).ok_or_else(|| bad("attempts", text, "N or FROM-TO"));
         let detail = |text: &String| {
-            Regex::new(text)
-                .map_err(|error| bad("detail-matches", text, &format!("a regular expression: {error}")))
+            Regex::new(text).map_err(|error| {
+                bad(
+                    "detail-matches",
+                    text,
+                    &format!("a regular expression: {error}"),
+                )
+            })
         };
         Ok(Filter {
             cases: self
@@ -212,10 +251,21 @@ impl Filter {
         mask: &Mask,
         is_decoded_key: impl FnOnce(&[u8]) -> bool,
     ) -> bool {
-        let (Terms { reason, event_id, operation_id, version, schema_id, .. }, record) =
-            (&self.terms, &letter.record);
+        let (
+            Terms {
+                reason,
+                event_id,
+                operation_id,
+                version,
+                schema_id,
+                ..
+            },
+            record,
+        ) = (&self.terms, &letter.record);
         let is = |wanted: &Option<String>, name: &HeaderName| {
-            wanted.as_deref().is_none_or(|wanted| letter.text(name) == Some(wanted))
+            wanted
+                .as_deref()
+                .is_none_or(|wanted| letter.text(name) == Some(wanted))
         };
         let has = |(name, value): &(String, String)| {
             record.headers.iter().any(|header| {
@@ -223,8 +273,12 @@ impl Filter {
             })
         };
         let has_reason = |wanted: &str| {
-            letter.text(&name::REASON).is_some_and(|reason| reason.eq_ignore_ascii_case(wanted))
-                || letter.last_failure().is_some_and(|last| last.eq_ignore_ascii_case(wanted))
+            letter
+                .text(&name::REASON)
+                .is_some_and(|reason| reason.eq_ignore_ascii_case(wanted))
+                || letter
+                    .last_failure()
+                    .is_some_and(|last| last.eq_ignore_ascii_case(wanted))
         };
         self.takes_place(&letter.id, record.timestamp)
             && self
@@ -237,10 +291,15 @@ impl Filter {
                 reason.as_deref().is_none_or(has_reason)
             }
             && event_id.as_deref().is_none_or(|wanted| {
-                letter.text(&name::EVENT_ID).is_some_and(|id| unique_id::is_named_by(id, wanted))
+                letter
+                    .text(&name::EVENT_ID)
+                    .is_some_and(|id| unique_id::is_named_by(id, wanted))
             })
             && is(operation_id, &name::OPERATION_ID)
-            && self.key.as_deref().is_none_or(|key| record.key.as_deref() == Some(key) || is_decoded_key(key))
+            && self
+                .key
+                .as_deref()
+                .is_none_or(|key| record.key.as_deref() == Some(key) || is_decoded_key(key))
             && self
                 .attempts
                 .as_ref()
@@ -248,14 +307,21 @@ impl Filter {
             && version.is_none_or(|version| letter.parsed(&name::VERSION) == Some(version))
             && schema_id.is_none_or(|id| letter.schema_id() == Some(id))
             && self.headers.iter().all(has)
-            && self.detail.as_ref().is_none_or(|detail| detail.is_match(&letter.detail(mask)))
-            && self.is_in_groups(|group| group.kind == Kind::State || group.contains(letter, mask, self.now))
+            && self
+                .detail
+                .as_ref()
+                .is_none_or(|detail| detail.is_match(&letter.detail(mask)))
+            && self.is_in_groups(|group| {
+                group.kind == Kind::State || group.contains(letter, mask, self.now)
+            })
     }
 
     /// Groups of one kind are alternatives, because they never overlap. Groups of different kinds narrow each other.
     fn is_in_groups(&self, contains: impl Fn(GroupId) -> bool) -> bool {
         let of_kind = |kind| self.groups.iter().filter(move |group| group.kind == kind);
-        self.groups.iter().all(|group| of_kind(group.kind).any(|group| contains(*group)))
+        self.groups
+            .iter()
+            .all(|group| of_kind(group.kind).any(|group| contains(*group)))
     }
 
     /// Whether a case is meant by its name and its time.
@@ -263,30 +329,72 @@ impl Filter {
         (self.cases.is_empty() || self.cases.contains(id))
             && self.since.is_none_or(|since| written >= since)
             && self.until.is_none_or(|until| written < until)
-            && self.origin.as_ref().is_none_or(|origins| origins.holds(&id.origin))
+            && self
+                .origin
+                .as_ref()
+                .is_none_or(|origins| origins.holds(&id.origin))
     }
 
     /// Whether a case is meant by what has happened to it. One whose source record `is_lost` is still open or claimed, too.
     pub(super) fn takes_case(&self, case: &Case, is_lost: bool) -> bool {
-        let shown = if is_lost { State::EvidenceLost } else { case.state_at(self.now) };
+        let shown = if is_lost {
+            State::EvidenceLost
+        } else {
+            case.state_at(self.now)
+        };
         (self.states.contains(&case.state_at(self.now))
             || is_lost && self.states.contains(&State::EvidenceLost))
             && self.is_in_groups(|group| group.kind != Kind::State || group == group_of(shown))
-            && self.terms.owner.as_deref().is_none_or(|owner| case.owner(self.now) == Some(owner))
-            && self.terms.replayed_by.as_deref().is_none_or(|replay| case.replay() == Some(replay))
+            && self
+                .terms
+                .owner
+                .as_deref()
+                .is_none_or(|owner| case.owner(self.now) == Some(owner))
+            && self
+                .terms
+                .replayed_by
+                .as_deref()
+                .is_none_or(|replay| case.replay() == Some(replay))
     }
 
     /// Whether it asks for anything that only a dead letter itself can tell.
     pub(super) fn needs_evidence(&self) -> bool {
-        let Terms { cases, group, origin, since, until, state, owner, replayed_by, .. } = self.terms.clone();
+        let Terms {
+            cases,
+            group,
+            origin,
+            since,
+            until,
+            state,
+            owner,
+            replayed_by,
+            ..
+        } = self.terms.clone();
         self.terms
-            != Terms { cases, group, origin, since, until, state, owner, replayed_by, ..Terms::default() }
-            || self.groups.iter().any(|group| *group != group_of(State::EvidenceLost))
+            != Terms {
+                cases,
+                group,
+                origin,
+                since,
+                until,
+                state,
+                owner,
+                replayed_by,
+                ..Terms::default()
+            }
+            || self
+                .groups
+                .iter()
+                .any(|group| *group != group_of(State::EvidenceLost))
     }
 
     /// Whether it names the state `evidence-lost` or the group of that state.
     pub(crate) fn names_evidence_lost(&self) -> bool {
-        self.terms.state.iter().flat_map(|words| list(words)).any(|word| word == State::EvidenceLost.as_str())
+        self.terms
+            .state
+            .iter()
+            .flat_map(|words| list(words))
+            .any(|word| word == State::EvidenceLost.as_str())
             || self.groups.contains(&group_of(State::EvidenceLost))
     }
 
@@ -296,16 +404,28 @@ impl Filter {
             return self.terms.clone();
         }
         let text = |time: Timestamp| time.clamp(Timestamp::from_millis(0), self.now).to_rfc3339();
-        let (since, until) = (self.since.map(text), Some(text(self.until.unwrap_or(self.now))));
-        Terms { since, until, ..self.terms.clone() }
+        let (since, until) = (
+            self.since.map(text),
+            Some(text(self.until.unwrap_or(self.now))),
+        );
+        Terms {
+            since,
+            until,
+            ..self.terms.clone()
+        }
     }
 }
 
 impl Origins {
     fn holds(&self, origin: &Origin) -> bool {
         origin.topic.as_str() == self.topic
-            && self.partition.is_none_or(|partition| partition == origin.partition)
-            && self.offsets.as_ref().is_none_or(|offsets| offsets.contains(&origin.offset))
+            && self
+                .partition
+                .is_none_or(|partition| partition == origin.partition)
+            && self
+                .offsets
+                .as_ref()
+                .is_none_or(|offsets| offsets.contains(&origin.offset))
     }
 }
 
@@ -331,7 +451,10 @@ fn states(word: &str) -> Result<Vec<State>, DlqError> {
     match word {
         "any" => Ok(State::ALL.to_vec()),
         "awaiting" => Ok(AWAITING.to_vec()),
-        "closed" => Ok(State::ALL.into_iter().filter(|state| state.is_closed()).collect()),
+        "closed" => Ok(State::ALL
+            .into_iter()
+            .filter(|state| state.is_closed())
+            .collect()),
         _ => word.parse().map(|state| vec![state]).map_err(|error| {
             DlqError::Input(format!(
                 "{error}\nhint: {}; or awaiting, closed, any",
@@ -343,10 +466,25 @@ fn states(word: &str) -> Result<Vec<State>, DlqError> {
 
 fn origins(text: &str) -> Option<Origins> {
     let range = text.parse().ok().or_else(|| {
-        let Origin { topic, partition, offset } = Origin::read(text)?;
-        Some(OffsetRange { topic, partition, from: offset, to: offset.next() })
+        let Origin {
+            topic,
+            partition,
+            offset,
+        } = Origin::read(text)?;
+        Some(OffsetRange {
+            topic,
+            partition,
+            from: offset,
+            to: offset.next(),
+        })
     });
-    if let Some(OffsetRange { topic, partition, from, to }) = range {
+    if let Some(OffsetRange {
+        topic,
+        partition,
+        from,
+        to,
+    }) = range
+    {
         return Some(Origins {
             topic: topic.to_string(),
             partition: Some(partition),
@@ -357,13 +495,24 @@ fn origins(text: &str) -> Option<Origins> {
         Some((topic, partition)) => (topic, Some(Partition(partition.parse().ok()?))),
         None => (text, None),
     };
-    (!topic.is_empty()).then(|| Origins { topic: topic.to_owned(), partition, offsets: None })
+    (!topic.is_empty()).then(|| Origins {
+        topic: topic.to_owned(),
+        partition,
+        offsets: None,
+    })
 }
 
 fn attempts(text: &str) -> Option<RangeInclusive<u32>> {
     let (from, to) = text.split_once('-').unwrap_or((text, text));
-    let bound = |text: &str, open| if text.is_empty() { Some(open) } else { text.parse().ok() };
-    Some(bound(from, 0)?..=bound(to, u32::MAX)?).filter(|range| !range.is_empty() && !text.is_empty())
+    let bound = |text: &str, open| {
+        if text.is_empty() {
+            Some(open)
+        } else {
+            text.parse().ok()
+        }
+    };
+    Some(bound(from, 0)?..=bound(to, u32::MAX)?)
+        .filter(|range| !range.is_empty() && !text.is_empty())
 }
 
 #[cfg(test)]

@@ -36,8 +36,14 @@ pub(crate) enum System {
 
 impl System {
     /// Every system, in the order of the documentation.
-    pub(crate) const ALL: [Self; 6] =
-        [Self::Spring, Self::Connect, Self::Streams, Self::ShareGroup, Self::Karafka, Self::Wolverine];
+    pub(crate) const ALL: [Self; 6] = [
+        Self::Spring,
+        Self::Connect,
+        Self::Streams,
+        Self::ShareGroup,
+        Self::Karafka,
+        Self::Wolverine,
+    ];
 
     /// The word that stands behind `--as`.
     pub(crate) const fn as_str(self) -> &'static str {
@@ -53,13 +59,24 @@ impl System {
 
     /// The system that wrote a dead letter. Each appends its headers, so of several it is the one whose stand last.
     pub(crate) fn of(record: &Record) -> Option<Self> {
-        let signed_by = |name| Self::ALL.into_iter().find(|system| system.signs_with(name, record));
-        record.headers.iter().rev().find_map(|header| signed_by(header.name.as_str()))
+        let signed_by = |name| {
+            Self::ALL
+                .into_iter()
+                .find(|system| system.signs_with(name, record))
+        };
+        record
+            .headers
+            .iter()
+            .rev()
+            .find_map(|header| signed_by(header.name.as_str()))
     }
 
     /// Whether any header of a record is this system's.
     pub(crate) fn has_signed(self, record: &Record) -> bool {
-        record.headers.iter().any(|header| self.signs_with(header.name.as_str(), record))
+        record
+            .headers
+            .iter()
+            .any(|header| self.signs_with(header.name.as_str(), record))
     }
 
     /// Reads a record as a dead letter of this system, whether it is one or not.
@@ -89,7 +106,11 @@ impl System {
     /// The reason of a dead letter that names none.
     fn reason(self) -> Reason {
         // `connect` is taken: it says that there was no connection to the handler.
-        let word = if self == Self::Connect { "kafka-connect" } else { self.as_str() };
+        let word = if self == Self::Connect {
+            "kafka-connect"
+        } else {
+            self.as_str()
+        };
         Reason::Named(ReasonName::from_static(word))
     }
 }
@@ -100,7 +121,10 @@ impl FromStr for System {
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
         const KIND: &str = "system (spring, connect, streams, share-group, karafka, wolverine)";
         let known = Self::ALL.into_iter().find(|system| system.as_str() == word);
-        known.ok_or_else(|| UnknownWord { kind: KIND, word: word.to_owned() })
+        known.ok_or_else(|| UnknownWord {
+            kind: KIND,
+            word: word.to_owned(),
+        })
     }
 }
 
@@ -127,7 +151,11 @@ pub(crate) struct Account {
 
 /// The class where only the number of attempts speaks: a system that repeats has held the failure for one that may heal.
 fn class_after(attempts: Option<u32>) -> Class {
-    if attempts.is_some_and(|attempts| attempts > 1) { Class::Transient } else { Class::Permanent }
+    if attempts.is_some_and(|attempts| attempts > 1) {
+        Class::Transient
+    } else {
+        Class::Permanent
+    }
 }
 
 #[cfg(test)]

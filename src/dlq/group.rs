@@ -125,10 +125,20 @@ impl Kind {
             Self::Reason => letter.reason().into(),
             Self::LastFailure => letter.last_failure()?.into(),
             Self::Detail => {
-                let last = letter.last_failure().map(|last| format!(" ({last})")).unwrap_or_default();
-                format!("{}{last}: {}", letter.reason(), fingerprint(&letter.detail(mask))).into()
+                let last = letter
+                    .last_failure()
+                    .map(|last| format!(" ({last})"))
+                    .unwrap_or_default();
+                format!(
+                    "{}{last}: {}",
+                    letter.reason(),
+                    fingerprint(&letter.detail(mask))
+                )
+                .into()
             }
-            Self::Origin => format!("{}/{}", letter.id.origin.topic, letter.id.origin.partition).into(),
+            Self::Origin => {
+                format!("{}/{}", letter.id.origin.topic, letter.id.origin.partition).into()
+            }
             Self::SchemaId => letter.schema_id()?.to_string().into(),
         })
     }
@@ -136,17 +146,27 @@ impl Kind {
 
 impl GroupId {
     pub(super) fn of(kind: Kind, name: &str) -> Self {
-        Self { kind, hash: xxh3_64(name.as_bytes()) }
+        Self {
+            kind,
+            hash: xxh3_64(name.as_bytes()),
+        }
     }
 
     pub(super) fn parse(text: &str) -> Option<Self> {
         let (kind, hash) = text.rsplit_once('-').filter(|(_, hash)| hash.len() == 16)?;
-        let kind = Kind::ALL.into_iter().find(|known| known.as_str().eq_ignore_ascii_case(kind))?;
-        Some(Self { kind, hash: u64::from_str_radix(hash, 16).ok()? })
+        let kind = Kind::ALL
+            .into_iter()
+            .find(|known| known.as_str().eq_ignore_ascii_case(kind))?;
+        Some(Self {
+            kind,
+            hash: u64::from_str_radix(hash, 16).ok()?,
+        })
     }
 
     pub(super) fn contains(self, letter: &Letter, mask: &Mask, now: Timestamp) -> bool {
-        self.kind.name_of(letter, mask, now).is_some_and(|name| Self::of(self.kind, &name) == self)
+        self.kind
+            .name_of(letter, mask, now)
+            .is_some_and(|name| Self::of(self.kind, &name) == self)
     }
 }
 
@@ -178,16 +198,25 @@ impl Counts {
             last: at,
             example: case.to_string(),
         });
-        (group.count, group.first, group.last) = (group.count + 1, group.first.min(at), group.last.max(at));
+        (group.count, group.first, group.last) =
+            (group.count + 1, group.first.min(at), group.last.max(at));
     }
 
     fn sorted(mut self) -> Groups {
         let sorted = |kind: Kind| {
-            let mut groups: Vec<Group> = self.by.remove(&kind).unwrap_or_default().into_values().collect();
+            let mut groups: Vec<Group> = self
+                .by
+                .remove(&kind)
+                .unwrap_or_default()
+                .into_values()
+                .collect();
             groups.sort_by_cached_key(|group| (Reverse(group.count), group.name.clone()));
             (kind.as_str(), groups)
         };
-        Groups { by: Kind::ALL.into_iter().map(sorted).collect(), total: self.total }
+        Groups {
+            by: Kind::ALL.into_iter().map(sorted).collect(),
+            total: self.total,
+        }
     }
 }
 
@@ -196,13 +225,19 @@ impl Counts {
 fn fingerprint(detail: &str) -> String {
     let is_apart = |letter: char| !(letter.is_alphanumeric() || matches!(letter, '-' | '_'));
     let mut print = http_status(detail).unwrap_or_default().to_owned();
-    for piece in detail.get(print.len()..).unwrap_or_default().split_inclusive(is_apart) {
+    for piece in detail
+        .get(print.len()..)
+        .unwrap_or_default()
+        .split_inclusive(is_apart)
+    {
         let word = piece.trim_end_matches(is_apart);
-        print.push_str(if word.bytes().any(|byte| byte.is_ascii_digit()) && word != "UTF-8" {
-            "#"
-        } else {
-            word
-        });
+        print.push_str(
+            if word.bytes().any(|byte| byte.is_ascii_digit()) && word != "UTF-8" {
+                "#"
+            } else {
+                word
+            },
+        );
         print.push_str(piece.strip_prefix(word).unwrap_or_default());
     }
     print.truncate(print.floor_char_boundary(LONGEST_FINGERPRINT));

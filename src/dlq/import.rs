@@ -75,10 +75,17 @@ impl Office {
     }
 
     fn replay_topic_limit(&self) -> Result<Option<usize>, DeskError> {
-        Ok(max_message_bytes(&self.topology, &self.pipeline.replay.name)?)
+        Ok(max_message_bytes(
+            &self.topology,
+            &self.pipeline.replay.name,
+        )?)
     }
 
-    fn preview_within(&self, source: &Source<'_>, limit: Option<usize>) -> Result<Imported, DlqError> {
+    fn preview_within(
+        &self,
+        source: &Source<'_>,
+        limit: Option<usize>,
+    ) -> Result<Imported, DlqError> {
         let id = draw_id("import", self.now());
         self.sort(source, |whence, task, letter| {
             let Some(limit) = limit else { return Ok(()) };
@@ -93,7 +100,11 @@ impl Office {
     }
 
     /// Imports, and waits for the results as long as any come.
-    pub(crate) fn import(&self, source: &Source<'_>, action: &Action<'_>) -> Result<Imported, DlqError> {
+    pub(crate) fn import(
+        &self,
+        source: &Source<'_>,
+        action: &Action<'_>,
+    ) -> Result<Imported, DlqError> {
         // Nothing is sent of a file that is not good to its end.
         let limit = self.replay_topic_limit()?;
         let preview = self.preview_within(source, limit)?;
@@ -101,10 +112,16 @@ impl Office {
             return Err(self.refuse(action, "nothing matches"));
         }
         let id = draw_id("import", self.now());
-        let scribe = Scribe::transactional(&self.topology.kafka, &self.pipeline, self.transactional_id(&id))?;
+        let scribe = Scribe::transactional(
+            &self.topology.kafka,
+            &self.pipeline,
+            self.transactional_id(&id),
+        )?;
         let mut results = Results::follow(self, &id, &self.case_ends()?, None)?;
-        let (mut batch, mut bytes) =
-            (vec![self.audited(action, Compliance::Obeyed, id.as_str(), json!(preview))], 0);
+        let (mut batch, mut bytes) = (
+            vec![self.audited(action, Compliance::Obeyed, id.as_str(), json!(preview))],
+            0,
+        );
         let mut counts = self.sort(source, |whence, task, letter| {
             let line = self.copy_to_import(&id, task, letter);
             let size = weight(&line.2);
@@ -136,10 +153,14 @@ impl Office {
                 heard = (self.clocks)().mono;
             }
         }
-        counts.results =
-            results.counts.iter().map(|(result, count)| (ReplayResult::as_str(*result), *count)).collect();
+        counts.results = results
+            .counts
+            .iter()
+            .map(|(result, count)| (ReplayResult::as_str(*result), *count))
+            .collect();
         counts.results.extend(
-            Some(("queued", counts.sent.saturating_sub(results.ended()))).filter(|(_, count)| *count > 0),
+            Some(("queued", counts.sent.saturating_sub(results.ended())))
+                .filter(|(_, count)| *count > 0),
         );
         Ok(counts)
     }
@@ -151,7 +172,10 @@ impl Office {
         mut send: impl FnMut(&str, Partition, Letter) -> Result<(), DlqError>,
     ) -> Result<Imported, DlqError> {
         let cases = self.case_ranges(&Shelf::Own)?;
-        let tasks = u32::try_from(cases.len()).ok().and_then(NonZeroU32::new).unwrap_or(NonZeroU32::MIN);
+        let tasks = u32::try_from(cases.len())
+            .ok()
+            .and_then(NonZeroU32::new)
+            .unwrap_or(NonZeroU32::MIN);
         let mut sorter = Sorter {
             office: self,
             tasks,
@@ -159,13 +183,25 @@ impl Office {
             dockets: BTreeMap::new(),
             counts: Imported::default(),
         };
-        self.steps(&cases, |task, step| sorter.dockets.entry(task).or_default().set(&step.id, &step.case))?;
+        self.steps(&cases, |task, step| {
+            sorter
+                .dockets
+                .entry(task)
+                .or_default()
+                .set(&step.id, &step.case)
+        })?;
         // Of dead letters that are older than cases, nothing stands there.
         self.scan(
             &Shelf::Own,
             &Terms::default().read(&[State::Open], self.now())?,
-            |Letter { place, id, case, .. }| {
-                sorter.dockets.entry(place.partition).or_default().set(&id, &case);
+            |Letter {
+                 place, id, case, ..
+             }| {
+                sorter
+                    .dockets
+                    .entry(place.partition)
+                    .or_default()
+                    .set(&id, &case);
                 ControlFlow::Continue(())
             },
         )?;
@@ -176,7 +212,8 @@ impl Office {
         };
         match source {
             Source::File(open) => {
-                let unreadable = |error| DlqError::Input(format!("the file cannot be read: {error}"));
+                let unreadable =
+                    |error| DlqError::Input(format!("the file cannot be read: {error}"));
                 for entry in file::entries(open().map_err(unreadable)?) {
                     let file::Entry { number, letter, .. } = entry?;
                     take(&format!("line {number}"), letter)?;
@@ -186,7 +223,11 @@ impl Office {
                 let mut failed = Ok(());
                 self.scan(shelf, filter, |letter| {
                     failed = take(&format!("record `{}`", letter.place), letter);
-                    if failed.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+                    if failed.is_ok() {
+                        ControlFlow::Continue(())
+                    } else {
+                        ControlFlow::Break(())
+                    }
                 })?;
                 failed?;
             }
@@ -195,11 +236,19 @@ impl Office {
     }
 
     fn copy_to_import(&self, id: &ReplayId, task: Partition, letter: Letter) -> Line<'_> {
-        let (replays, attempts) = (letter.replays(), letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0));
+        let (replays, attempts) = (
+            letter.replays(),
+            letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0),
+        );
         let class = letter.parsed(&name::CLASS).unwrap_or(Class::Permanent);
-        let reason = letter.parsed(&name::REASON).unwrap_or(Reason::BadControlHeader);
-        let mut own =
-            vec![header(name::CASE, &letter.id), header(name::CLASS, class), header(name::REASON, &reason)];
+        let reason = letter
+            .parsed(&name::REASON)
+            .unwrap_or(Reason::BadControlHeader);
+        let mut own = vec![
+            header(name::CASE, &letter.id),
+            header(name::CLASS, class),
+            header(name::REASON, &reason),
+        ];
         own.extend(origin_headers(&letter.id.origin, letter.case.born));
         own.extend([
             header(name::REPLAY_ID, id),
@@ -210,8 +259,12 @@ impl Office {
             // Another system counts attempts and tells no more of them; a record that had any has these.
             let at = letter.record.timestamp;
             own.extend(
-                [name::FIRST_ATTEMPT_AT, name::FIRST_FAILED_AT, name::DEADLINE_AT]
-                    .map(|name| header(name, at)),
+                [
+                    name::FIRST_ATTEMPT_AT,
+                    name::FIRST_FAILED_AT,
+                    name::DEADLINE_AT,
+                ]
+                .map(|name| header(name, at)),
             );
             own.extend([
                 header(name::EXECUTIONS, attempts),
@@ -229,7 +282,11 @@ impl Office {
         let mut all = letter.record.headers;
         all.retain(|header| own.iter().all(|own| own.name != header.name));
         all.extend(own);
-        (&self.pipeline.replay.name, task, record(self.now(), letter.record.key, letter.record.value, all))
+        (
+            &self.pipeline.replay.name,
+            task,
+            record(self.now(), letter.record.key, letter.record.value, all),
+        )
     }
 }
 
@@ -243,15 +300,20 @@ impl Sorter<'_> {
         } else if letter.record.unnamed_headers > 0 {
             Some("bad-header-name")
         } else {
-            docket.has_record(&letter.id, letter.case.born).then_some("there-already")
+            docket
+                .has_record(&letter.id, letter.case.born)
+                .then_some("there-already")
         };
         self.counts.read += 1;
         if let Some(why) = why {
             *self.counts.left_out.entry(why).or_default() += 1;
             return None;
         }
-        letter.id.number =
-            letter.id.number.min(HIGHEST_NUMBER).max(docket.highest(&letter.id.origin).saturating_add(1));
+        letter.id.number = letter
+            .id
+            .number
+            .min(HIGHEST_NUMBER)
+            .max(docket.highest(&letter.id.origin).saturating_add(1));
         docket.set(&letter.id, &letter.case);
         self.counts.sent += 1;
         Some(task)
@@ -261,13 +323,20 @@ impl Sorter<'_> {
     fn place(&mut self, letter: &Letter) -> Partition {
         let origin = &letter.id.origin;
         let kept = Partition((origin.partition.0.unsigned_abs() % self.tasks).cast_signed());
-        let by_key = letter.record.key.as_ref().and_then(|key| Partitioner::Java.place(key, self.tasks));
+        let by_key = letter
+            .record
+            .key
+            .as_ref()
+            .and_then(|key| Partitioner::Java.place(key, self.tasks));
         let likely = if origin.topic == self.office.pipeline.source && kept == origin.partition {
             kept
         } else {
             by_key.unwrap_or(kept)
         };
-        let known = self.versions.key_of(letter).and_then(|(key, _)| self.versions.applied(&key, likely));
+        let known = self
+            .versions
+            .key_of(letter)
+            .and_then(|(key, _)| self.versions.applied(&key, likely));
         known.map_or(likely, |(task, _)| task)
     }
 }

@@ -13,7 +13,9 @@ impl Office {
 
     /// A key whose schema cannot be fetched does not match, and the result gets a warning.
     fn has_decoded_key(&self, letter: &Letter, typed: &[u8]) -> bool {
-        let Some(key) = &letter.record.key else { return false };
+        let Some(key) = &letter.record.key else {
+            return false;
+        };
         match self.codec().decode_key(key, &letter.record.headers) {
             Ok(decoded) => decoded.is_some_and(|decoded| decoded.matches(typed)),
             Err(error) => {

@@ -31,16 +31,29 @@ pub(crate) struct Letter {
 impl Letter {
     /// With an open case. One that names no origin is its own.
     pub(super) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
-        let place = Origin { topic: topic.clone(), partition, offset: record.offset };
+        let place = Origin {
+            topic: topic.clone(),
+            partition,
+            offset: record.offset,
+        };
         let origin = || {
             let topic = TopicName::new(text(&record, &name::ORIGIN_TOPIC)?);
-            let (partition, offset) =
-                (parsed(&record, &name::ORIGIN_PARTITION)?, parsed(&record, &name::ORIGIN_OFFSET)?);
-            Some(Origin { topic, partition: Partition(partition), offset: Offset(offset) })
+            let (partition, offset) = (
+                parsed(&record, &name::ORIGIN_PARTITION)?,
+                parsed(&record, &name::ORIGIN_OFFSET)?,
+            );
+            Some(Origin {
+                topic,
+                partition: Partition(partition),
+                offset: Offset(offset),
+            })
         };
-        let id = parsed(&record, &name::CASE)
-            .unwrap_or_else(|| CaseId { origin: origin().unwrap_or_else(|| place.clone()), number: 1 });
-        let born = parsed(&record, &name::ORIGIN_TIMESTAMP).map_or(record.timestamp, Timestamp::from_millis);
+        let id = parsed(&record, &name::CASE).unwrap_or_else(|| CaseId {
+            origin: origin().unwrap_or_else(|| place.clone()),
+            number: 1,
+        });
+        let born = parsed(&record, &name::ORIGIN_TIMESTAMP)
+            .map_or(record.timestamp, Timestamp::from_millis);
         Self {
             place,
             id,
@@ -53,7 +66,14 @@ impl Letter {
 
     /// A record of a topic that is not redrive's: what it says in `redrive-*` headers is not believed.
     pub(super) fn outside(topic: &TopicName, partition: Partition, record: Record) -> Self {
-        Self::new(topic, partition, Record { headers: headers::foreign(record.headers), ..record })
+        Self::new(
+            topic,
+            partition,
+            Record {
+                headers: headers::foreign(record.headers),
+                ..record
+            },
+        )
     }
 
     /// The dead letter of another system, with the headers that redrive would have written; of the one whose headers it has, and
@@ -64,30 +84,57 @@ impl Letter {
         record: Record,
         system: Option<System>,
     ) -> Self {
-        let Some(system) =
-            system.filter(|named| named.has_signed(&record)).or_else(|| System::of(&record)).or(system)
+        let Some(system) = system
+            .filter(|named| named.has_signed(&record))
+            .or_else(|| System::of(&record))
+            .or(system)
         else {
             return Self::outside(topic, partition, record);
         };
         let account = system.read(&record);
-        let here = || Origin { topic: topic.clone(), partition, offset: record.offset };
-        let id = CaseId { origin: account.origin.unwrap_or_else(here), number: 1 };
+        let here = || Origin {
+            topic: topic.clone(),
+            partition,
+            offset: record.offset,
+        };
+        let id = CaseId {
+            origin: account.origin.unwrap_or_else(here),
+            number: 1,
+        };
         let mut all = headers::foreign(account.headers);
-        all.extend(origin_headers(&id.origin, account.origin_timestamp.unwrap_or(record.timestamp)));
+        all.extend(origin_headers(
+            &id.origin,
+            account.origin_timestamp.unwrap_or(record.timestamp),
+        ));
         all.extend([
             header(name::CLASS, account.class),
             header(name::REASON, account.reason),
             header(name::DETAIL, account.detail),
         ]);
-        all.extend(account.attempts.map(|attempts| header(name::ATTEMPT, attempts)));
+        all.extend(
+            account
+                .attempts
+                .map(|attempts| header(name::ATTEMPT, attempts)),
+        );
         all.extend((!account.has_payload).then(|| header(name::PAYLOAD_REF, &id.origin)));
         all.push(header(name::CASE, id));
-        Self::new(topic, partition, Record { headers: all, ..record })
+        Self::new(
+            topic,
+            partition,
+            Record {
+                headers: all,
+                ..record
+            },
+        )
     }
 
     /// The state of its case, as people are told it.
     pub(crate) fn state_at(&self, now: Timestamp) -> State {
-        if self.is_lost { State::EvidenceLost } else { self.case.state_at(now) }
+        if self.is_lost {
+            State::EvidenceLost
+        } else {
+            self.case.state_at(now)
+        }
     }
 
     /// The value of one of its headers, where that is text.
@@ -111,11 +158,14 @@ impl Letter {
 
     /// The reason of the last attempt of a record that ran out of retries or reached its deadline.
     pub(super) fn last_failure(&self) -> Option<String> {
-        let reason =
-            self.parsed(&name::REASON).filter(|it| matches!(it, Reason::Exhausted | Reason::Deadline))?;
+        let reason = self
+            .parsed(&name::REASON)
+            .filter(|it| matches!(it, Reason::Exhausted | Reason::Deadline))?;
         // A full history ends with a count like `+7`, and the last failure may be among those.
         let complete = self.text(&name::HISTORY).filter(|text| !text.contains('+'));
-        let history: History = complete.and_then(|text| text.parse().ok()).unwrap_or_default();
+        let history: History = complete
+            .and_then(|text| text.parse().ok())
+            .unwrap_or_default();
         match history.entries().iter().max_by_key(|entry| entry.last) {
             Some(last) => (last.verdict.reason != reason).then(|| last.verdict.reason.to_string()),
             None => http_status(self.text(&name::DETAIL)?).map(|status| format!("http-{status}")),
@@ -124,13 +174,16 @@ impl Letter {
 
     /// Whether a worker wrote it, and therefore opened its case in the same transaction.
     pub(super) fn is_from_worker(&self) -> bool {
-        [name::CASE, name::ORIGIN_TIMESTAMP].iter().all(|name| self.text(name).is_some())
+        [name::CASE, name::ORIGIN_TIMESTAMP]
+            .iter()
+            .all(|name| self.text(name).is_some())
     }
 
     /// Without what is masked: it may have been written before the mask was, or imported.
     pub(super) fn detail(&self, mask: &Mask) -> String {
         let detail = self.text(&name::DETAIL).unwrap_or_default().to_owned();
-        mask.secrets(self.record.value.as_deref(), &self.record.headers).scrub_cut(detail)
+        mask.secrets(self.record.value.as_deref(), &self.record.headers)
+            .scrub_cut(detail)
     }
 
     /// How often its record was replayed.
@@ -140,8 +193,16 @@ impl Letter {
 
     /// By its header, else by the wire format of a schema registry: a zero, then the id.
     pub(super) fn schema_id(&self) -> Option<u32> {
-        let framed =
-            || Some(u32::from_be_bytes(*self.record.value.as_ref()?.strip_prefix(&[0])?.first_chunk()?));
+        let framed = || {
+            Some(u32::from_be_bytes(
+                *self
+                    .record
+                    .value
+                    .as_ref()?
+                    .strip_prefix(&[0])?
+                    .first_chunk()?,
+            ))
+        };
         self.parsed(&name::SCHEMA_ID).or_else(framed)
     }
 }
@@ -150,13 +211,20 @@ impl Letter {
 pub(super) fn http_status(detail: &str) -> Option<&str> {
     let (status, rest) = detail.split_at_checked(3)?;
     let is_status = matches!(status.parse::<u16>(), Ok(100..=599));
-    (is_status && matches!(rest.as_bytes(), [] | [b':', b' ', ..] | [b' ', b'A'..=b'Z' | b'<', ..]))
-        .then_some(status)
+    (is_status
+        && matches!(
+            rest.as_bytes(),
+            [] | [b':', b' ', ..] | [b' ', b'A'..=b'Z' | b'<', ..]
+        ))
+    .then_some(status)
 }
 
 /// A header of text.
 pub(super) fn header(name: HeaderName, value: impl ToString) -> Header {
-    Header { name, value: Some(Bytes::from(value.to_string())) }
+    Header {
+        name,
+        value: Some(Bytes::from(value.to_string())),
+    }
 }
 
 /// The headers that name a source record.
@@ -176,11 +244,28 @@ pub(super) const fn record(
     value: Option<Bytes>,
     headers: Vec<Header>,
 ) -> Record {
-    Record { offset: Offset(0), timestamp: at, key, value, headers, unnamed_headers: 0, decoded: None }
+    Record {
+        offset: Offset(0),
+        timestamp: at,
+        key,
+        value,
+        headers,
+        unnamed_headers: 0,
+        decoded: None,
+    }
 }
 
 fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
-    str::from_utf8(record.headers.iter().rev().find(|header| header.name == *name)?.value.as_ref()?).ok()
+    str::from_utf8(
+        record
+            .headers
+            .iter()
+            .rev()
+            .find(|header| header.name == *name)?
+            .value
+            .as_ref()?,
+    )
+    .ok()
 }
 
 fn parsed<T: FromStr>(record: &Record, name: &HeaderName) -> Option<T> {

@@ -71,7 +71,11 @@ pub(crate) enum DlqError {
 
 impl Office {
     /// Makes a client; nothing is asked of the brokers yet.
-    pub(crate) fn open(topology: &Topology, pipeline: &Pipeline, clocks: Clocks) -> Result<Self, DlqError> {
+    pub(crate) fn open(
+        topology: &Topology,
+        pipeline: &Pipeline,
+        clocks: Clocks,
+    ) -> Result<Self, DlqError> {
         let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
         let codec = Codec::for_operators(topology, pipeline);
         let codec = Mutex::new(codec.map_err(|error| DlqError::Input(error.to_string()))?);
@@ -106,6 +110,8 @@ impl Office {
 
 impl fmt::Debug for Office {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Office").field("pipeline", &self.pipeline.name).finish_non_exhaustive()
+        f.debug_struct("Office")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
     }
 }

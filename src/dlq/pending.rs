@@ -42,18 +42,31 @@ impl Office {
     ) -> Result<(), DlqError> {
         let named = |name: &String| {
             Origin::read(name).ok_or_else(|| {
-                DlqError::Input(format!("`{name}` is no waiting record, like `retry.10m/3/17`"))
+                DlqError::Input(format!(
+                    "`{name}` is no waiting record, like `retry.10m/3/17`"
+                ))
             })
         };
         let names: Vec<Origin> = names.iter().map(named).collect::<Result<_, _>>()?;
         let tiers = &self.pipeline.tiers;
-        let mut asked = lane.into_iter().chain(names.iter().map(|name| name.topic.as_str()));
+        let mut asked = lane
+            .into_iter()
+            .chain(names.iter().map(|name| name.topic.as_str()));
         if let Some(unknown) = asked.find(|word| tiers.iter().all(|tier| tier.label != *word)) {
-            let known = tiers.iter().map(|tier| tier.label.as_str()).collect::<Vec<_>>().join("`, `");
-            return Err(DlqError::Input(format!("there is no tier `{unknown}`\nhint: there are `{known}`")));
+            let known = tiers
+                .iter()
+                .map(|tier| tier.label.as_str())
+                .collect::<Vec<_>>()
+                .join("`, `");
+            return Err(DlqError::Input(format!(
+                "there is no tier `{unknown}`\nhint: there are `{known}`"
+            )));
         }
         let withdrawn = self.withdrawn()?;
-        for tier in tiers.iter().filter(|tier| lane.is_none_or(|lane| lane == tier.label)) {
+        for tier in tiers
+            .iter()
+            .filter(|tier| lane.is_none_or(|lane| lane == tier.label))
+        {
             let topic = &tier.topic.name;
             let named = |task| {
                 names
@@ -62,13 +75,20 @@ impl Office {
                     .map(|name| name.offset)
             };
             let mut ranges = self.logs.ranges(topic)?;
-            let committed = self.logs.committed(topic, ranges.iter().map(|range| range.partition))?;
+            let committed = self
+                .logs
+                .committed(topic, ranges.iter().map(|range| range.partition))?;
             for range in &mut ranges {
-                range.from =
-                    committed.get(&range.partition).map_or(range.from, |(next, _)| range.from.max(*next));
+                range.from = committed
+                    .get(&range.partition)
+                    .map_or(range.from, |(next, _)| range.from.max(*next));
                 if !names.is_empty() {
-                    range.from = range.from.max(named(range.partition).min().unwrap_or(range.to));
-                    range.to = range.to.min(named(range.partition).max().map_or(range.to, Offset::next));
+                    range.from = range
+                        .from
+                        .max(named(range.partition).min().unwrap_or(range.to));
+                    range.to = range
+                        .to
+                        .min(named(range.partition).max().map_or(range.to, Offset::next));
                 }
             }
             self.logs.read(&ranges, |task, record| {
@@ -81,9 +101,15 @@ impl Office {
                     && (names.is_empty() || named(task).any(|named| named == offset))
                     && self.takes_evidence(filter, &letter)
                 {
-                    let due =
-                        letter.parsed(&name::DUE).map_or(lane_due, Timestamp::from_millis).max(lane_due);
-                    each(Pending { lane: tier.label.clone(), due, letter });
+                    let due = letter
+                        .parsed(&name::DUE)
+                        .map_or(lane_due, Timestamp::from_millis)
+                        .max(lane_due);
+                    each(Pending {
+                        lane: tier.label.clone(),
+                        due,
+                        letter,
+                    });
                 }
                 ControlFlow::Continue(())
             })?;
@@ -94,13 +120,22 @@ impl Office {
     /// What was taken out of tiers that have not passed it yet; only tasks whose marks say so have any.
     fn withdrawn(&self) -> Result<BTreeMap<Partition, Withdrawn>, DlqError> {
         let mut ranges = self.logs.ranges(&self.pipeline.state.name)?;
-        let marks = self.logs.committed(&self.pipeline.source, ranges.iter().map(|range| range.partition))?;
+        let marks = self.logs.committed(
+            &self.pipeline.source,
+            ranges.iter().map(|range| range.partition),
+        )?;
         ranges.retain(|range| {
-            marks.get(&range.partition).and_then(|(_, mark)| *mark).is_none_or(|mark| mark.withdraws)
+            marks
+                .get(&range.partition)
+                .and_then(|(_, mark)| *mark)
+                .is_none_or(|mark| mark.withdraws)
         });
         let mut notes: BTreeMap<Partition, Withdrawn> = BTreeMap::new();
         self.logs.read(&ranges, |task, record| {
-            notes.entry(task).or_default().take(record.key.as_deref(), record.value.as_deref());
+            notes
+                .entry(task)
+                .or_default()
+                .take(record.key.as_deref(), record.value.as_deref());
             ControlFlow::Continue(())
         })?;
         Ok(notes)
@@ -110,17 +145,37 @@ impl Office {
 impl Intent {
     /// The request for the record of this name; `None` where it is none.
     pub(crate) fn wish(self, name: &str) -> Option<Wish> {
-        let Origin { topic, partition, offset } = Origin::read(name)?;
+        let Origin {
+            topic,
+            partition,
+            offset,
+        } = Origin::read(name)?;
         let command = match self {
-            Self::Expedite => Command::Expedite { lane: topic.to_string(), offset },
-            Self::Cancel => Command::Cancel { lane: topic.to_string(), offset },
+            Self::Expedite => Command::Expedite {
+                lane: topic.to_string(),
+                offset,
+            },
+            Self::Cancel => Command::Cancel {
+                lane: topic.to_string(),
+                offset,
+            },
         };
-        Some(Wish { subject: name.to_owned(), obstacle: None, task: partition, command, then: None })
+        Some(Wish {
+            subject: name.to_owned(),
+            obstacle: None,
+            task: partition,
+            command,
+            then: None,
+        })
     }
 }
 
 impl fmt::Display for Pending {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", self.lane, self.letter.place.partition, self.letter.place.offset)
+        write!(
+            f,
+            "{}/{}/{}",
+            self.lane, self.letter.place.partition, self.letter.place.offset
+        )
     }
 }

@@ -16,7 +16,10 @@ pub(super) struct Referred<'a> {
 
 impl<'a> Referred<'a> {
     pub(super) const fn new(office: &'a Office) -> Self {
-        Self { office, starts: BTreeMap::new() }
+        Self {
+            office,
+            starts: BTreeMap::new(),
+        }
     }
 
     /// Whether a dead letter refers to a record that is known to be deleted. Fails once for a topic that cannot be seen.
@@ -24,11 +27,27 @@ impl<'a> Referred<'a> {
         if letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(false);
         }
-        let Origin { topic, partition, offset } = &letter.id.origin;
+        let Origin {
+            topic,
+            partition,
+            offset,
+        } = &letter.id.origin;
         if !self.starts.contains_key(topic) {
-            let (logs, starts) = (&self.office.logs, self.starts.entry(topic.clone()).or_default());
-            let ranges = if logs.partitions(topic)?.is_some() { logs.bounds(topic)? } else { Vec::new() };
-            *starts = Some(ranges.iter().map(|range| (range.partition, range.from)).collect());
+            let (logs, starts) = (
+                &self.office.logs,
+                self.starts.entry(topic.clone()).or_default(),
+            );
+            let ranges = if logs.partitions(topic)?.is_some() {
+                logs.bounds(topic)?
+            } else {
+                Vec::new()
+            };
+            *starts = Some(
+                ranges
+                    .iter()
+                    .map(|range| (range.partition, range.from))
+                    .collect(),
+            );
         }
         let starts = self.starts.get(topic).and_then(Option::as_ref);
         Ok(starts.is_some_and(|starts| starts.get(partition).is_none_or(|start| offset < start)))

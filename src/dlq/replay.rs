@@ -168,23 +168,51 @@ impl Options {
                 .strip_suffix('%')
                 .and_then(|number| number.parse::<f64>().ok())
                 .filter(|percent| *percent > 0.0);
-            let least =
-                percent.and_then(|percent| (1_u8..=100).find(|failures| f64::from(*failures) >= percent));
-            least
-                .map(usize::from)
-                .ok_or_else(|| bad("stop-at-failure-rate", text, "a part above 0% and up to 100%"))
+            let least = percent
+                .and_then(|percent| (1_u8..=100).find(|failures| f64::from(*failures) >= percent));
+            least.map(usize::from).ok_or_else(|| {
+                bad(
+                    "stop-at-failure-rate",
+                    text,
+                    "a part above 0% and up to 100%",
+                )
+            })
         };
         let tier = |text: &String| {
-            let known =
-                pipeline.tiers.iter().map(|tier| tier.label.as_str()).collect::<Vec<_>>().join("`, `");
-            let found = pipeline.tiers.iter().find(|tier| tier.label == *text).map(|tier| tier.delay);
+            let known = pipeline
+                .tiers
+                .iter()
+                .map(|tier| tier.label.as_str())
+                .collect::<Vec<_>>()
+                .join("`, `");
+            let found = pipeline
+                .tiers
+                .iter()
+                .find(|tier| tier.label == *text)
+                .map(|tier| tier.delay);
             found.ok_or_else(|| bad("to", text, &format!("a tier\nhint: there are `{known}`")))
         };
         Ok(Rules {
-            expect: self.expect.as_ref().map(expect).transpose()?.unwrap_or_default(),
-            rate: self.rate.as_deref().map(per_second).transpose()?.or_else(|| replay_share(pipeline)),
-            failures_in_100: self.stop_at_failure_rate.as_ref().map(percent).transpose()?,
-            batch: self.batch.unwrap_or(if self.has_threshold() { 100 } else { 2_000 }),
+            expect: self
+                .expect
+                .as_ref()
+                .map(expect)
+                .transpose()?
+                .unwrap_or_default(),
+            rate: self
+                .rate
+                .as_deref()
+                .map(per_second)
+                .transpose()?
+                .or_else(|| replay_share(pipeline)),
+            failures_in_100: self
+                .stop_at_failure_rate
+                .as_ref()
+                .map(percent)
+                .transpose()?,
+            batch: self
+                .batch
+                .unwrap_or(if self.has_threshold() { 100 } else { 2_000 }),
             wait: self.to.as_ref().map(tier).transpose()?,
         })
     }
@@ -200,22 +228,33 @@ impl Office {
 /// An id that says what and when: `replay-20260501-0312-9f3c`.
 #[expect(clippy::expect_used, reason = "a word, digits and hyphens")]
 pub(crate) fn draw_id(what: &'static str, now: Timestamp) -> ReplayId {
-    let digits: Vec<char> = now.to_rfc3339().chars().filter(char::is_ascii_digit).collect();
-    let [day, time] =
-        [(0, 8), (8, 4)].map(|(from, count)| digits.iter().skip(from).take(count).collect::<String>());
-    format!("{what}-{day}-{time}-{:06x}", random() >> 40).parse().expect("an id")
+    let digits: Vec<char> = now
+        .to_rfc3339()
+        .chars()
+        .filter(char::is_ascii_digit)
+        .collect();
+    let [day, time] = [(0, 8), (8, 4)]
+        .map(|(from, count)| digits.iter().skip(from).take(count).collect::<String>());
+    format!("{what}-{day}-{time}-{:06x}", random() >> 40)
+        .parse()
+        .expect("an id")
 }
 
 /// About how many bytes a copy of a record takes.
 pub(super) fn weight(record: &Record) -> usize {
-    let parts =
-        [&record.key, &record.value].into_iter().chain(record.headers.iter().map(|header| &header.value));
-    parts.map(|part| part.as_ref().map_or(0, Bytes::len) + 64).sum()
+    let parts = [&record.key, &record.value]
+        .into_iter()
+        .chain(record.headers.iter().map(|header| &header.value));
+    parts
+        .map(|part| part.as_ref().map_or(0, Bytes::len) + 64)
+        .sum()
 }
 
 fn per_second(text: &str) -> Result<f64, DlqError> {
     let rate = rate::parse(text).map_err(|cause| {
-        DlqError::Input(format!("`{text}` is not a rate: {cause}\nhint: like 20/s or 100/5m"))
+        DlqError::Input(format!(
+            "`{text}` is not a rate: {cause}\nhint: like 20/s or 100/5m"
+        ))
     })?;
     Ok(f64::from(rate.count) / rate.per.as_secs_f64())
 }

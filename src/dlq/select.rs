@@ -69,15 +69,37 @@ impl Office {
     }
 
     /// The same terms with full case ids: a source record like `orders/3/17` stands for its only case.
-    pub(crate) fn with_case_numbers(&self, shelf: &Shelf, terms: &Terms) -> Result<Terms, DlqError> {
-        let first = |text: &String| Some(CaseId { origin: Origin::read(text)?, number: 1 });
+    pub(crate) fn with_case_numbers(
+        &self,
+        shelf: &Shelf,
+        terms: &Terms,
+    ) -> Result<Terms, DlqError> {
+        let first = |text: &String| {
+            Some(CaseId {
+                origin: Origin::read(text)?,
+                number: 1,
+            })
+        };
         let short: Vec<CaseId> = terms.cases.iter().filter_map(first).collect();
         let is_needed = !short.is_empty() && matches!(shelf, Shelf::Own);
-        let steps = if is_needed { self.history(&short.iter().collect())? } else { Vec::new() };
+        let steps = if is_needed {
+            self.history(&short.iter().collect())?
+        } else {
+            Vec::new()
+        };
         let full = |text: &String| {
-            let Some(first) = first(text) else { return Ok(text.clone()) };
-            let ids = steps.iter().map(|(_, step)| &step.id).filter(|id| id.origin == first.origin);
-            let ids: Vec<String> = ids.collect::<BTreeSet<_>>().into_iter().map(CaseId::to_string).collect();
+            let Some(first) = first(text) else {
+                return Ok(text.clone());
+            };
+            let ids = steps
+                .iter()
+                .map(|(_, step)| &step.id)
+                .filter(|id| id.origin == first.origin);
+            let ids: Vec<String> = ids
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .map(CaseId::to_string)
+                .collect();
             match ids.as_slice() {
                 [] => Ok(first.to_string()),
                 [only] => Ok(only.clone()),
@@ -88,7 +110,10 @@ impl Office {
                 ))),
             }
         };
-        Ok(Terms { cases: terms.cases.iter().map(full).collect::<Result<_, _>>()?, ..terms.clone() })
+        Ok(Terms {
+            cases: terms.cases.iter().map(full).collect::<Result<_, _>>()?,
+            ..terms.clone()
+        })
     }
 
     /// The newest `rows` dead letters that match, of those that are listed `after` a cursor.
@@ -101,41 +126,61 @@ impl Office {
     ) -> Result<Page, DlqError> {
         let mut left = self.shelved(shelf, filter)?;
         let (mut changed, mut cases_left) = (Changed::default(), self.case_ranges(shelf)?);
-        let (mut page, mut reached, mut referred) = (Page::default(), BTreeMap::new(), Referred::new(self));
-        let mut step = u64::try_from(rows).unwrap_or(LOOK_BACK).clamp(64, LOOK_BACK);
+        let (mut page, mut reached, mut referred) =
+            (Page::default(), BTreeMap::new(), Referred::new(self));
+        let mut step = u64::try_from(rows)
+            .unwrap_or(LOOK_BACK)
+            .clamp(64, LOOK_BACK);
         loop {
             page.unread = left.iter().map(length).sum();
-            let last = page.letters.last().filter(|_| page.letters.len() >= rows && page.unread > LOOK_BACK);
+            let last = page
+                .letters
+                .last()
+                .filter(|_| page.letters.len() >= rows && page.unread > LOOK_BACK);
             let may_be_newer = |range: &OffsetRange| {
                 last.zip(reached.get(&range.partition))
                     .is_none_or(|(last, reached)| *reached >= last.record.timestamp)
             };
-            let wanted: Vec<&mut OffsetRange> =
-                left.iter_mut().filter(|range| length(range) > 0 && may_be_newer(range)).collect();
+            let wanted: Vec<&mut OffsetRange> = left
+                .iter_mut()
+                .filter(|range| length(range) > 0 && may_be_newer(range))
+                .collect();
             if wanted.is_empty() {
                 return Ok(page);
             }
-            let most = step.min(LOOK_BACK / u64::try_from(wanted.len()).unwrap_or(LOOK_BACK)).max(16);
-            let tails: Vec<OffsetRange> = wanted.into_iter().map(|range| split_tail(range, most)).collect();
+            let most = step
+                .min(LOOK_BACK / u64::try_from(wanted.len()).unwrap_or(LOOK_BACK))
+                .max(16);
+            let tails: Vec<OffsetRange> = wanted
+                .into_iter()
+                .map(|range| split_tail(range, most))
+                .collect();
             let (mut found, mut oldest) = (Vec::new(), BTreeMap::new());
             self.letters(shelf, &tails, |letter| {
                 let (task, at) = (letter.place.partition, letter.record.timestamp);
-                reached.entry(task).and_modify(|known| *known = at.min(*known)).or_insert(at);
+                reached
+                    .entry(task)
+                    .and_modify(|known| *known = at.min(*known))
+                    .or_insert(at);
                 if after.is_none_or(|after| Cursor::of(&letter) < after)
                     && self.takes_evidence(filter, &letter)
                 {
-                    oldest.entry(task).and_modify(|known| *known = at.min(*known)).or_insert(at);
+                    oldest
+                        .entry(task)
+                        .and_modify(|known| *known = at.min(*known))
+                        .or_insert(at);
                     found.push(letter);
                 }
                 ControlFlow::Continue(())
             })?;
             self.read_back(&mut changed, &mut cases_left, &oldest)?;
             page.letters.extend(
-                found
-                    .into_iter()
-                    .filter_map(|letter| self.judged(shelf, &changed, letter, filter, &mut referred)),
+                found.into_iter().filter_map(|letter| {
+                    self.judged(shelf, &changed, letter, filter, &mut referred)
+                }),
             );
-            page.letters.sort_by_key(|letter| Reverse(Cursor::of(letter)));
+            page.letters
+                .sort_by_key(|letter| Reverse(Cursor::of(letter)));
             page.more += u64::try_from(page.letters.len().saturating_sub(rows)).unwrap_or(0);
             page.letters.truncate(rows);
             step = step.saturating_mul(8);
@@ -152,21 +197,32 @@ impl Office {
         let mut lost = Vec::new();
         // A partition that still has its very first record has lost none.
         ranges.retain(|range| range.from > Offset(0) && !filter.needs_evidence());
-        let cases = if ranges.is_empty() { Vec::new() } else { self.case_ranges(&Shelf::Own)? };
+        let cases = if ranges.is_empty() {
+            Vec::new()
+        } else {
+            self.case_ranges(&Shelf::Own)?
+        };
         for range in &ranges {
             let (task, mut first, mut docket) = (range.partition, None, Docket::default());
             self.logs.read(std::slice::from_ref(range), |_, record| {
                 first = Some(record.timestamp);
                 ControlFlow::Break(())
             })?;
-            self.steps(cases.iter().find(|range| range.partition == task).cloned().as_slice(), |_, step| {
-                if step.case.opened < first.unwrap_or(asked) {
-                    docket.set(&step.id, &step.case);
-                }
-            })?;
-            let meant = docket
-                .cases()
-                .filter(|(id, case)| case.state.awaits_person() && filter.takes_place(id, case.opened));
+            self.steps(
+                cases
+                    .iter()
+                    .find(|range| range.partition == task)
+                    .cloned()
+                    .as_slice(),
+                |_, step| {
+                    if step.case.opened < first.unwrap_or(asked) {
+                        docket.set(&step.id, &step.case);
+                    }
+                },
+            )?;
+            let meant = docket.cases().filter(|(id, case)| {
+                case.state.awaits_person() && filter.takes_place(id, case.opened)
+            });
             lost.extend(meant.map(|(id, case)| (task, id, case)));
         }
         Ok(lost)
@@ -185,10 +241,15 @@ impl Office {
         if let Some(since) = filter.since {
             cases = self.logs.since(cases, |_| since)?;
         }
-        let cases: BTreeMap<Partition, OffsetRange> =
-            cases.into_iter().map(|range| (range.partition, range)).collect();
-        let (mut rest, mut flow, mut referred) =
-            (ranges.as_slice(), ControlFlow::Continue(()), Referred::new(self));
+        let cases: BTreeMap<Partition, OffsetRange> = cases
+            .into_iter()
+            .map(|range| (range.partition, range))
+            .collect();
+        let (mut rest, mut flow, mut referred) = (
+            ranges.as_slice(),
+            ControlFlow::Continue(()),
+            Referred::new(self),
+        );
         while !rest.is_empty() && flow.is_continue() {
             let mut steps = 0;
             let fits = |range: &&OffsetRange| {
@@ -197,8 +258,10 @@ impl Office {
             };
             let (together, later) = rest.split_at(rest.iter().take_while(fits).count().max(1));
             let mut changed = Changed::default();
-            let of_them: Vec<OffsetRange> =
-                together.iter().filter_map(|range| cases.get(&range.partition).cloned()).collect();
+            let of_them: Vec<OffsetRange> = together
+                .iter()
+                .filter_map(|range| cases.get(&range.partition).cloned())
+                .collect();
             self.steps(&of_them, |task, step| changed.take(task, &step))?;
             self.letters(shelf, together, |letter| {
                 if let Some(letter) = self
@@ -216,7 +279,11 @@ impl Office {
     }
 
     /// The ranges in which the dead letters of a filter can be.
-    pub(super) fn shelved(&self, shelf: &Shelf, filter: &Filter) -> Result<Vec<OffsetRange>, DlqError> {
+    pub(super) fn shelved(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+    ) -> Result<Vec<OffsetRange>, DlqError> {
         self.shelved_by(shelf, filter, &self.history_of_named(shelf, filter)?)
     }
 
@@ -265,17 +332,30 @@ impl Office {
             return Ok(ranges);
         }
         ranges.retain(|range| opened.contains_key(&range.partition));
-        Ok(self.logs.since(ranges, |task| opened.get(&task).copied().unwrap_or(Timestamp::from_millis(0)))?)
+        Ok(self.logs.since(ranges, |task| {
+            opened
+                .get(&task)
+                .copied()
+                .unwrap_or(Timestamp::from_millis(0))
+        })?)
     }
 
     /// All steps of all cases of the origins of these, with their tasks, in order.
-    pub(super) fn history(&self, cases: &BTreeSet<&CaseId>) -> Result<Vec<(Partition, Step)>, DlqError> {
+    pub(super) fn history(
+        &self,
+        cases: &BTreeSet<&CaseId>,
+    ) -> Result<Vec<(Partition, Step)>, DlqError> {
         let origins: BTreeSet<_> = cases.iter().map(|id| &id.origin).collect();
         // A record keeps its partition for life; one that was imported may be anywhere.
-        let is_likely =
-            |range: &OffsetRange| origins.iter().any(|origin| origin.partition == range.partition);
-        let (likely, others): (Vec<_>, Vec<_>) =
-            self.case_ranges(&Shelf::Own)?.into_iter().partition(is_likely);
+        let is_likely = |range: &OffsetRange| {
+            origins
+                .iter()
+                .any(|origin| origin.partition == range.partition)
+        };
+        let (likely, others): (Vec<_>, Vec<_>) = self
+            .case_ranges(&Shelf::Own)?
+            .into_iter()
+            .partition(is_likely);
         let mut found: Vec<(Partition, Step)> = Vec::new();
         for ranges in [likely, others] {
             self.steps(&ranges, |task, step| {
@@ -334,13 +414,21 @@ impl Office {
         left: &mut [OffsetRange],
         to: &BTreeMap<Partition, Timestamp>,
     ) -> Result<(), DlqError> {
-        let wanted = left.iter().filter(|range| to.contains_key(&range.partition)).cloned().collect();
-        let wanted =
-            self.logs.since(wanted, |task| to.get(&task).copied().unwrap_or(Timestamp::from_millis(0)))?;
+        let wanted = left
+            .iter()
+            .filter(|range| to.contains_key(&range.partition))
+            .cloned()
+            .collect();
+        let wanted = self.logs.since(wanted, |task| {
+            to.get(&task).copied().unwrap_or(Timestamp::from_millis(0))
+        })?;
         self.steps(&wanted, |task, step| changed.take(task, &step))?;
-        let read: BTreeMap<Partition, Offset> =
-            wanted.iter().map(|range| (range.partition, range.from)).collect();
-        left.iter_mut().for_each(|range| range.to = read.get(&range.partition).copied().unwrap_or(range.to));
+        let read: BTreeMap<Partition, Offset> = wanted
+            .iter()
+            .map(|range| (range.partition, range.from))
+            .collect();
+        left.iter_mut()
+            .for_each(|range| range.to = read.get(&range.partition).copied().unwrap_or(range.to));
         Ok(())
     }
 
@@ -354,11 +442,20 @@ impl Office {
         referred: &mut Referred<'_>,
     ) -> Option<Letter> {
         let (task, written) = (letter.place.partition, letter.record.timestamp);
-        if let Some(case) = changed.dockets.get(&task).and_then(|docket| docket.case(&letter.id)) {
-            letter.case = Case { opened: letter.case.opened, born: letter.case.born, ..case };
+        if let Some(case) = changed
+            .dockets
+            .get(&task)
+            .and_then(|docket| docket.case(&letter.id))
+        {
+            letter.case = Case {
+                opened: letter.case.opened,
+                born: letter.case.born,
+                ..case
+            };
         }
         // Whoever may not see the source is still shown the dead letters.
-        letter.is_lost = letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
+        letter.is_lost =
+            letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
         if !filter.takes_case(&letter.case, letter.is_lost) {
             return None;
         }
@@ -371,7 +468,9 @@ impl Office {
             && letter.is_from_worker();
         if letter.is_history_lost {
             let mut lost = self.history_lost.borrow_mut();
-            lost.entry(task).and_modify(|newest| *newest = written.max(*newest)).or_insert(written);
+            lost.entry(task)
+                .and_modify(|newest| *newest = written.max(*newest))
+                .or_insert(written);
         }
         Some(letter)
     }
@@ -380,7 +479,10 @@ impl Office {
 impl Page {
     /// Where the next page starts, if there may be one.
     pub(crate) fn next(&self) -> Option<Cursor> {
-        self.letters.last().filter(|_| self.more > 0 || self.unread > 0).map(Cursor::of)
+        self.letters
+            .last()
+            .filter(|_| self.more > 0 || self.unread > 0)
+            .map(Cursor::of)
     }
 }
 
@@ -389,11 +491,19 @@ impl Cursor {
         let (time, place) = text.split_once('_')?;
         let (offset, partition) = place.split_once('_')?;
         let time = Timestamp::from_millis(time.parse().ok()?);
-        Some(Self(time, Offset(offset.parse().ok()?), Partition(partition.parse().ok()?)))
+        Some(Self(
+            time,
+            Offset(offset.parse().ok()?),
+            Partition(partition.parse().ok()?),
+        ))
     }
 
     const fn of(letter: &Letter) -> Self {
-        Self(letter.record.timestamp, letter.place.offset, letter.place.partition)
+        Self(
+            letter.record.timestamp,
+            letter.place.offset,
+            letter.place.partition,
+        )
     }
 }
 
@@ -407,11 +517,17 @@ impl Changed {
     /// In any order.
     fn take(&mut self, task: Partition, Step { id, case, .. }: &Step) {
         if case.version == 1 {
-            self.oldest.entry(task).and_modify(|at| *at = case.opened.min(*at)).or_insert(case.opened);
+            self.oldest
+                .entry(task)
+                .and_modify(|at| *at = case.opened.min(*at))
+                .or_insert(case.opened);
         }
         if case.version > 1 || case.state != State::Open {
             let docket = self.dockets.entry(task).or_default();
-            if docket.case(id).is_none_or(|known| known.version < case.version) {
+            if docket
+                .case(id)
+                .is_none_or(|known| known.version < case.version)
+            {
                 docket.set(id, case);
             }
         }
@@ -425,5 +541,9 @@ pub(super) fn length(range: &OffsetRange) -> u64 {
 /// Takes the last `most` offsets off a range.
 fn split_tail(range: &mut OffsetRange, most: u64) -> OffsetRange {
     let from = Offset(range.to.0.saturating_sub_unsigned(most)).max(range.from);
-    OffsetRange { from, to: std::mem::replace(&mut range.to, from), ..range.clone() }
+    OffsetRange {
+        from,
+        to: std::mem::replace(&mut range.to, from),
+        ..range.clone()
+    }
 }

@@ -16,16 +16,41 @@ use crate::dlq::{DlqError, Office};
 
 impl Office {
     /// Every record that has this event id and every step of its cases, the oldest first. Reads all topics, from `since` on.
-    pub(crate) fn trace(&self, event_id: &str, since: Option<Timestamp>) -> Result<Vec<Moment>, DlqError> {
+    pub(crate) fn trace(
+        &self,
+        event_id: &str,
+        since: Option<Timestamp>,
+    ) -> Result<Vec<Moment>, DlqError> {
         let pipeline = &self.pipeline;
-        let tiers = pipeline.tiers.iter().map(|tier| (&tier.topic.name, Stop::Tier));
-        let outputs =
-            pipeline.output.iter().chain(pipeline.outputs.values()).map(|topic| (topic, Stop::Output));
+        let tiers = pipeline
+            .tiers
+            .iter()
+            .map(|tier| (&tier.topic.name, Stop::Tier));
+        let outputs = pipeline
+            .output
+            .iter()
+            .chain(pipeline.outputs.values())
+            .map(|topic| (topic, Stop::Output));
         let stops = tiers
-            .chain(pipeline.policy.order.holds().then_some((&pipeline.state.name, Stop::Held)))
-            .chain([(&pipeline.dead_letter.name, Stop::Dead), (&pipeline.replay.name, Stop::Replay)])
+            .chain(
+                pipeline
+                    .policy
+                    .order
+                    .holds()
+                    .then_some((&pipeline.state.name, Stop::Held)),
+            )
+            .chain([
+                (&pipeline.dead_letter.name, Stop::Dead),
+                (&pipeline.replay.name, Stop::Replay),
+            ])
             .chain(outputs)
-            .chain(pipeline.policy.order.stale_output().map(|topic| (topic, Stop::Stale)));
+            .chain(
+                pipeline
+                    .policy
+                    .order
+                    .stale_output()
+                    .map(|topic| (topic, Stop::Stale)),
+            );
         let (mut moments, mut cases, mut origins) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
         for (topic, stop) in stops {
             self.each_record(topic, since, |partition, record| {
@@ -45,8 +70,13 @@ impl Office {
             })?;
         }
         if !cases.is_empty() {
-            moments
-                .extend(self.moments(self.history(&cases.iter().collect())?.iter().map(|(_, step)| step))?);
+            moments.extend(
+                self.moments(
+                    self.history(&cases.iter().collect())?
+                        .iter()
+                        .map(|(_, step)| step),
+                )?,
+            );
         }
         moments.sort_by_key(|moment| moment.at);
         // The source's own time may be anything.
@@ -81,7 +111,10 @@ impl Office {
         if origins.is_empty() && self.pipeline.policy.identity.event_id.is_some() {
             self.each_record(source, since, &mut look)?;
         }
-        for Origin { partition, offset, .. } in origins {
+        for Origin {
+            partition, offset, ..
+        } in origins
+        {
             self.logs
                 .record(source, partition, offset)?
                 .into_iter()
@@ -120,13 +153,20 @@ enum Stop {
 
 impl Stop {
     fn in_words(self, letter: &Letter) -> String {
-        let attempt = letter.parsed::<u32>(&name::ATTEMPT).filter(|attempt| *attempt > 0);
-        let after = attempt.map(|attempt| format!(" after attempt {attempt}")).unwrap_or_default();
+        let attempt = letter
+            .parsed::<u32>(&name::ATTEMPT)
+            .filter(|attempt| *attempt > 0);
+        let after = attempt
+            .map(|attempt| format!(" after attempt {attempt}"))
+            .unwrap_or_default();
         let why = letter
             .text(&name::REASON)
             .map(|reason| format!(": {} {reason}", letter.class()))
             .unwrap_or_default();
-        let replay = letter.text(&name::REPLAY_ID).map(|id| format!(" (replay {id})")).unwrap_or_default();
+        let replay = letter
+            .text(&name::REPLAY_ID)
+            .map(|id| format!(" (replay {id})"))
+            .unwrap_or_default();
         match self {
             Self::Tier => {
                 let due = letter
@@ -138,8 +178,10 @@ impl Stop {
             Self::Held => format!("held behind its key{replay}"),
             Self::Dead => format!("dead letter {}{after}{why}{replay}", letter.id),
             Self::Replay => {
-                let errand =
-                    letter.text(&name::ERRAND).map(|errand| format!(": {errand}")).unwrap_or_default();
+                let errand = letter
+                    .text(&name::ERRAND)
+                    .map(|errand| format!(": {errand}"))
+                    .unwrap_or_default();
                 format!("sent again{errand}{replay}")
             }
             Self::Output => format!("handled{replay}"),
@@ -149,5 +191,9 @@ impl Stop {
 }
 
 fn moment(letter: &Letter, what: String) -> Moment {
-    Moment { at: letter.record.timestamp.as_millis(), place: letter.place.to_string(), what }
+    Moment {
+        at: letter.record.timestamp.as_millis(),
+        place: letter.place.to_string(),
+        what,
+    }
 }

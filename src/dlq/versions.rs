@@ -37,16 +37,19 @@ impl Office {
     pub(super) fn versions(&self) -> Result<Versions<'_>, DlqError> {
         let (order, mut versions) = (&self.pipeline.policy.order, self.no_versions());
         if order.is_guarded() {
-            self.logs.read(&self.logs.ranges(&self.pipeline.state.name)?, |task, record| {
-                // What is no entry says nothing of a version.
-                let _ = versions.of_task(task).take(
-                    record.offset,
-                    record.key.as_deref(),
-                    record.value.as_deref(),
-                    || record.headers.clone(),
-                );
-                ControlFlow::Continue(())
-            })?;
+            self.logs.read(
+                &self.logs.ranges(&self.pipeline.state.name)?,
+                |task, record| {
+                    // What is no entry says nothing of a version.
+                    let _ = versions.of_task(task).take(
+                        record.offset,
+                        record.key.as_deref(),
+                        record.value.as_deref(),
+                        || record.headers.clone(),
+                    );
+                    ControlFlow::Continue(())
+                },
+            )?;
         }
         Ok(versions)
     }
@@ -77,9 +80,15 @@ impl Versions<'_> {
     /// The event id that a worker would give a record of the source.
     pub(super) fn event_id(&mut self, letter: &Letter, default_id: &DefaultId) -> Bytes {
         let source = self.pipeline.policy.identity.event_id.as_ref();
-        let envelope =
-            self.envelope(letter, source.filter(|source| is_in_value(source)).map(|_| Lane::Source));
-        default_id.of(&envelope).unwrap_or_else(|| envelope.event_id())
+        let envelope = self.envelope(
+            letter,
+            source
+                .filter(|source| is_in_value(source))
+                .map(|_| Lane::Source),
+        );
+        default_id
+            .of(&envelope)
+            .unwrap_or_else(|| envelope.event_id())
     }
 
     /// A record as a worker would see it, with the version that it had where it names one. Its value is read as one of a lane.
@@ -90,13 +99,19 @@ impl Versions<'_> {
             && self.codec.decode(lane, &mut records, &mut awaited) == 0
         {
             self.away = Some(
-                awaited.hindrance().unwrap_or_else(|| "the registry has only just come back".to_owned()),
+                awaited
+                    .hindrance()
+                    .unwrap_or_else(|| "the registry has only just come back".to_owned()),
             );
         }
         let [mut record] = records;
         let decoded: Option<Decoded> = record.decoded.take().and_then(|decoded| decoded.ok());
-        let (mut envelope, _) =
-            headers::from_source(record, decoded.as_ref(), letter.id.origin.clone(), &policy.identity);
+        let (mut envelope, _) = headers::from_source(
+            record,
+            decoded.as_ref(),
+            letter.id.origin.clone(),
+            &policy.identity,
+        );
         let found = || version_of(policy.order.versions(), &envelope, decoded.as_ref());
         envelope.version = letter.parsed(&name::VERSION).map(Version).or_else(found);
         envelope.order_key = decoded.and_then(|decoded| decoded.order_key?.name().cloned());
@@ -108,9 +123,13 @@ impl Versions<'_> {
         let order = &self.pipeline.policy.order;
         let needs_value = matches!(order.key, OrderKey::Value(_))
             || letter.text(&name::VERSION).is_none() && order.versions().iter().any(is_in_value);
-        let envelope =
-            order.is_guarded().then(|| self.envelope(letter, needs_value.then_some(Lane::Source)))?;
-        Some((Bytes::copy_from_slice(order.key_of(&envelope)?), envelope.version))
+        let envelope = order
+            .is_guarded()
+            .then(|| self.envelope(letter, needs_value.then_some(Lane::Source)))?;
+        Some((
+            Bytes::copy_from_slice(order.key_of(&envelope)?),
+            envelope.version,
+        ))
     }
 
     /// What is applied of a key, and by which task: by the `likely` one where that knows it.
@@ -140,7 +159,9 @@ impl Versions<'_> {
             Guard::Latest(rules) => match judge::latest(rules, applied, Some(version), value) {
                 Judgement::Duplicate => return Some(ReplayResult::Duplicate),
                 Judgement::Stale => return Some(ReplayResult::Stale),
-                Judgement::Conflict { .. } | Judgement::NoVersion => return Some(ReplayResult::Failed),
+                Judgement::Conflict { .. } | Judgement::NoVersion => {
+                    return Some(ReplayResult::Failed);
+                }
                 Judgement::Admitted { .. } => fingerprint(value),
             },
             Guard::Contiguous(rules) => match judge::contiguous(rules.first, applied, version) {
@@ -156,7 +177,9 @@ impl Versions<'_> {
     }
 
     fn of_task(&mut self, task: Partition) -> &mut Keys {
-        self.tasks.entry(task).or_insert_with(|| Keys::new(self.hasher, &self.pipeline.policy.order))
+        self.tasks
+            .entry(task)
+            .or_insert_with(|| Keys::new(self.hasher, &self.pipeline.policy.order))
     }
 }
 

@@ -123,9 +123,22 @@ impl Office {
 
 impl Line {
     fn of(letter: &Letter, rendered: &Rendered, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
-        let (Letter { id, case, record, place, .. }, none) = (letter, Mask::default());
+        let (
+            Letter {
+                id,
+                case,
+                record,
+                place,
+                ..
+            },
+            none,
+        ) = (letter, Mask::default());
         let mask = if sight == Sight::Plain { &none } else { mask };
-        let Rendered { key: key_json, value: json, why_not } = rendered;
+        let Rendered {
+            key: key_json,
+            value: json,
+            why_not,
+        } = rendered;
         let secrets = mask.secrets(json.as_deref().or(record.value.as_deref()), &record.headers);
         // Nobody can tell now what the masked fields hold, and the key or the ids may repeat it.
         let is_blind = why_not.is_some() && !mask.is_empty();
@@ -137,35 +150,52 @@ impl Line {
             });
         let is_safe = |text: &str| !is_blind || Origin::read(text).is_some();
         let text = |name| {
-            letter
-                .text(name)
-                .map(|text| if is_safe(text) { secrets.scrub(text.to_owned()) } else { MASKED.to_owned() })
+            letter.text(name).map(|text| {
+                if is_safe(text) {
+                    secrets.scrub(text.to_owned())
+                } else {
+                    MASKED.to_owned()
+                }
+            })
         };
         let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
         let header = |Header { name, value }: &Header| {
             let shown = value.as_deref().map(|value| match sight {
-                _ if mask.hides(name.as_str()) => Shown::Masked { masked: MASKED.to_owned() },
-                _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => Shown::detail(value, &secrets),
+                _ if mask.hides(name.as_str()) => Shown::Masked {
+                    masked: MASKED.to_owned(),
+                },
+                _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => {
+                    Shown::detail(value, &secrets)
+                }
                 // Those that redrive makes of nothing but numbers and its own words.
-                _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => Shown::of(value),
+                _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => {
+                    Shown::of(value)
+                }
                 Sight::Hidden if !name.as_str().starts_with(PREFIX) => Shown::hidden(value),
                 _ if is_blind => Shown::hidden(value),
                 Sight::Hidden | Sight::Masked | Sight::Plain => Shown::scrubbed(value, &secrets),
             });
             (name.as_str().to_owned(), shown)
         };
-        let value =
-            |value: &[u8]| match (sight != Sight::Hidden).then(|| mask.value(value, &secrets)).flatten() {
-                Some(shown) if shown == value => Shown::of(value),
-                Some(shown) => Shown::Masked { masked: String::from_utf8_lossy(&shown).into_owned() },
-                None => Shown::hidden(value),
-            };
+        let value = |value: &[u8]| match (sight != Sight::Hidden)
+            .then(|| mask.value(value, &secrets))
+            .flatten()
+        {
+            Some(shown) if shown == value => Shown::of(value),
+            Some(shown) => Shown::Masked {
+                masked: String::from_utf8_lossy(&shown).into_owned(),
+            },
+            None => Shown::hidden(value),
+        };
         Self {
             case: id.to_string(),
             state: letter.state_at(now).as_str().to_owned(),
             claim_version: case.version,
             owner: case.owner(now).map(str::to_owned),
-            lease_until: case.owner(now).and(case.lease_end()).map(Timestamp::as_millis),
+            lease_until: case
+                .owner(now)
+                .and(case.lease_end())
+                .map(Timestamp::as_millis),
             replay_id: case.replay().map(str::to_owned),
             at: record.timestamp.as_millis(),
             place: place.to_string(),
@@ -181,10 +211,13 @@ impl Line {
             version: text(&name::VERSION).and_then(|version| version.parse().ok()),
             schema_id: letter.schema_id(),
             payload_ref: letter.text(&name::PAYLOAD_REF).map(str::to_owned),
-            key: record
-                .key
-                .as_deref()
-                .map(|key| if hides_key { Shown::hidden(key) } else { Shown::scrubbed(key, &secrets) }),
+            key: record.key.as_deref().map(|key| {
+                if hides_key {
+                    Shown::hidden(key)
+                } else {
+                    Shown::scrubbed(key, &secrets)
+                }
+            }),
             decoded_key: key_json
                 .as_ref()
                 .filter(|_| !is_blind && (sight != Sight::Hidden || !hides_key))
@@ -192,44 +225,76 @@ impl Line {
             decoded_value: decoded(json).as_deref().map(value),
             not_decoded: why_not.clone().filter(|_| sight != Sight::Hidden),
             // Its bytes may happen to be JSON, with nothing at the masked places.
-            value: record
-                .value
-                .as_deref()
-                .map(|bytes| if has_masked_fields { Shown::hidden(bytes) } else { value(bytes) }),
+            value: record.value.as_deref().map(|bytes| {
+                if has_masked_fields {
+                    Shown::hidden(bytes)
+                } else {
+                    value(bytes)
+                }
+            }),
             headers: record.headers.iter().map(header).collect(),
         }
     }
 
     /// Like `http-422` or `exhausted (http-500)`.
     pub(crate) fn full_reason(&self) -> String {
-        self.last_failure
-            .as_ref()
-            .map_or_else(|| self.reason.clone(), |last| format!("{} ({last})", self.reason))
+        self.last_failure.as_ref().map_or_else(
+            || self.reason.clone(),
+            |last| format!("{} ({last})", self.reason),
+        )
     }
 
     /// Whether nothing of it is hidden or masked.
     pub(crate) fn is_whole(&self) -> bool {
-        let parts = [&self.key, &self.value].into_iter().chain(self.headers.iter().map(|(_, value)| value));
-        parts.flatten().all(|shown| matches!(shown, Shown::Text(_) | Shown::Binary { .. }))
+        let parts = [&self.key, &self.value]
+            .into_iter()
+            .chain(self.headers.iter().map(|(_, value)| value));
+        parts
+            .flatten()
+            .all(|shown| matches!(shown, Shown::Text(_) | Shown::Binary { .. }))
     }
 
     /// The dead letter that it shows, or why it is not whole.
     pub(super) fn letter(self) -> Result<Letter, &'static str> {
         let bytes = |shown: Option<Shown>| shown.map(Shown::into_bytes).transpose();
-        let header =
-            |(name, value): (String, _)| Ok(Header { name: HeaderName::new(&name), value: bytes(value)? });
-        let headers = self.headers.into_iter().map(header).collect::<Result<_, &str>>()?;
-        let record = record(Timestamp::from_millis(self.at), bytes(self.key)?, bytes(self.value)?, headers);
+        let header = |(name, value): (String, _)| {
+            Ok(Header {
+                name: HeaderName::new(&name),
+                value: bytes(value)?,
+            })
+        };
+        let headers = self
+            .headers
+            .into_iter()
+            .map(header)
+            .collect::<Result<_, &str>>()?;
+        let record = record(
+            Timestamp::from_millis(self.at),
+            bytes(self.key)?,
+            bytes(self.value)?,
+            headers,
+        );
         let place = Origin::read(&self.place).ok_or("it names no `place`")?;
-        let mut letter =
-            Letter::new(&place.topic, place.partition, Record { offset: place.offset, ..record });
+        let mut letter = Letter::new(
+            &place.topic,
+            place.partition,
+            Record {
+                offset: place.offset,
+                ..record
+            },
+        );
         letter.case.state = self.state.parse().map_err(|_| "it names no `state`")?;
         Ok(letter)
     }
 }
 
 /// The control headers that may repeat something of the record.
-const FROM_THE_RECORD: [HeaderName; 4] = [name::EVENT_ID, name::OPERATION_ID, name::DETAIL, name::VERSION];
+const FROM_THE_RECORD: [HeaderName; 4] = [
+    name::EVENT_ID,
+    name::OPERATION_ID,
+    name::DETAIL,
+    name::VERSION,
+];
 
 impl Shown {
     /// On one line.
@@ -237,21 +302,27 @@ impl Shown {
         match shown {
             None => "null".to_owned(),
             Some(Self::Text(text)) if text.is_empty() => "\"\"".to_owned(),
-            Some(Self::Text(text) | Self::Hidden { hidden: text } | Self::Masked { masked: text }) => {
-                text.clone()
-            }
+            Some(
+                Self::Text(text) | Self::Hidden { hidden: text } | Self::Masked { masked: text },
+            ) => text.clone(),
             Some(Self::Binary { b64 }) => format!("base64:{b64}"),
         }
     }
 
     fn of(bytes: &[u8]) -> Self {
-        str::from_utf8(bytes)
-            .map_or_else(|_| Self::Binary { b64: STANDARD.encode(bytes) }, |text| Self::Text(text.to_owned()))
+        str::from_utf8(bytes).map_or_else(
+            |_| Self::Binary {
+                b64: STANDARD.encode(bytes),
+            },
+            |text| Self::Text(text.to_owned()),
+        )
     }
 
     fn scrubbed(bytes: &[u8], secrets: &Secrets) -> Self {
         if secrets.are_in(bytes) {
-            Self::Masked { masked: secrets.scrub(String::from_utf8_lossy(bytes).into_owned()) }
+            Self::Masked {
+                masked: secrets.scrub(String::from_utf8_lossy(bytes).into_owned()),
+            }
         } else {
             Self::of(bytes)
         }
@@ -259,23 +330,35 @@ impl Shown {
 
     fn detail(bytes: &[u8], secrets: &Secrets) -> Self {
         let masked = secrets.scrub_cut(String::from_utf8_lossy(bytes).into_owned());
-        if masked.as_bytes() == bytes { Self::Text(masked) } else { Self::Masked { masked } }
+        if masked.as_bytes() == bytes {
+            Self::Text(masked)
+        } else {
+            Self::Masked { masked }
+        }
     }
 
     fn hidden(bytes: &[u8]) -> Self {
-        let kind = match (serde_json::from_slice::<serde::de::IgnoredAny>(bytes), str::from_utf8(bytes)) {
+        let kind = match (
+            serde_json::from_slice::<serde::de::IgnoredAny>(bytes),
+            str::from_utf8(bytes),
+        ) {
             (Ok(_), Ok(_)) => "json",
             (Err(_), Ok(_)) => "text",
             (_, Err(_)) => "binary",
         };
-        Self::Hidden { hidden: format!("<{} bytes {kind}>", bytes.len()) }
+        Self::Hidden {
+            hidden: format!("<{} bytes {kind}>", bytes.len()),
+        }
     }
 
     /// What it shows, or why it does not show all.
     pub(crate) fn into_bytes(self) -> Result<Bytes, &'static str> {
         match self {
             Self::Text(text) => Ok(text.into()),
-            Self::Binary { b64 } => STANDARD.decode(b64).map(Bytes::from).map_err(|_| "a `b64` is no base64"),
+            Self::Binary { b64 } => STANDARD
+                .decode(b64)
+                .map(Bytes::from)
+                .map_err(|_| "a `b64` is no base64"),
             Self::Hidden { .. } => Err("its values are hidden\nhint: export it with --show-values"),
             Self::Masked { .. } => Err("a part of it is masked\nhint: export it with --unmask"),
         }

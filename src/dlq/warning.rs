@@ -14,10 +14,20 @@ use crate::dlq::Office;
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub(crate) enum Warning {
     /// The offsets from the last stable offset `from` up to the high watermark `to` could not be read.
-    OpenTransaction { topic: String, partition: i32, from: i64, to: i64 },
+    OpenTransaction {
+        topic: String,
+        partition: i32,
+        from: i64,
+        to: i64,
+    },
     /// The cases topic has no history for some dead letters. `newest` is when the last of them was written, in epoch milliseconds.
     /// `expired` means that it is older than the retention of the cases topic.
-    HistoryLost { topic: String, partition: i32, newest: i64, expired: bool },
+    HistoryLost {
+        topic: String,
+        partition: i32,
+        newest: i64,
+        expired: bool,
+    },
     /// Some keys could not be compared with the filter, because the schema registry is unavailable.
     KeysNotDecoded { error: String },
 }
@@ -25,15 +35,28 @@ pub(crate) enum Warning {
 impl Office {
     /// The warnings since the last call of [`Self::clear_warnings`].
     pub(crate) fn warnings(&self) -> Vec<Warning> {
-        let mut warnings: Vec<Warning> = self.logs.hidden().into_iter().map(Warning::from).collect();
-        let kept_since = self.now().minus(self.pipeline.policy.dead_letters.cases_retention());
-        warnings.extend(self.history_lost.borrow().iter().map(|(partition, newest)| Warning::HistoryLost {
-            topic: self.pipeline.cases.name.to_string(),
-            partition: partition.0,
-            newest: newest.as_millis(),
-            expired: *newest < kept_since,
-        }));
-        warnings.extend(self.key_error.borrow().clone().map(|error| Warning::KeysNotDecoded { error }));
+        let mut warnings: Vec<Warning> =
+            self.logs.hidden().into_iter().map(Warning::from).collect();
+        let kept_since = self
+            .now()
+            .minus(self.pipeline.policy.dead_letters.cases_retention());
+        warnings.extend(
+            self.history_lost
+                .borrow()
+                .iter()
+                .map(|(partition, newest)| Warning::HistoryLost {
+                    topic: self.pipeline.cases.name.to_string(),
+                    partition: partition.0,
+                    newest: newest.as_millis(),
+                    expired: *newest < kept_since,
+                }),
+        );
+        warnings.extend(
+            self.key_error
+                .borrow()
+                .clone()
+                .map(|error| Warning::KeysNotDecoded { error }),
+        );
         warnings
     }
 
@@ -60,20 +83,42 @@ impl Warning {
 }
 
 impl From<OffsetRange> for Warning {
-    fn from(OffsetRange { topic, partition, from, to }: OffsetRange) -> Self {
-        Self::OpenTransaction { topic: topic.to_string(), partition: partition.0, from: from.0, to: to.0 }
+    fn from(
+        OffsetRange {
+            topic,
+            partition,
+            from,
+            to,
+        }: OffsetRange,
+    ) -> Self {
+        Self::OpenTransaction {
+            topic: topic.to_string(),
+            partition: partition.0,
+            from: from.0,
+            to: to.0,
+        }
     }
 }
 
 impl fmt::Display for Warning {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::OpenTransaction { topic, partition, from, to } => write!(
+            Self::OpenTransaction {
+                topic,
+                partition,
+                from,
+                to,
+            } => write!(
                 f,
                 "the result is incomplete: an open transaction hides offsets {from} to {} of `{topic}/{partition}`",
                 to.saturating_sub(1)
             ),
-            Self::HistoryLost { topic, partition, newest, expired } => write!(
+            Self::HistoryLost {
+                topic,
+                partition,
+                newest,
+                expired,
+            } => write!(
                 f,
                 "`{topic}/{partition}` has no history for dead letters written until {}: {}, \
                  so cases that are shown as open may already be recovered or closed",
@@ -102,6 +147,9 @@ pub(crate) fn attach(warnings: &[Warning], result: &mut Value) {
         fields
     };
     if let Some(fields) = result.as_object_mut().filter(|_| !warnings.is_empty()) {
-        fields.insert("warnings".to_owned(), warnings.iter().map(described).collect());
+        fields.insert(
+            "warnings".to_owned(),
+            warnings.iter().map(described).collect(),
+        );
     }
 }

@@ -24,13 +24,18 @@ const LOOK_EVERY: Duration = Duration::from_millis(5);
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadOrder {
     /// Not `POINT[:N]=ACTION`.
-    #[error("`{VARIABLE}`: `{order}` is no order\nhint: POINT[:N]=ACTION, such as after-begin:3=kill")]
+    #[error(
+        "`{VARIABLE}`: `{order}` is no order\nhint: POINT[:N]=ACTION, such as after-begin:3=kill"
+    )]
     Form {
         /// The order.
         order: String,
     },
     /// There is no such point.
-    #[error("`{VARIABLE}`: there is no fail point `{name}`\nhint: one of {}", names())]
+    #[error(
+        "`{VARIABLE}`: there is no fail point `{name}`\nhint: one of {}",
+        names()
+    )]
     Point {
         /// What was named.
         name: String,
@@ -45,7 +50,11 @@ pub enum BadOrder {
 
 /// Every name, for people.
 fn names() -> String {
-    FailPoint::ALL.iter().map(|point| point.name()).collect::<Vec<_>>().join(", ")
+    FailPoint::ALL
+        .iter()
+        .map(|point| point.name())
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,8 +90,18 @@ pub(crate) fn arm() -> Result<(), BadOrder> {
 
 /// Passes a point: does what is ordered there, if this is the passing.
 pub(crate) fn pass(point: FailPoint) {
-    for order in ORDERS.get().into_iter().flatten().filter(|order| order.point == point) {
-        if order.passed.fetch_add(1, Ordering::SeqCst).saturating_add(1) == order.at {
+    for order in ORDERS
+        .get()
+        .into_iter()
+        .flatten()
+        .filter(|order| order.point == point)
+    {
+        if order
+            .passed
+            .fetch_add(1, Ordering::SeqCst)
+            .saturating_add(1)
+            == order.at
+        {
             order.action.carry_out(point);
         }
     }
@@ -114,29 +133,49 @@ fn signal(number: i32) {
 }
 
 fn parsed(text: &str) -> Result<Vec<Order>, BadOrder> {
-    text.split(',').map(str::trim).filter(|order| !order.is_empty()).map(order).collect()
+    text.split(',')
+        .map(str::trim)
+        .filter(|order| !order.is_empty())
+        .map(order)
+        .collect()
 }
 
 fn order(text: &str) -> Result<Order, BadOrder> {
-    let bad = || BadOrder::Form { order: text.to_owned() };
+    let bad = || BadOrder::Form {
+        order: text.to_owned(),
+    };
     let (place, action) = text.split_once('=').ok_or_else(bad)?;
     let (name, at) = match place.split_once(':') {
         Some((name, at)) => (name, at.parse().ok().filter(|at| *at > 0).ok_or_else(bad)?),
         None => (place, 1),
     };
-    let point = FailPoint::ALL.iter().copied().find(|point| point.name() == name);
-    let point = point.ok_or_else(|| BadOrder::Point { name: name.to_owned() })?;
-    Ok(Order { point, at, action: action_of(action)?, passed: AtomicU32::new(0) })
+    let point = FailPoint::ALL
+        .iter()
+        .copied()
+        .find(|point| point.name() == name);
+    let point = point.ok_or_else(|| BadOrder::Point {
+        name: name.to_owned(),
+    })?;
+    Ok(Order {
+        point,
+        at,
+        action: action_of(action)?,
+        passed: AtomicU32::new(0),
+    })
 }
 
 fn action_of(text: &str) -> Result<Action, BadOrder> {
-    let file = text.strip_prefix("park(").and_then(|rest| rest.strip_suffix(')'));
+    let file = text
+        .strip_prefix("park(")
+        .and_then(|rest| rest.strip_suffix(')'));
     match (text, file) {
         ("kill", _) => Ok(Action::Kill),
         ("stop", _) => Ok(Action::Stop),
         ("panic", _) => Ok(Action::Panic),
         (_, Some(file)) if !file.is_empty() => Ok(Action::Park(PathBuf::from(file))),
-        (_, Some(_) | None) => Err(BadOrder::Action { action: text.to_owned() }),
+        (_, Some(_) | None) => Err(BadOrder::Action {
+            action: text.to_owned(),
+        }),
     }
 }
 
@@ -148,8 +187,12 @@ mod tests {
 
     #[test]
     fn orders_name_a_point_a_passing_and_an_action() {
-        let orders = parsed("after-begin:3=kill, lost=stop,formed=panic,drained:1=park(a b)").unwrap();
-        let read: Vec<_> = orders.iter().map(|order| (order.point, order.at, order.action.clone())).collect();
+        let orders =
+            parsed("after-begin:3=kill, lost=stop,formed=panic,drained:1=park(a b)").unwrap();
+        let read: Vec<_> = orders
+            .iter()
+            .map(|order| (order.point, order.at, order.action.clone()))
+            .collect();
         assert_eq!(
             read,
             [
@@ -164,14 +207,28 @@ mod tests {
 
     #[test]
     fn an_order_that_would_never_be_carried_out_is_refused() {
-        let form = |order: &str| BadOrder::Form { order: order.to_owned() };
-        let action = |action: &str| BadOrder::Action { action: action.to_owned() };
+        let form = |order: &str| BadOrder::Form {
+            order: order.to_owned(),
+        };
+        let action = |action: &str| BadOrder::Action {
+            action: action.to_owned(),
+        };
         for (text, error) in [
             ("after-begin", form("after-begin")),
             ("after-begin:0=kill", form("after-begin:0=kill")),
             ("after-begin:x=kill", form("after-begin:x=kill")),
-            ("after-beginn=kill", BadOrder::Point { name: "after-beginn".to_owned() }),
-            ("lost=stop,=kill", BadOrder::Point { name: String::new() }),
+            (
+                "after-beginn=kill",
+                BadOrder::Point {
+                    name: "after-beginn".to_owned(),
+                },
+            ),
+            (
+                "lost=stop,=kill",
+                BadOrder::Point {
+                    name: String::new(),
+                },
+            ),
             ("after-begin=die", action("die")),
             ("after-begin=park()", action("park()")),
         ] {

@@ -69,7 +69,11 @@ pub enum BuildHandlerError {
 /// # Errors
 ///
 /// [`BuildHandlerError`], which says what to put right in the topology.
-pub fn build(app: &str, pipeline: &Pipeline, handlers: &Handlers) -> Result<AnyHandler, BuildHandlerError> {
+pub fn build(
+    app: &str,
+    pipeline: &Pipeline,
+    handlers: &Handlers,
+) -> Result<AnyHandler, BuildHandlerError> {
     build_with(app, pipeline, HttpOptions::default(), handlers)
 }
 
@@ -89,12 +93,17 @@ pub fn build_with(
         None => Answer::Ignored,
     };
     match &pipeline.handler {
-        HandlerSpec::Http(spec) => Http::new(app, pipeline, spec, options, answer).map(AnyHandler::new),
+        HandlerSpec::Http(spec) => {
+            Http::new(app, pipeline, spec, options, answer).map(AnyHandler::new)
+        }
         HandlerSpec::Passthrough(spec) => Ok(AnyHandler::new(Passthrough::new(spec, answer))),
         HandlerSpec::Rust { name } => handlers.find(name).cloned().ok_or_else(|| {
             let names: Vec<_> = handlers.names().map(|name| format!("`{name}`")).collect();
             let registered = (!names.is_empty()).then(|| names.join(", "));
-            BuildHandlerError::NotRegistered { name: name.clone(), registered }
+            BuildHandlerError::NotRegistered {
+                name: name.clone(),
+                registered,
+            }
         }),
     }
 }

@@ -61,7 +61,11 @@ pub trait Handler: Send + Sync + 'static {
     /// Says whether the work of a record was done. Called only where the topology has `verify`; by default it cannot tell.
     fn verify(&self, _delivery: Delivery) -> impl Future<Output = Finding> + Send {
         let detail = "this handler cannot tell whether work was done".to_owned();
-        std::future::ready(Finding::NoAnswer(Failure { cause: Cause::NotSent, detail, retry_after: None }))
+        std::future::ready(Finding::NoAnswer(Failure {
+            cause: Cause::NotSent,
+            detail,
+            retry_after: None,
+        }))
     }
 }
 
@@ -132,7 +136,8 @@ impl<H: Handler> Erased for H {
             let handler = Arc::clone(&self);
             let next = async move { Handler::handle(&*handler, delivery).await };
             let mut work = pinned(next, spare.take());
-            let Poll::Ready(outcome) = work.as_mut().poll(&mut Context::from_waker(Waker::noop())) else {
+            let Poll::Ready(outcome) = work.as_mut().poll(&mut Context::from_waker(Waker::noop()))
+            else {
                 return Begun::Runs(work);
             };
             spare = Some(work);
@@ -151,7 +156,9 @@ impl<H: Handler> Erased for H {
 
 /// Pins work in the place of some that has ended, where there is one.
 fn pinned<F>(work: F, spare: Option<Pin<Box<F>>>) -> Pin<Box<F>> {
-    let Some(mut spare) = spare else { return Box::pin(work) };
+    let Some(mut spare) = spare else {
+        return Box::pin(work);
+    };
     spare.set(work);
     spare
 }

@@ -25,7 +25,10 @@ pub(super) struct Passthrough {
 
 impl Passthrough {
     pub(super) fn new(spec: &Spec, answer: Answer) -> Self {
-        Self { fail: spec.fail.clone(), answer }
+        Self {
+            fail: spec.fail.clone(),
+            answer,
+        }
     }
 }
 
@@ -37,9 +40,16 @@ impl Handler for Passthrough {
             if !rule.after.is_zero() {
                 tokio::time::sleep(rule.after).await;
             }
-            let cause = Cause::Named { class: rule.class, reason: rule.reason.clone() };
+            let cause = Cause::Named {
+                class: rule.class,
+                reason: rule.reason.clone(),
+            };
             let detail = "a rule of handler.passthrough.fail asks for it".to_owned();
-            return Outcome::Failed(Failure { cause, detail, retry_after: None });
+            return Outcome::Failed(Failure {
+                cause,
+                detail,
+                retry_after: None,
+            });
         }
         match self.answer {
             Answer::Written => Outcome::output(envelope, delivery.body().cloned()),

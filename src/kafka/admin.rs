@@ -41,7 +41,9 @@ pub(crate) enum AdminError {
         detail: String,
     },
     /// No answer from the brokers.
-    #[error("the brokers do not answer: {detail}\nhint: are the brokers of `bootstrap` up and reachable?")]
+    #[error(
+        "the brokers do not answer: {detail}\nhint: are the brokers of `bootstrap` up and reachable?"
+    )]
     Unreachable {
         /// The client's words.
         detail: String,
@@ -125,10 +127,20 @@ pub(crate) fn plan(topology: &Topology) -> Result<Plan, AdminError> {
     brokers.greet(any_source(topology))?;
     let Looked { mut plan, .. } = look(&brokers, topology)?;
     for step in plan.steps_mut() {
-        let Change::Drain { partitions, waiting } = &mut step.change else { continue };
-        let pipeline = topology.pipelines.iter().find(|pipeline| pipeline.name == step.pipeline);
+        let Change::Drain {
+            partitions,
+            waiting,
+        } = &mut step.change
+        else {
+            continue;
+        };
+        let pipeline = topology
+            .pipelines
+            .iter()
+            .find(|pipeline| pipeline.name == step.pipeline);
         if let Some(pipeline) = pipeline {
-            *waiting = Some(brokers.waiting(&topology.kafka, pipeline, &step.topic, *partitions)?);
+            *waiting =
+                Some(brokers.waiting(&topology.kafka, pipeline, &step.topic, *partitions)?);
         }
     }
     for pipeline in &topology.pipelines {
@@ -151,12 +163,17 @@ pub(crate) fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> 
     let brokers = Brokers::connect(topology)?;
     for step in plan.steps() {
         match &step.change {
-            Change::Keep { .. } | Change::Drain { .. } | Change::Hold { .. } | Change::Refuse(_) => {}
+            Change::Keep { .. }
+            | Change::Drain { .. }
+            | Change::Hold { .. }
+            | Change::Refuse(_) => {}
             Change::Create(new) => brokers.create(&step.topic, new, brokers::Trial::No)?,
             Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::Trial::No)?,
         }
     }
-    plan.raises().iter().try_for_each(|raise| brokers.raise(raise, brokers::Trial::No))?;
+    plan.raises()
+        .iter()
+        .try_for_each(|raise| brokers.raise(raise, brokers::Trial::No))?;
     let clock = Stopwatch::start();
     loop {
         let Looked { plan: now, .. } = look(&brokers, topology)?;
@@ -164,10 +181,18 @@ pub(crate) fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> 
             return Ok(());
         }
         if clock.left_of(KNOWN_WITHIN).is_none() {
-            let open =
-                now.open().map(|step| &step.topic).chain(now.raises().iter().map(|raise| &raise.topic));
-            let topics = open.map(|topic| format!("`{topic}`")).collect::<Vec<_>>().join(", ");
-            return Err(AdminError::NotSeen { topics, seconds: KNOWN_WITHIN.as_secs() });
+            let open = now
+                .open()
+                .map(|step| &step.topic)
+                .chain(now.raises().iter().map(|raise| &raise.topic));
+            let topics = open
+                .map(|topic| format!("`{topic}`"))
+                .collect::<Vec<_>>()
+                .join(", ");
+            return Err(AdminError::NotSeen {
+                topics,
+                seconds: KNOWN_WITHIN.as_secs(),
+            });
         }
         thread::sleep(Duration::from_millis(100));
     }
@@ -192,9 +217,18 @@ pub(crate) fn provide(
     brokers.greet(Some(topic))?;
     let is_missing = || Ok::<_, AdminError>(matches!(brokers.look(topic)?, plan::Found::Missing));
     if is_missing()? {
-        let mut config = BTreeMap::from([("retention.ms".to_owned(), retention.as_millis().to_string())]);
-        config.extend(settings.min_isr.map(|least| ("min.insync.replicas".to_owned(), least.to_string())));
-        let new = plan::New { partitions: 1, replication: settings.replication, config };
+        let mut config =
+            BTreeMap::from([("retention.ms".to_owned(), retention.as_millis().to_string())]);
+        config.extend(
+            settings
+                .min_isr
+                .map(|least| ("min.insync.replicas".to_owned(), least.to_string())),
+        );
+        let new = plan::New {
+            partitions: 1,
+            replication: settings.replication,
+            config,
+        };
         brokers.create(topic.as_str(), &new, brokers::Trial::No)?;
     }
     let clock = Stopwatch::start();
@@ -219,7 +253,10 @@ pub(crate) struct Inquiry<'a> {
 impl<'a> Inquiry<'a> {
     /// Begins to connect to the brokers.
     pub(crate) fn of(topology: &'a Topology) -> Result<Self, VerifyError> {
-        Ok(Self { brokers: Brokers::connect(topology)?, topology })
+        Ok(Self {
+            brokers: Brokers::connect(topology)?,
+            topology,
+        })
     }
 
     /// Asks, if any broker answers within `bound`. May be called again after [`AdminError::Unreachable`].
@@ -230,7 +267,10 @@ impl<'a> Inquiry<'a> {
 }
 
 /// The `max.message.bytes` of a topic; `None` where the topic is missing, or its configuration may not be read.
-pub(crate) fn max_message_bytes(topology: &Topology, topic: &TopicName) -> Result<Option<usize>, AdminError> {
+pub(crate) fn max_message_bytes(
+    topology: &Topology,
+    topic: &TopicName,
+) -> Result<Option<usize>, AdminError> {
     Ok(Brokers::connect(topology)?.look(topic)?.max_message_bytes())
 }
 
@@ -245,9 +285,16 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
     if !looked.plan.only_grows() {
         try_out(brokers, &mut looked.plan)?;
     }
-    let Looked { plan, found, drained } = looked;
+    let Looked {
+        plan,
+        found,
+        drained,
+    } = looked;
     if !plan.only_grows() {
-        let list = plan.open().map(|step| format!("\n  {}", step.in_words())).collect();
+        let list = plan
+            .open()
+            .map(|step| format!("\n  {}", step.in_words()))
+            .collect();
         let hint = match plan.verdict() {
             plan::Verdict::Refused => "correct what is refused, then `redrive topics apply`",
             plan::Verdict::Nothing | plan::Verdict::Changes => "redrive topics apply",
@@ -256,17 +303,35 @@ fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyErro
     }
     let pipelines = topology.pipelines.iter().map(|pipeline| {
         let session = session(brokers, topology, pipeline)?;
-        let partitions = found.get(&pipeline.source).map_or(0, plan::Found::partitions);
+        let partitions = found
+            .get(&pipeline.source)
+            .map_or(0, plan::Found::partitions);
         let batch_bytes = wanted::written(pipeline)
             .filter_map(|topic| found.get(topic).and_then(plan::Found::max_message_bytes))
             .min()
             .unwrap_or(wanted::BROKERS_OWN_MAX_MESSAGE_BYTES);
-        let output_bytes = pipeline.output.as_ref().and_then(|topic| found.get(topic)?.max_message_bytes());
-        Ok((pipeline.name.clone(), VerifiedPipeline { partitions, batch_bytes, output_bytes, session }))
+        let output_bytes = pipeline
+            .output
+            .as_ref()
+            .and_then(|topic| found.get(topic)?.max_message_bytes());
+        Ok((
+            pipeline.name.clone(),
+            VerifiedPipeline {
+                partitions,
+                batch_bytes,
+                output_bytes,
+                session,
+            },
+        ))
     });
     let pipelines = pipelines.collect::<Result<_, VerifyError>>()?;
     let offsets_retention = brokers.offsets_retention(any_source(topology))?;
-    Ok(Verified { offsets_retention, drained, warnings: limit_warnings(&plan, &found), pipelines })
+    Ok(Verified {
+        offsets_retention,
+        drained,
+        warnings: limit_warnings(&plan, &found),
+        pipelines,
+    })
 }
 
 fn limit_warnings(plan: &Plan, found: &Topics) -> Vec<Warning> {
@@ -277,8 +342,13 @@ fn limit_warnings(plan: &Plan, found: &Topics) -> Vec<Warning> {
         ),
     });
     let unknown = found.iter().filter_map(|(topic, found)| {
-        let plan::Found::ConfigHidden { detail, .. } = found else { return None };
-        Some(Warning { topic: topic.to_string(), text: plan::unknown_limit(detail) })
+        let plan::Found::ConfigHidden { detail, .. } = found else {
+            return None;
+        };
+        Some(Warning {
+            topic: topic.to_string(),
+            text: plan::unknown_limit(detail),
+        })
     });
     too_low.chain(unknown).collect()
 }
@@ -329,14 +399,21 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<Looked, AdminError>
         }
     }
     let plan = Plan::of(topology, &drained, &found);
-    Ok(Looked { plan, found, drained })
+    Ok(Looked {
+        plan,
+        found,
+        drained,
+    })
 }
 
 /// Only the broker knows whether we may, and what its own policies say.
 fn try_out(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError> {
     for step in plan.steps_mut() {
         let tried = match &step.change {
-            Change::Keep { .. } | Change::Drain { .. } | Change::Hold { .. } | Change::Refuse(_) => Ok(()),
+            Change::Keep { .. }
+            | Change::Drain { .. }
+            | Change::Hold { .. }
+            | Change::Refuse(_) => Ok(()),
             Change::Create(new) => brokers.create(&step.topic, new, brokers::Trial::Yes),
             Change::Grow { to, .. } => brokers.grow(&step.topic, *to, brokers::Trial::Yes),
         };

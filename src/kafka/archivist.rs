@@ -58,19 +58,23 @@ impl Archivist {
         answer: impl Fn(Found) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
-        let started = SideThread::start(format!("{}-cases", pipeline.name), move |inbox, ending| {
-            let work = Work {
-                kafka,
-                pipeline,
-                epochs,
-                ending,
-                logs: None,
-                cases: BTreeMap::new(),
-                records: Vec::new(),
-            };
-            work.run(&inbox, &answer);
-        });
-        started.map(Self).map_err(|source| ClientError::Thread { client: "cases", source })
+        let started =
+            SideThread::start(format!("{}-cases", pipeline.name), move |inbox, ending| {
+                let work = Work {
+                    kafka,
+                    pipeline,
+                    epochs,
+                    ending,
+                    logs: None,
+                    cases: BTreeMap::new(),
+                    records: Vec::new(),
+                };
+                work.run(&inbox, &answer);
+            });
+        started.map(Self).map_err(|source| ClientError::Thread {
+            client: "cases",
+            source,
+        })
     }
 
     /// Has something read.
@@ -93,8 +97,10 @@ impl Work {
                     Wanted::Record(at) => self.records.push(at),
                 }
             }
-            self.cases.retain(|partition, epoch| self.epochs.is_current(*partition, *epoch));
-            self.records.retain(|at| self.epochs.is_current(at.partition, at.epoch));
+            self.cases
+                .retain(|partition, epoch| self.epochs.is_current(*partition, *epoch));
+            self.records
+                .retain(|at| self.epochs.is_current(at.partition, at.epoch));
             if self.cases.is_empty() && self.records.is_empty() {
                 (self.logs, failing) = (None, None);
                 continue;
@@ -106,12 +112,19 @@ impl Work {
             tracing::debug!(%error, "not read yet, trying again");
             if failing.get_or_insert_with(Stopwatch::start).elapsed() >= LONG {
                 failing = Some(Stopwatch::start());
-                let waiting =
-                    self.cases.keys().copied().chain(self.records.iter().map(|at| at.partition)).next();
+                let waiting = self
+                    .cases
+                    .keys()
+                    .copied()
+                    .chain(self.records.iter().map(|at| at.partition))
+                    .next();
                 let detail = format!("dead letters, replays and requests about them wait: {error}");
-                waiting
-                    .into_iter()
-                    .for_each(|partition| answer(Found::Waits { partition, detail: detail.clone() }));
+                waiting.into_iter().for_each(|partition| {
+                    answer(Found::Waits {
+                        partition,
+                        detail: detail.clone(),
+                    })
+                });
             }
         }
     }
@@ -131,7 +144,10 @@ impl Work {
             } else {
                 None
             };
-            answer(Found::Read(Event::Sought { at, record: record.map(Box::new) }));
+            answer(Found::Read(Event::Sought {
+                at,
+                record: record.map(Box::new),
+            }));
             self.records.pop();
         }
         let topic = &self.pipeline.cases.name;
@@ -141,8 +157,14 @@ impl Work {
             // The group's offsets were fetched stable before: whatever an earlier owner has committed is below these ends.
             let ranges = logs.settled(topic, &self.cases.keys().copied().collect::<Vec<_>>())?;
             logs.read(&ranges, |partition, record| {
-                if let Some(step) = record.key.and_then(|key| Step::read(&key, record.value.as_ref())) {
-                    dockets.entry(partition).or_default().set(&step.id, &step.case);
+                if let Some(step) = record
+                    .key
+                    .and_then(|key| Step::read(&key, record.value.as_ref()))
+                {
+                    dockets
+                        .entry(partition)
+                        .or_default()
+                        .set(&step.id, &step.case);
                 }
                 ControlFlow::Continue(())
             })?;

@@ -20,7 +20,12 @@ pub(crate) fn client() -> Result<ClientBuild, SettingsError> {
     let features = ClientConfig::new()
         .create_native_config()
         .and_then(|config| config.get("builtin.features"))
-        .map_err(|error| SettingsError::Together { detail: error.to_string() })?;
+        .map_err(|error| SettingsError::Together {
+            detail: error.to_string(),
+        })?;
     let features = features.split(',').map(str::to_owned).collect();
-    Ok(ClientBuild { version: format!("librdkafka {version}"), features })
+    Ok(ClientBuild {
+        version: format!("librdkafka {version}"),
+        features,
+    })
 }

@@ -35,7 +35,10 @@ impl Publisher {
     pub(crate) fn open(topology: &Topology) -> Result<Self, SettingsError> {
         let config = settings::bulletin_producer(&topology.kafka, &topology.app);
         let producer = settings::create(&config, Receipts::default(), &topology.kafka)?;
-        Ok(Self { topic: topology.bulletins.name.clone(), producer })
+        Ok(Self {
+            topic: topology.bulletins.name.clone(),
+            producer,
+        })
     }
 
     /// Queues one, or the end of a worker, and never waits. Tells what became of the last ones: how many milliseconds our
@@ -50,9 +53,19 @@ impl Publisher {
         let record = BaseRecord::<str, [u8], _>::with_opaque_to(self.topic.as_str(), Box::new(now))
             .partition(0)
             .key(key);
-        let refused = self.producer.send(BaseRecord { payload: value, ..record }).err();
+        let refused = self
+            .producer
+            .send(BaseRecord {
+                payload: value,
+                ..record
+            })
+            .err();
         let told = self.producer.context().told();
-        match refused.as_ref().map(|(error, _)| error).or(told.failure.as_ref()) {
+        match refused
+            .as_ref()
+            .map(|(error, _)| error)
+            .or(told.failure.as_ref())
+        {
             Some(error) => Err(format!("topic `{}`: {error}", self.topic)),
             None => Ok(told.skews.iter().max().copied()),
         }
@@ -61,7 +74,9 @@ impl Publisher {
 
 impl fmt::Debug for Publisher {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Publisher").field("topic", &self.topic).finish_non_exhaustive()
+        f.debug_struct("Publisher")
+            .field("topic", &self.topic)
+            .finish_non_exhaustive()
     }
 }
 
@@ -100,8 +115,11 @@ impl ProducerContext for Receipts {
     fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Timestamp>) {
         let mut told = self.told();
         told.failure = result.as_ref().err().map(|(error, _)| error.clone());
-        if let Ok(rdkafka::Timestamp::LogAppendTime(appended)) = result.as_ref().map(Message::timestamp) {
-            told.skews.push_front(sent.as_millis().saturating_sub(appended));
+        if let Ok(rdkafka::Timestamp::LogAppendTime(appended)) =
+            result.as_ref().map(Message::timestamp)
+        {
+            told.skews
+                .push_front(sent.as_millis().saturating_sub(appended));
             told.skews.truncate(SKEWS);
         }
     }
@@ -124,7 +142,10 @@ pub(crate) struct Subscriber {
 
 impl Subscriber {
     pub(crate) fn open(topology: &Topology) -> Result<Self, SettingsError> {
-        let group = topology.pipelines.first().map_or(&topology.app, |pipeline| &pipeline.group);
+        let group = topology
+            .pipelines
+            .first()
+            .map_or(&topology.app, |pipeline| &pipeline.group);
         let config = settings::bulletin_consumer(&topology.kafka, group);
         let consumer = settings::create(&config, Refusals::default(), &topology.kafka)?;
         Ok(Self {
@@ -150,7 +171,10 @@ impl Subscriber {
     fn catch_up(&mut self) -> KafkaResult<()> {
         let topic = self.topic.as_str();
         let (_, end) = self.consumer.fetch_watermarks(topic, 0, WITHIN)?;
-        let was_behind = std::mem::replace(&mut self.is_behind, self.next.is_some_and(|next| next != end));
+        let was_behind = std::mem::replace(
+            &mut self.is_behind,
+            self.next.is_some_and(|next| next != end),
+        );
         if self.next.is_some() && !was_behind {
             return Ok(());
         }
@@ -164,8 +188,12 @@ impl Subscriber {
 
     /// Hands over key and value of what has come, without waiting.
     pub(crate) fn read(&mut self, mut each: impl FnMut(&[u8], Option<&[u8]>)) {
-        use RDKafkaErrorCode::{TopicAuthorizationFailed, UnknownPartition, UnknownTopicOrPartition};
-        for polled in polls().flat_map(|()| std::iter::from_fn(|| self.consumer.poll(Duration::ZERO))) {
+        use RDKafkaErrorCode::{
+            TopicAuthorizationFailed, UnknownPartition, UnknownTopicOrPartition,
+        };
+        for polled in
+            polls().flat_map(|()| std::iter::from_fn(|| self.consumer.poll(Duration::ZERO)))
+        {
             match polled {
                 Ok(record) => {
                     (self.trouble, self.unanswered, self.is_silent) = (None, None, false);

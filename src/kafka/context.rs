@@ -51,12 +51,18 @@ impl Context {
 
     /// The oldest change of the group that was not taken yet.
     pub(super) fn take_change(&self) -> Option<GroupChange> {
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner).pop_front()
+        self.changes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .pop_front()
     }
 
     /// The newest statistics, once.
     pub(super) fn take_sample(&self) -> Option<ClientSampled> {
-        self.sample.lock().unwrap_or_else(PoisonError::into_inner).take()
+        self.sample
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take()
     }
 
     /// How many callbacks there were. A poll that gives no record and leaves this alone found an empty queue.
@@ -96,7 +102,8 @@ impl ClientContext for Context {
 
     fn stats_raw(&self, json: &[u8]) {
         self.count();
-        *self.sample.lock().unwrap_or_else(PoisonError::into_inner) = statistics::read(self.client, json);
+        *self.sample.lock().unwrap_or_else(PoisonError::into_inner) =
+            statistics::read(self.client, json);
     }
 
     fn error(&self, error: KafkaError, reason: &str) {
@@ -117,7 +124,11 @@ impl ConsumerContext for Context {
             answer_at_the_end(consumer, change);
             return;
         }
-        let partitions = list.elements().iter().map(|element| Partition(element.partition())).collect();
+        let partitions = list
+            .elements()
+            .iter()
+            .map(|element| Partition(element.partition()))
+            .collect();
         let change = if change == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
             GroupChange::Assigned(partitions)
         } else if consumer.assignment_lost() || raw::membership(consumer) == Membership::Outside {
@@ -126,7 +137,10 @@ impl ConsumerContext for Context {
         } else {
             GroupChange::Revoked(partitions)
         };
-        self.changes.lock().unwrap_or_else(PoisonError::into_inner).push_back(change);
+        self.changes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .push_back(change);
     }
 }
 
@@ -142,7 +156,9 @@ fn answer_at_the_end(consumer: &BaseConsumer<Context>, change: RDKafkaRespErr) {
     let answered = if change == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
         consumer.incremental_assign(&TopicPartitionList::new())
     } else {
-        consumer.assignment().and_then(|held| consumer.incremental_unassign(&held))
+        consumer
+            .assignment()
+            .and_then(|held| consumer.incremental_unassign(&held))
     };
     if let Err(error) = answered {
         tracing::debug!(%error, "the group's last change could not be answered");

@@ -34,12 +34,18 @@ pub(super) struct Converter {
 impl Converter {
     /// For the lanes of a pipeline. Where records are held, one would keep the memory of all its neighbours for hours.
     pub(super) fn of_lanes(policy: &Policy) -> Self {
-        Self { piece: if policy.order.holds() { 0 } else { PIECE }, ..Self::default() }
+        Self {
+            piece: if policy.order.holds() { 0 } else { PIECE },
+            ..Self::default()
+        }
     }
 
     /// For records that are looked at and mostly let go.
     pub(super) fn passing() -> Self {
-        Self { piece: PIECE, ..Self::default() }
+        Self {
+            piece: PIECE,
+            ..Self::default()
+        }
     }
 
     /// Copies one record. Null and empty, repeated headers and their order are kept; headers whose names are not UTF-8
@@ -58,7 +64,10 @@ impl Converter {
         let (mut headers, mut next) = (Vec::with_capacity(count), 0);
         for header in given {
             if let Some(name) = self.name(header.name, &mut next) {
-                headers.push(Header { name, value: self.copy(header.value) });
+                headers.push(Header {
+                    name,
+                    value: self.copy(header.value),
+                });
             }
         }
         Record {

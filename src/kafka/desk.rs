@@ -136,7 +136,9 @@ pub(crate) struct Desk<'a> {
 
 impl fmt::Debug for Desk<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Desk").field("pipeline", &self.pipeline.name).finish_non_exhaustive()
+        f.debug_struct("Desk")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -147,15 +149,23 @@ impl<'a> Desk<'a> {
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
         let mut config = settings::lane_consumer(kafka, pipeline);
         config.set("enable.partition.eof", "true");
-        let reader = settings::create(&config, Context::new("answers"), kafka).map_err(AdminError::from)?;
-        Ok(Self { pipeline, producer, reader })
+        let reader =
+            settings::create(&config, Context::new("answers"), kafka).map_err(AdminError::from)?;
+        Ok(Self {
+            pipeline,
+            producer,
+            reader,
+        })
     }
 
     /// The tasks that there are now.
     pub(crate) fn tasks(&self) -> Result<Tasks, DeskError> {
         let count = |topic: &TopicName| match self.state(topic)? {
             TopicState::Known(partitions) => Ok(partitions.len()),
-            TopicState::Refused(detail) => Err(DeskError::Topic { topic: topic.clone(), detail }),
+            TopicState::Refused(detail) => Err(DeskError::Topic {
+                topic: topic.clone(),
+                detail,
+            }),
         };
         let own = count(&self.pipeline.control.name)?.min(count(&self.pipeline.cases.name)?);
         let all = match self.state(&self.pipeline.source)? {
@@ -163,7 +173,10 @@ impl<'a> Desk<'a> {
             // Whoever operates a pipeline need not be allowed to see its source.
             TopicState::Refused(_) => own,
         };
-        Ok(Tasks { all, reachable: own.min(all) })
+        Ok(Tasks {
+            all,
+            reachable: own.min(all),
+        })
     }
 
     /// Writes requests, each to the control lane of its task, and waits up to `patience` for their answers. Gives their ids in
@@ -177,30 +190,57 @@ impl<'a> Desk<'a> {
     ) -> Result<(Vec<RequestId>, Answers), DeskError> {
         let request = |(partition, command)| {
             let id = draw(partition, at);
-            (partition, Request { id, by: by.clone(), at, ticket: ticket.clone(), command })
+            (
+                partition,
+                Request {
+                    id,
+                    by: by.clone(),
+                    at,
+                    ticket: ticket.clone(),
+                    command,
+                },
+            )
         };
-        let requests: &[(Partition, Request)] = &commands.into_iter().map(request).collect::<Vec<_>>();
+        let requests: &[(Partition, Request)] =
+            &commands.into_iter().map(request).collect::<Vec<_>>();
         for topic in [&self.pipeline.control, &self.pipeline.cases] {
-            self.look(&topic.name, requests.iter().map(|(partition, _)| *partition))?;
+            self.look(
+                &topic.name,
+                requests.iter().map(|(partition, _)| *partition),
+            )?;
         }
         // No answer lies before what is there now.
         let mut starts = BTreeMap::new();
-        for partition in requests.iter().map(|(partition, _)| *partition).collect::<BTreeSet<_>>() {
+        for partition in requests
+            .iter()
+            .map(|(partition, _)| *partition)
+            .collect::<BTreeSet<_>>()
+        {
             starts.insert(partition, self.watermarks(partition)?.1);
         }
         self.write(requests)?;
-        let ids: Vec<RequestId> = requests.iter().map(|(_, request)| request.id.clone()).collect();
+        let ids: Vec<RequestId> = requests
+            .iter()
+            .map(|(_, request)| request.id.clone())
+            .collect();
         let answers = self.read(&starts, ids.iter(), patience)?;
         Ok((ids, answers))
     }
 
     /// Waits up to `patience` for the answers to requests that were written before.
-    pub(crate) fn ask_again(&self, ids: &[RequestId], patience: Duration) -> Result<Answers, DeskError> {
+    pub(crate) fn ask_again(
+        &self,
+        ids: &[RequestId],
+        patience: Duration,
+    ) -> Result<Answers, DeskError> {
         let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
         for (partition, at) in ids.iter().filter_map(RequestId::asked) {
             self.look(&self.pipeline.cases.name, [partition])?;
             let start = self.first_since(partition, at)?;
-            starts.entry(partition).and_modify(|known| *known = start.min(*known)).or_insert(start);
+            starts
+                .entry(partition)
+                .and_modify(|known| *known = start.min(*known))
+                .or_insert(start);
         }
         self.read(&starts, ids.iter(), patience)
     }
@@ -222,21 +262,28 @@ impl<'a> Desk<'a> {
                 value: Some(request.value()),
                 headers: Packed::default(),
             };
-            let sent = self.producer.send(topic.as_str(), Some(*partition), index, &write);
+            let sent = self
+                .producer
+                .send(topic.as_str(), Some(*partition), index, &write);
             sent.map_err(|error| match error {
-                SendError::QueueFull => not_written(&request.id, "the client's queue is full".to_owned()),
+                SendError::QueueFull => {
+                    not_written(&request.id, "the client's queue is full".to_owned())
+                }
                 SendError::Failed(code) => not_written(&request.id, code.to_string()),
             })?;
         }
-        let delivered = self.producer.wait_for_deliveries(WRITTEN_WITHIN.saturating_add(REPORT));
+        let delivered = self
+            .producer
+            .wait_for_deliveries(WRITTEN_WITHIN.saturating_add(REPORT));
         let failure = self.producer.delivery_failure();
-        let failed =
-            failure.and_then(|failure| Some((requests.get(failure.index)?, failure.code.to_string())));
+        let failed = failure
+            .and_then(|failure| Some((requests.get(failure.index)?, failure.code.to_string())));
         match (failed, delivered, requests.first()) {
             (Some(((_, request), detail)), ..) => Err(not_written(&request.id, detail)),
-            (None, Err(left), Some((_, request))) => {
-                Err(not_written(&request.id, format!("`{}` without a delivery report", left.0)))
-            }
+            (None, Err(left), Some((_, request))) => Err(not_written(
+                &request.id,
+                format!("`{}` without a delivery report", left.0),
+            )),
             (None, Ok(()), _) | (None, Err(_), None) => Ok(()),
         }
     }
@@ -252,16 +299,24 @@ impl<'a> Desk<'a> {
         let mut open: Vec<&RequestId> = ids.collect();
         let mut list = TopicPartitionList::with_capacity(starts.len());
         for (partition, start) in starts {
-            let added = list.add_partition_offset(topic.as_str(), partition.0, ClientOffset::Offset(*start));
+            let added = list.add_partition_offset(
+                topic.as_str(),
+                partition.0,
+                ClientOffset::Offset(*start),
+            );
             added.map_err(|error| self.unreachable(&error))?;
         }
-        self.reader.assign(&list).map_err(|error| self.unreachable(&error))?;
+        self.reader
+            .assign(&list)
+            .map_err(|error| self.unreachable(&error))?;
         drop(list);
         let (clock, mut answers) = (Stopwatch::start(), Answers::new());
         while let Some(left) = clock.left_of(patience).filter(|_| !open.is_empty()) {
             match self.reader.poll(left.min(Duration::from_millis(200))) {
                 Some(Ok(found)) => {
-                    let read = found.key().and_then(|key| Answer::read(key, found.payload()));
+                    let read = found
+                        .key()
+                        .and_then(|key| Answer::read(key, found.payload()));
                     if let Some((id, answer)) = read.filter(|(id, _)| open.contains(&id)) {
                         open.retain(|asked| **asked != id);
                         answers.insert(id, answer);
@@ -278,7 +333,9 @@ impl<'a> Desk<'a> {
     }
 
     fn state(&self, topic: &TopicName) -> Result<TopicState, DeskError> {
-        self.producer.topic_state(topic.as_str(), ANSWER_WITHIN).map_err(|error| self.unreachable(&error))
+        self.producer
+            .topic_state(topic.as_str(), ANSWER_WITHIN)
+            .map_err(|error| self.unreachable(&error))
     }
 
     /// Checks that partitions can be written and read.
@@ -288,15 +345,23 @@ impl<'a> Desk<'a> {
         partitions: impl IntoIterator<Item = Partition>,
     ) -> Result<(), DeskError> {
         let state = self.state(topic)?;
-        match partitions.into_iter().find_map(|partition| state.obstacle(Some(partition))) {
+        match partitions
+            .into_iter()
+            .find_map(|partition| state.obstacle(Some(partition)))
+        {
             None => Ok(()),
-            Some(detail) => Err(DeskError::Topic { topic: topic.clone(), detail }),
+            Some(detail) => Err(DeskError::Topic {
+                topic: topic.clone(),
+                detail,
+            }),
         }
     }
 
     fn watermarks(&self, partition: Partition) -> Result<(i64, i64), DeskError> {
         let topic = self.pipeline.cases.name.as_str();
-        let found = self.reader.fetch_watermarks(topic, partition.0, ANSWER_WITHIN);
+        let found = self
+            .reader
+            .fetch_watermarks(topic, partition.0, ANSWER_WITHIN);
         found.map_err(|error| self.unreachable(&error))
     }
 
@@ -315,7 +380,9 @@ impl<'a> Desk<'a> {
     fn unreachable(&self, error: &KafkaError) -> DeskError {
         match self.producer.authentication_failure() {
             Some(detail) => AdminError::Authentication { detail },
-            None => AdminError::Unreachable { detail: error.to_string() },
+            None => AdminError::Unreachable {
+                detail: error.to_string(),
+            },
         }
         .into()
     }

@@ -48,7 +48,10 @@ pub(crate) struct Owned {
 impl Owned {
     /// Of a worker without tasks.
     pub(crate) const fn new(shared: Arc<Epochs>) -> Self {
-        Self { valid: BTreeMap::new(), shared }
+        Self {
+            valid: BTreeMap::new(),
+            shared,
+        }
     }
 
     /// See [`Epochs::set`].

@@ -21,8 +21,14 @@ pub(super) fn is_corrupt(error: &KafkaError) -> bool {
 }
 
 /// Why a consumer stopped reading. The client does not say where a corrupt batch is, so every open partition is listed.
-pub(super) fn read_failure<C: ConsumerContext>(consumer: &BaseConsumer<C>, error: &KafkaError) -> String {
-    let Some(positions) = is_corrupt(error).then(|| consumer.position().ok()).flatten() else {
+pub(super) fn read_failure<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    error: &KafkaError,
+) -> String {
+    let Some(positions) = is_corrupt(error)
+        .then(|| consumer.position().ok())
+        .flatten()
+    else {
         return error.to_string();
     };
     let places = positions.elements().into_iter().map(|position| {
@@ -33,7 +39,10 @@ pub(super) fn read_failure<C: ConsumerContext>(consumer: &BaseConsumer<C>, error
             format!("partition {partition}, at the first offset that was requested")
         }
     });
-    format!("corrupt record batch in {} ({error})", places.collect::<Vec<_>>().join(", or "))
+    format!(
+        "corrupt record batch in {} ({error})",
+        places.collect::<Vec<_>>().join(", or ")
+    )
 }
 
 /// A client could not be made or used as configured: the process ends, since nothing heals by itself.

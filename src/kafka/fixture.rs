@@ -9,12 +9,16 @@ use crate::core::policy::{
 };
 use crate::core::position::TopicName;
 use crate::topology::model::{
-    AdminListen, Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough, Pipeline,
-    Protocol, Start, Tier, TopicSettings, Topology, Workers,
+    AdminListen, Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough,
+    Pipeline, Protocol, Start, Tier, TopicSettings, Topology, Workers,
 };
 
 pub(crate) fn kafka(bootstrap: &str) -> Kafka {
-    Kafka { bootstrap: vec![bootstrap.to_owned()], protocol: Protocol::Classic, properties: BTreeMap::new() }
+    Kafka {
+        bootstrap: vec![bootstrap.to_owned()],
+        protocol: Protocol::Classic,
+        properties: BTreeMap::new(),
+    }
 }
 
 /// A topology of that pipeline alone.
@@ -28,7 +32,12 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
         schema_registry: None,
         app: "t".to_owned(),
         kafka: kafka(bootstrap),
-        http: Http { listen, compat: false, admin_listen: AdminListen::Off, tokens_file: None },
+        http: Http {
+            listen,
+            compat: false,
+            admin_listen: AdminListen::Off,
+            tokens_file: None,
+        },
         jobs: OwnTopic {
             name: TopicName::new(&format!("t.{}.jobs", pipeline.name)),
             cleanup: Cleanup::Compact,
@@ -49,9 +58,14 @@ pub(crate) fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
 
 /// Pipeline `<name>` of app `t`: reads `<name>.in`, writes `<name>.out`, with tiers of 5 s and 1 min.
 pub(crate) fn pipeline(name: &str) -> Pipeline {
-    let delays = [("5s", Duration::from_secs(5)), ("1m", Duration::from_secs(60))];
-    let own =
-        |suffix: &str, cleanup| OwnTopic { name: TopicName::new(&format!("t.{name}.{suffix}")), cleanup };
+    let delays = [
+        ("5s", Duration::from_secs(5)),
+        ("1m", Duration::from_secs(60)),
+    ];
+    let own = |suffix: &str, cleanup| OwnTopic {
+        name: TopicName::new(&format!("t.{name}.{suffix}")),
+        cleanup,
+    };
     let week = Duration::from_secs(7 * 24 * 3600);
     let source = TopicName::new(&format!("{name}.in"));
     Pipeline {
@@ -71,8 +85,13 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
             replay: TopicName::new(&format!("t.{name}.replay")),
             dead_letters: Default::default(),
             draining: Vec::new(),
-            tiers: delays.map(|(label, _)| TopicName::new(&format!("t.{name}.retry.{label}"))).to_vec(),
-            outputs: Outputs { main: Some(TopicName::new(&format!("{name}.out"))), named: Vec::new() },
+            tiers: delays
+                .map(|(label, _)| TopicName::new(&format!("t.{name}.retry.{label}")))
+                .to_vec(),
+            outputs: Outputs {
+                main: Some(TopicName::new(&format!("{name}.out"))),
+                named: Vec::new(),
+            },
             identity: IdentityPolicy::default(),
             order: OrderPolicy::default(),
             in_place: InPlace {
@@ -81,7 +100,10 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
                 cap: Duration::from_secs(2),
                 budget: Duration::from_secs(10),
             },
-            ladder: Ladder { delays: delays.map(|(_, delay)| delay).to_vec(), last_tier_repeats: 1 },
+            ladder: Ladder {
+                delays: delays.map(|(_, delay)| delay).to_vec(),
+                last_tier_repeats: 1,
+            },
             deadline: Duration::from_secs(3600),
             unknown: UnknownOutcome::DeadLetter,
             handler_timeout: Duration::ZERO,
@@ -116,7 +138,10 @@ pub(crate) fn pipeline(name: &str) -> Pipeline {
         control: own("control", Cleanup::Delete(week)),
         replay: own("replay", Cleanup::Delete(week)),
         cases: own("cases", Cleanup::CompactDelete(week * 6)),
-        topics: TopicSettings { replication: None, min_isr: None },
+        topics: TopicSettings {
+            replication: None,
+            min_isr: None,
+        },
         workers: Workers {
             threads: 1,
             session_timeout: Duration::from_secs(15),

@@ -69,7 +69,9 @@ pub(crate) struct Reading {
 impl Reading {
     /// One for each partition of the source.
     pub(crate) fn tasks(&self) -> impl Iterator<Item = Partition> + use<> {
-        (0..).take(self.partitions.get(&Lane::Source).copied().unwrap_or(0)).map(Partition)
+        (0..)
+            .take(self.partitions.get(&Lane::Source).copied().unwrap_or(0))
+            .map(Partition)
     }
 }
 
@@ -116,7 +118,10 @@ impl Gauge {
     }
 
     /// The group's offsets, then four `ListOffsets` requests to each leader, together. `now` is asked between the two.
-    pub(crate) fn read(&mut self, mut now: impl FnMut() -> Timestamp) -> Result<Reading, AdminError> {
+    pub(crate) fn read(
+        &mut self,
+        mut now: impl FnMut() -> Timestamp,
+    ) -> Result<Reading, AdminError> {
         let clock = Stopwatch::start();
         loop {
             polls().for_each(|()| {
@@ -143,31 +148,58 @@ impl Gauge {
                 .into_iter()
                 .try_for_each(|client| client.fetch_metadata(source, WITHIN).map(drop))?;
         }
-        let describes = self.described.is_none_or(|since| since.elapsed() >= RETENTION_EVERY);
+        let describes = self
+            .described
+            .is_none_or(|since| since.elapsed() >= RETENTION_EVERY);
         if describes && self.looks_for_tiers {
             let all = self.impatient.fetch_metadata(None, WITHIN)?;
-            let names: BTreeSet<_> = all.topics().iter().map(|topic| topic.name().to_owned()).collect();
-            self.pipeline = self.pipeline.clone().draining(Drained::tiers_among(&self.pipeline, &names));
+            let names: BTreeSet<_> = all
+                .topics()
+                .iter()
+                .map(|topic| topic.name().to_owned())
+                .collect();
+            self.pipeline = self
+                .pipeline
+                .clone()
+                .draining(Drained::tiers_among(&self.pipeline, &names));
             self.looks_for_tiers = false;
         }
         self.leaders = self.leaders()?;
-        let partitions: BTreeMap<_, _> =
-            self.leaders.iter().map(|(lane, leaders)| (*lane, leaders.len())).collect();
+        let partitions: BTreeMap<_, _> = self
+            .leaders
+            .iter()
+            .map(|(lane, leaders)| (*lane, leaders.len()))
+            .collect();
         if describes {
-            self.retention.extend(retention::of(&self.kafka, &self.pipeline));
+            self.retention
+                .extend(retention::of(&self.kafka, &self.pipeline));
             self.described = Some(Stopwatch::start());
         }
         let of_lane = |(&lane, &count)| {
-            (0..).take(count).map(move |number| LaneId { partition: Partition(number), lane })
+            (0..).take(count).map(move |number| LaneId {
+                partition: Partition(number),
+                lane,
+            })
         };
         let ids: Vec<LaneId> = partitions.iter().flat_map(of_lane).collect();
-        let mut reading = Reading { partitions, retention: self.retention.clone(), ..Reading::default() };
+        let mut reading = Reading {
+            partitions,
+            retention: self.retention.clone(),
+            ..Reading::default()
+        };
         if ids.is_empty() {
             return Ok(reading);
         }
         // A reading of nothing would look like no lag.
-        if self.leaders.values().flat_map(BTreeMap::values).all(Option::is_none) {
-            return Err(KafkaError::MetadataFetch(RDKafkaErrorCode::LeaderNotAvailable));
+        if self
+            .leaders
+            .values()
+            .flat_map(BTreeMap::values)
+            .all(Option::is_none)
+        {
+            return Err(KafkaError::MetadataFetch(
+                RDKafkaErrorCode::LeaderNotAvailable,
+            ));
         }
         let mut committed = BTreeMap::new();
         for ids in ids.chunks(COMMITTED_AT_ONCE) {
@@ -194,21 +226,34 @@ impl Gauge {
                 high: *high.get(id)?,
             })
         };
-        reading.offsets = ids.iter().filter_map(|id| Some((*id, offsets(id)?))).collect();
+        reading.offsets = ids
+            .iter()
+            .filter_map(|id| Some((*id, offsets(id)?)))
+            .collect();
         Ok(reading)
     }
 
     /// The first offset that is due at a time or later, of those lanes that are tiers and have one.
-    pub(crate) fn first_due_from(&self, ids: &[LaneId], time: Timestamp) -> Option<BTreeMap<LaneId, Offset>> {
+    pub(crate) fn first_due_from(
+        &self,
+        ids: &[LaneId],
+        time: Timestamp,
+    ) -> Option<BTreeMap<LaneId, Offset>> {
         self.by_due(ids, time).ok()
     }
 
     fn by_due(&self, ids: &[LaneId], time: Timestamp) -> KafkaResult<BTreeMap<LaneId, Offset>> {
-        let written =
-            |id: &LaneId| Some(time.minus(self.pipeline.policy.lane_delay(id.lane)?).as_millis().max(0));
+        let written = |id: &LaneId| {
+            Some(
+                time.minus(self.pipeline.policy.lane_delay(id.lane)?)
+                    .as_millis()
+                    .max(0),
+            )
+        };
         self.list_offsets(
             &self.impatient,
-            ids.iter().filter_map(|id| Some((*id, ClientOffset::Offset(written(id)?)))),
+            ids.iter()
+                .filter_map(|id| Some((*id, ClientOffset::Offset(written(id)?)))),
         )
     }
 
@@ -218,7 +263,10 @@ impl Gauge {
         let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
         let found = raw::leaders(&self.impatient, &names, WITHIN)?;
         raw::topics(&self.stable, &names, WITHIN)?;
-        Ok(lanes().zip(found).filter_map(|(lane, leaders)| Some((lane, leaders?))).collect())
+        Ok(lanes()
+            .zip(found)
+            .filter_map(|(lane, leaders)| Some((lane, leaders?)))
+            .collect())
     }
 
     fn committed(
@@ -250,18 +298,29 @@ impl Gauge {
         let answers = together(portions::of(led), |portion| {
             let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
             // Where the client has tried again by itself, it succeeds with the errors of its first try.
-            let mut errors = list.elements().into_iter().filter_map(|found| found.error().err());
-            match errors
-                .find(|error| error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable))
-            {
+            let mut errors = list
+                .elements()
+                .into_iter()
+                .filter_map(|found| found.error().err());
+            match errors.find(|error| {
+                error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable)
+            }) {
                 Some(error) => Err(error),
                 None => Ok(self.found(&list)),
             }
         });
-        Ok(answers.into_iter().collect::<KafkaResult<Vec<_>>>()?.into_iter().flatten().collect())
+        Ok(answers
+            .into_iter()
+            .collect::<KafkaResult<Vec<_>>>()?
+            .into_iter()
+            .flatten()
+            .collect())
     }
 
-    fn listed(&self, at: impl Iterator<Item = (LaneId, ClientOffset)>) -> KafkaResult<TopicPartitionList> {
+    fn listed(
+        &self,
+        at: impl Iterator<Item = (LaneId, ClientOffset)>,
+    ) -> KafkaResult<TopicPartitionList> {
         let mut list = TopicPartitionList::new();
         for (id, offset) in at {
             // `add_partition_offset` would search the list each time.
@@ -279,9 +338,14 @@ impl Gauge {
             .map(|lane| (self.pipeline.lane_topic(lane).as_str(), lane))
             .collect();
         let answered = list.elements().into_iter().filter_map(|found| {
-            let (Ok(()), ClientOffset::Offset(offset)) = (found.error(), found.offset()) else { return None };
+            let (Ok(()), ClientOffset::Offset(offset)) = (found.error(), found.offset()) else {
+                return None;
+            };
             Some((
-                LaneId { partition: Partition(found.partition()), lane: *lanes.get(found.topic())? },
+                LaneId {
+                    partition: Partition(found.partition()),
+                    lane: *lanes.get(found.topic())?,
+                },
                 Offset(offset),
             ))
         });
@@ -293,7 +357,10 @@ impl Gauge {
 fn together<Q: Send, A: Send>(mut questions: Vec<Q>, ask: impl Fn(Q) -> A + Sync) -> Vec<A> {
     let last = questions.pop();
     thread::scope(|scope| {
-        let others: Vec<_> = questions.into_iter().map(|question| scope.spawn(|| ask(question))).collect();
+        let others: Vec<_> = questions
+            .into_iter()
+            .map(|question| scope.spawn(|| ask(question)))
+            .collect();
         let last = last.map(&ask);
         others
             .into_iter()
@@ -303,8 +370,16 @@ fn together<Q: Send, A: Send>(mut questions: Vec<Q>, ask: impl Fn(Q) -> A + Sync
     })
 }
 
-fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, SettingsError> {
-    settings::create(&settings::gauge_consumer(kafka, pipeline, isolation), Refusals::default(), kafka)
+fn client(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    isolation: Isolation,
+) -> Result<Client, SettingsError> {
+    settings::create(
+        &settings::gauge_consumer(kafka, pipeline, isolation),
+        Refusals::default(),
+        kafka,
+    )
 }
 
 /// A poll that does not wait serves one event, and does not say whether there was one: so many keep up with a client's logs.

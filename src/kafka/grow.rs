@@ -29,14 +29,25 @@ impl<'a> Mover<'a> {
     pub(crate) fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let id = format!("{}.grow", pipeline.group);
         let mut patient = pipeline.clone();
-        patient.policy.flow.transaction_timeout = MOVES_WITHIN.max(pipeline.policy.flow.transaction_timeout);
+        patient.policy.flow.transaction_timeout =
+            MOVES_WITHIN.max(pipeline.policy.flow.transaction_timeout);
         let config = settings::transactional_producer(kafka, &patient, &id, BATCH_BYTES);
-        let mover = Self { topic: pipeline.state.name.as_str(), producer: Producer::make(&config, kafka)? };
-        mover.producer.initialise(WITHIN).map_err(|error| match error {
-            InitError::Authentication(detail) => AdminError::Authentication { detail },
-            InitError::Unanswered(detail) | InitError::Again(detail) => AdminError::Unreachable { detail },
-            InitError::Never(detail) => mover.refused(format!("transactional id `{id}`: {detail}")),
-        })?;
+        let mover = Self {
+            topic: pipeline.state.name.as_str(),
+            producer: Producer::make(&config, kafka)?,
+        };
+        mover
+            .producer
+            .initialise(WITHIN)
+            .map_err(|error| match error {
+                InitError::Authentication(detail) => AdminError::Authentication { detail },
+                InitError::Unanswered(detail) | InitError::Again(detail) => {
+                    AdminError::Unreachable { detail }
+                }
+                InitError::Never(detail) => {
+                    mover.refused(format!("transactional id `{id}`: {detail}"))
+                }
+            })?;
         Ok(mover)
     }
 
@@ -45,7 +56,16 @@ impl<'a> Mover<'a> {
         let trouble = |trouble: Trouble| self.refused(trouble.into_detail());
         self.producer.begin().map_err(trouble)?;
         fail_point!(AfterBegin);
-        for (index, Put { partition, key, value, headers }) in puts.into_iter().enumerate() {
+        for (
+            index,
+            Put {
+                partition,
+                key,
+                value,
+                headers,
+            },
+        ) in puts.into_iter().enumerate()
+        {
             let write = Write {
                 target: Target::State,
                 partition,
@@ -54,7 +74,10 @@ impl<'a> Mover<'a> {
                 value,
                 headers: headers.into(),
             };
-            while let Err(error) = self.producer.send(self.topic, Some(partition), index, &write) {
+            while let Err(error) = self
+                .producer
+                .send(self.topic, Some(partition), index, &write)
+            {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),
                     SendError::Failed(code) => return Err(self.refused(code.to_string())),
@@ -68,6 +91,9 @@ impl<'a> Mover<'a> {
     }
 
     fn refused(&self, detail: String) -> AdminError {
-        AdminError::Refused { topic: self.topic.to_owned(), detail }
+        AdminError::Refused {
+            topic: self.topic.to_owned(),
+            detail,
+        }
     }
 }

@@ -71,7 +71,8 @@ impl Lanes {
         match &fetch {
             Fetch::Records(records) => {
                 let values = records.iter().flat_map(|record| &record.value);
-                self.traffic.took(id, records.len(), values.map(bytes::Bytes::len).sum());
+                self.traffic
+                    .took(id, records.len(), values.map(bytes::Bytes::len).sum());
             }
             Fetch::Empty if self.traffic.ran_dry(id) => self.wake.consumer(),
             Fetch::Empty | Fetch::OutOfRange { .. } => {}
@@ -81,12 +82,18 @@ impl Lanes {
 
     /// See [`Reader::passed`].
     pub(crate) fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Offset)>, ClientError> {
-        Ok(self.readers().map(|reader| reader.passed(idle)).collect::<Result<Vec<_>, _>>()?.concat())
+        Ok(self
+            .readers()
+            .map(|reader| reader.passed(idle))
+            .collect::<Result<Vec<_>, _>>()?
+            .concat())
     }
 
     /// See [`Reader::position`].
     pub(crate) fn position(&self, id: LaneId) -> Option<(&TopicName, Offset)> {
-        self.calm.position(id).or_else(|| self.busy.as_ref()?.position(id))
+        self.calm
+            .position(id)
+            .or_else(|| self.busy.as_ref()?.position(id))
     }
 
     /// See [`Reader::begin_anew`].
@@ -105,12 +112,16 @@ impl Lanes {
         self.readers().try_for_each(Reader::serve)?;
         while let Some(id) = self.traffic.next_starved() {
             self.busy = self.busy.take().or_else(|| self.busy_reader());
-            self.busy.iter_mut().try_for_each(|busy| self.calm.hand_over(id, busy))?;
+            self.busy
+                .iter_mut()
+                .try_for_each(|busy| self.calm.hand_over(id, busy))?;
         }
         if self.period.elapsed() >= PERIOD {
             self.period = Stopwatch::start();
             for id in self.traffic.end_period() {
-                self.busy.iter_mut().try_for_each(|busy| busy.hand_over(id, &mut self.calm))?;
+                self.busy
+                    .iter_mut()
+                    .try_for_each(|busy| busy.hand_over(id, &mut self.calm))?;
             }
         }
         Ok(())
@@ -128,7 +139,9 @@ impl Lanes {
 
     /// See [`Reader::corrupt`].
     pub(crate) fn corrupt(&self) -> impl Iterator<Item = (LaneId, &Corrupt)> {
-        std::iter::once(&self.calm).chain(&self.busy).flat_map(Reader::corrupt)
+        std::iter::once(&self.calm)
+            .chain(&self.busy)
+            .flat_map(Reader::corrupt)
     }
 
     /// See [`Reader::take_refusals`].
@@ -138,16 +151,31 @@ impl Lanes {
 
     /// Without it records are only later.
     fn busy_reader(&self) -> Option<Reader> {
-        let Self { kafka, pipeline, wake, .. } = self;
+        let Self {
+            kafka,
+            pipeline,
+            wake,
+            ..
+        } = self;
         let (client, config) = ("busy-lanes", settings::busy_lane_consumer(kafka, pipeline));
         let made = Reader::new(client, &config, kafka, &pipeline.policy, Arc::clone(wake));
-        let reader = made.inspect_err(|error| tracing::warn!(client, "{error}")).ok()?;
-        pipeline.policy.tiers.iter().chain([&pipeline.policy.replay]).for_each(|tier| reader.introduce(tier));
+        let reader = made
+            .inspect_err(|error| tracing::warn!(client, "{error}"))
+            .ok()?;
+        pipeline
+            .policy
+            .tiers
+            .iter()
+            .chain([&pipeline.policy.replay])
+            .for_each(|tier| reader.introduce(tier));
         Some(reader)
     }
 
     fn reader(&mut self, id: LaneId) -> &mut Reader {
-        self.busy.as_mut().filter(|busy| busy.position(id).is_some()).unwrap_or(&mut self.calm)
+        self.busy
+            .as_mut()
+            .filter(|busy| busy.position(id).is_some())
+            .unwrap_or(&mut self.calm)
     }
 
     fn readers(&mut self) -> impl Iterator<Item = &mut Reader> {
@@ -157,7 +185,10 @@ impl Lanes {
 
 impl fmt::Debug for Lanes {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Lanes").field("calm", &self.calm).field("busy", &self.busy).finish_non_exhaustive()
+        f.debug_struct("Lanes")
+            .field("calm", &self.calm)
+            .field("busy", &self.busy)
+            .finish_non_exhaustive()
     }
 }
 

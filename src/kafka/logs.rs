@@ -61,7 +61,11 @@ pub(crate) struct Logs {
 
 impl Logs {
     /// Makes the client; nothing is asked of the brokers yet.
-    pub(crate) fn open(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Self, DeskError> {
+    pub(crate) fn open(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        isolation: Isolation,
+    ) -> Result<Self, DeskError> {
         let (consumer, patience) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
         let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
         Ok(Self {
@@ -77,7 +81,11 @@ impl Logs {
 
     /// No call waits longer than `patience` once `ending` has begun.
     pub(super) fn until(self, ending: Ending, patience: Duration) -> Self {
-        Self { ending, patience, ..self }
+        Self {
+            ending,
+            patience,
+            ..self
+        }
     }
 
     /// How many partitions a topic has; `None` where there is no such topic.
@@ -107,7 +115,9 @@ impl Logs {
     }
 
     pub(crate) fn is_hidden(&self, topic: &TopicName, partition: Partition) -> bool {
-        self.hidden.borrow().contains_key(&(topic.clone(), partition))
+        self.hidden
+            .borrow()
+            .contains_key(&(topic.clone(), partition))
     }
 
     pub(crate) fn clear_hidden(&self) {
@@ -121,9 +131,17 @@ impl Logs {
         partitions: &[Partition],
     ) -> Result<Vec<OffsetRange>, DeskError> {
         let (ranges, hidden) = self.await_transactions(topic, partitions, SETTLED_WITHIN)?;
-        let Some(open) = hidden.first() else { return Ok(ranges) };
-        let detail = format!("a transaction that writes partition `{}` stays open", open.partition);
-        Err(DeskError::Topic { topic: topic.clone(), detail })
+        let Some(open) = hidden.first() else {
+            return Ok(ranges);
+        };
+        let detail = format!(
+            "a transaction that writes partition `{}` stays open",
+            open.partition
+        );
+        Err(DeskError::Topic {
+            topic: topic.clone(),
+            detail,
+        })
     }
 
     /// These ranges of one topic from their first record on that is of `time` or later.
@@ -132,14 +150,21 @@ impl Logs {
         mut ranges: Vec<OffsetRange>,
         time: impl Fn(Partition) -> Timestamp,
     ) -> Result<Vec<OffsetRange>, DeskError> {
-        let Some(topic) = ranges.first().map(|range| range.topic.clone()) else { return Ok(ranges) };
+        let Some(topic) = ranges.first().map(|range| range.topic.clone()) else {
+            return Ok(ranges);
+        };
         let filled = ranges.iter().filter(|range| range.from < range.to);
-        let times = filled
-            .map(|range| (range.partition, ClientOffset::Offset(time(range.partition).as_millis().max(0))));
+        let times = filled.map(|range| {
+            (
+                range.partition,
+                ClientOffset::Offset(time(range.partition).as_millis().max(0)),
+            )
+        });
         let found = self.offsets(&self.consumer, &topic, times)?;
         for range in &mut ranges {
-            range.from =
-                found.get(&range.partition).map_or(range.to, |first| (*first).max(range.from).min(range.to));
+            range.from = found
+                .get(&range.partition)
+                .map_or(range.to, |first| (*first).max(range.from).min(range.to));
         }
         Ok(ranges)
     }
@@ -152,7 +177,10 @@ impl Logs {
     ) -> Result<BTreeMap<Partition, (Offset, Option<CommitMark>)>, DeskError> {
         let ask = |client: &Client| {
             let list = client.committed_offsets(
-                listed(topic, partitions.map(|partition| (partition, ClientOffset::Invalid)))?,
+                listed(
+                    topic,
+                    partitions.map(|partition| (partition, ClientOffset::Invalid)),
+                )?,
                 self.patience,
             )?;
             let marks: BTreeMap<_, _> = list
@@ -161,7 +189,10 @@ impl Logs {
                 .map(|found| (found.partition(), found.metadata().parse().ok()))
                 .collect();
             let marked = |(partition, offset): (Partition, Offset)| {
-                (partition, (offset, marks.get(&partition.0).copied().flatten()))
+                (
+                    partition,
+                    (offset, marks.get(&partition.0).copied().flatten()),
+                )
             };
             Ok(found(&list)?.into_iter().map(marked).collect())
         };
@@ -179,16 +210,25 @@ impl Logs {
             .filter(|range| range.from < range.to)
             .map(|range| (range.partition, range))
             .collect();
-        let Some(topic) = open.values().next().map(|range| &range.topic) else { return Ok(()) };
-        self.follow(topic, open.values().map(|range| (range.partition, range.from)))?;
+        let Some(topic) = open.values().next().map(|range| &range.topic) else {
+            return Ok(());
+        };
+        self.follow(
+            topic,
+            open.values().map(|range| (range.partition, range.from)),
+        )?;
         let (mut converter, mut silent) = (Converter::passing(), None);
         let result = loop {
             let ended = match self.next(topic, &mut converter, PAUSE * 5) {
                 Ok(Polled::Record(partition, record)) => {
                     silent = None;
-                    let Some(range) = open.get(&partition) else { continue };
+                    let Some(range) = open.get(&partition) else {
+                        continue;
+                    };
                     let is_last = record.offset.next() >= range.to;
-                    if (range.from..range.to).contains(&record.offset) && each(partition, record).is_break() {
+                    if (range.from..range.to).contains(&record.offset)
+                        && each(partition, record).is_break()
+                    {
                         break Ok(());
                     }
                     is_last.then_some(partition)
@@ -211,9 +251,10 @@ impl Logs {
             if self.ending.has_begun()
                 || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_WITHIN).is_none())
             {
-                break Err(
-                    self.failed(topic, &KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut))
-                );
+                break Err(self.failed(
+                    topic,
+                    &KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut),
+                ));
             }
         };
         self.leave();
@@ -231,9 +272,9 @@ impl Logs {
         if ranges.iter().any(|range| range.to <= offset) {
             ranges = self.committed_ranges(topic, &[partition])?;
         }
-        ranges
-            .iter_mut()
-            .for_each(|range| (range.from, range.to) = (range.from.max(offset), range.to.min(offset.next())));
+        ranges.iter_mut().for_each(|range| {
+            (range.from, range.to) = (range.from.max(offset), range.to.min(offset.next()))
+        });
         let mut found = None;
         self.read(&ranges, |_, record| {
             found = Some(record);
@@ -248,7 +289,10 @@ impl Logs {
         topic: &TopicName,
         from: impl Iterator<Item = (Partition, Offset)>,
     ) -> Result<(), DeskError> {
-        let list = listed(topic, from.map(|(partition, offset)| (partition, ClientOffset::Offset(offset.0))));
+        let list = listed(
+            topic,
+            from.map(|(partition, offset)| (partition, ClientOffset::Offset(offset.0))),
+        );
         list.and_then(|list| self.consumer.incremental_assign(&list))
             .map_err(|error| self.failed(topic, &error))
     }
@@ -286,12 +330,20 @@ impl Logs {
     ) -> Result<Polled, DeskError> {
         match self.consumer.poll(wait) {
             Some(Ok(found)) if found.topic() == topic.as_str() => {
-                return Ok(Polled::Record(Partition(found.partition()), converter.record(&found)));
+                return Ok(Polled::Record(
+                    Partition(found.partition()),
+                    converter.record(&found),
+                ));
             }
-            Some(Err(KafkaError::PartitionEOF(partition))) => return Ok(Polled::End(Partition(partition))),
+            Some(Err(KafkaError::PartitionEOF(partition))) => {
+                return Ok(Polled::End(Partition(partition)));
+            }
             Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
                 let detail = read_failure(&self.consumer, &error);
-                return Err(DeskError::Topic { topic: topic.clone(), detail });
+                return Err(DeskError::Topic {
+                    topic: topic.clone(),
+                    detail,
+                });
             }
             Some(Err(error)) => tracing::debug!(%topic, %error, "it is read on"),
             Some(Ok(_)) | None => {}
@@ -299,12 +351,20 @@ impl Logs {
         self.consumer
             .client()
             .fatal_error()
-            .map_or(Ok(Polled::Nothing), |(code, detail)| Err(DeskError::Fatal { code, detail }))
+            .map_or(Ok(Polled::Nothing), |(code, detail)| {
+                Err(DeskError::Fatal { code, detail })
+            })
     }
 
     fn all_partitions(&self, topic: &TopicName) -> Result<Vec<Partition>, DeskError> {
-        let missing = || DeskError::Topic { topic: topic.clone(), detail: "it is not there".to_owned() };
-        Ok((0..).take(self.partitions(topic)?.ok_or_else(missing)?).map(Partition).collect())
+        let missing = || DeskError::Topic {
+            topic: topic.clone(),
+            detail: "it is not there".to_owned(),
+        };
+        Ok((0..)
+            .take(self.partitions(topic)?.ok_or_else(missing)?)
+            .map(Partition)
+            .collect())
     }
 
     fn committed_ranges(
@@ -312,10 +372,18 @@ impl Logs {
         topic: &TopicName,
         partitions: &[Partition],
     ) -> Result<Vec<OffsetRange>, DeskError> {
-        let is_known = partitions.iter().any(|partition| self.is_hidden(topic, *partition));
-        let wait = if is_known { Duration::ZERO } else { COMMITTED_WITHIN };
+        let is_known = partitions
+            .iter()
+            .any(|partition| self.is_hidden(topic, *partition));
+        let wait = if is_known {
+            Duration::ZERO
+        } else {
+            COMMITTED_WITHIN
+        };
         let (ranges, hidden) = self.await_transactions(topic, partitions, wait)?;
-        let keyed = hidden.into_iter().map(|range| ((range.topic.clone(), range.partition), range));
+        let keyed = hidden
+            .into_iter()
+            .map(|range| ((range.topic.clone(), range.partition), range));
         self.hidden.borrow_mut().extend(keyed);
         Ok(ranges)
     }
@@ -327,11 +395,20 @@ impl Logs {
         partitions: &[Partition],
         wait: Duration,
     ) -> Result<(Vec<OffsetRange>, Vec<OffsetRange>), DeskError> {
-        let ends = partitions.iter().map(|partition| (*partition, ClientOffset::End));
-        let (ends, clock) = (self.offsets(self.impatient()?, topic, ends)?, Stopwatch::start());
+        let ends = partitions
+            .iter()
+            .map(|partition| (*partition, ClientOffset::End));
+        let (ends, clock) = (
+            self.offsets(self.impatient()?, topic, ends)?,
+            Stopwatch::start(),
+        );
         let behind = |range: &OffsetRange| {
             let end = ends.get(&range.partition).filter(|end| **end > range.to)?;
-            Some(OffsetRange { from: range.to, to: *end, ..range.clone() })
+            Some(OffsetRange {
+                from: range.to,
+                to: *end,
+                ..range.clone()
+            })
         };
         loop {
             let ranges = self.ranges_of(topic, partitions)?;
@@ -343,18 +420,33 @@ impl Logs {
         }
     }
 
-    fn ranges_of(&self, topic: &TopicName, partitions: &[Partition]) -> Result<Vec<OffsetRange>, DeskError> {
+    fn ranges_of(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<Vec<OffsetRange>, DeskError> {
         let all = |at| {
-            self.offsets(&self.consumer, topic, partitions.iter().map(move |partition| (*partition, at)))
+            self.offsets(
+                &self.consumer,
+                topic,
+                partitions.iter().map(move |partition| (*partition, at)),
+            )
         };
         let (starts, ends) = (all(ClientOffset::Beginning)?, all(ClientOffset::End)?);
         let range = |partition: &Partition| {
-            let (from, to) =
-                starts.get(partition).zip(ends.get(partition)).ok_or_else(|| DeskError::Topic {
+            let (from, to) = starts
+                .get(partition)
+                .zip(ends.get(partition))
+                .ok_or_else(|| DeskError::Topic {
                     topic: topic.clone(),
                     detail: format!("partition `{partition}` tells no offsets"),
                 })?;
-            Ok(OffsetRange { topic: topic.clone(), partition: *partition, from: *from, to: *to })
+            Ok(OffsetRange {
+                topic: topic.clone(),
+                partition: *partition,
+                from: *from,
+                to: *to,
+            })
         };
         partitions.iter().map(range).collect()
     }
@@ -397,7 +489,10 @@ impl Logs {
 
     fn failed(&self, topic: &TopicName, error: &KafkaError) -> DeskError {
         if is_refusal(error) {
-            return DeskError::Topic { topic: topic.clone(), detail: error.to_string() };
+            return DeskError::Topic {
+                topic: topic.clone(),
+                detail: error.to_string(),
+            };
         }
         unreachable(&self.consumer, error).into()
     }
@@ -405,7 +500,9 @@ impl Logs {
 
 impl fmt::Debug for Logs {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Logs").field("pipeline", &self.pipeline.name).finish_non_exhaustive()
+        f.debug_struct("Logs")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -430,7 +527,8 @@ fn listed(
 ) -> KafkaResult<TopicPartitionList> {
     let mut list = TopicPartitionList::new();
     for (partition, offset) in at {
-        list.add_partition(topic.as_str(), partition.0).set_offset(offset)?;
+        list.add_partition(topic.as_str(), partition.0)
+            .set_offset(offset)?;
     }
     Ok(list)
 }

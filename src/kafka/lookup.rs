@@ -54,9 +54,20 @@ pub(crate) struct Lookup(SideThread<Order>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Question {
-    Task { partition: Partition, epoch: Epoch },
-    Position { id: LaneId, topic: TopicName, next: Offset, epoch: Epoch },
-    End { id: LaneId, epoch: Epoch },
+    Task {
+        partition: Partition,
+        epoch: Epoch,
+    },
+    Position {
+        id: LaneId,
+        topic: TopicName,
+        next: Offset,
+        epoch: Epoch,
+    },
+    End {
+        id: LaneId,
+        epoch: Epoch,
+    },
     Reach,
     StartOffsets,
 }
@@ -118,19 +129,30 @@ impl Lookup {
             states: RefCell::default(),
             watched: RefCell::new(Watched::new()),
         };
-        SideThread::start(format!("{}-lookup", pipeline.name), move |inbox, _| asker.run(&inbox, &answer))
-            .map(Self)
-            .map_err(|source| ClientError::Thread { client: "lookup", source })
+        SideThread::start(format!("{}-lookup", pipeline.name), move |inbox, _| {
+            asker.run(&inbox, &answer)
+        })
+        .map(Self)
+        .map_err(|source| ClientError::Thread {
+            client: "lookup",
+            source,
+        })
     }
 
     /// Asks where the lanes of a task go on.
     pub(crate) fn restore(&self, partition: Partition, epoch: Epoch) {
-        self.0.order(Order::Ask(Question::Task { partition, epoch }));
+        self.0
+            .order(Order::Ask(Question::Task { partition, epoch }));
     }
 
     /// Asks where a lane goes on that found nothing at `next`.
     pub(crate) fn lost_position(&self, id: LaneId, topic: TopicName, next: Offset, epoch: Epoch) {
-        self.0.order(Order::Ask(Question::Position { id, topic, next, epoch }));
+        self.0.order(Order::Ask(Question::Position {
+            id,
+            topic,
+            next,
+            epoch,
+        }));
     }
 
     /// Asks where a lane ends now, records of open transactions included.
@@ -215,7 +237,9 @@ impl Asker {
                         Err(TryRecvError::Disconnected) => break 'asking,
                     }
                 }
-                let Some(asked) = open.remove(&about) else { continue };
+                let Some(asked) = open.remove(&about) else {
+                    continue;
+                };
                 match self.ask(about, asked, answer) {
                     Some(asked) => drop(open.insert(about, asked)),
                     None => answered = answered.saturating_add(1),
@@ -232,14 +256,19 @@ impl Asker {
     fn read_states(&self, answer: &impl Fn(Found)) {
         let mut states = self.states.borrow_mut();
         states.read_on(self.pipeline.state.name.as_str());
-        states.progress(TELL_EVERY).into_iter().for_each(|progress| answer(Found::Restores(progress)));
+        states
+            .progress(TELL_EVERY)
+            .into_iter()
+            .for_each(|progress| answer(Found::Restores(progress)));
     }
 
     fn take(&self, open: &mut Open, order: Order) {
         let question = match order {
             Order::Ask(question) => question,
             Order::Forget(partition) => {
-                self.states.borrow_mut().forget(partition, self.pipeline.state.name.as_str());
+                self.states
+                    .borrow_mut()
+                    .forget(partition, self.pipeline.state.name.as_str());
                 return open.retain(|about, _| !about.is_of(partition));
             }
         };
@@ -251,14 +280,28 @@ impl Asker {
             Question::End { id, .. } => About::End(*id),
         };
         // The same question again is as old, and has been told already.
-        if open.get(&about).is_none_or(|asked| asked.question != question) {
-            open.insert(about, Asked { question, since: Stopwatch::start(), rests: None, told: None });
+        if open
+            .get(&about)
+            .is_none_or(|asked| asked.question != question)
+        {
+            open.insert(
+                about,
+                Asked {
+                    question,
+                    since: Stopwatch::start(),
+                    rests: None,
+                    told: None,
+                },
+            );
         }
     }
 
     /// Tries once; gives the question back where it stays open.
     fn ask(&self, about: About, mut asked: Asked, answer: &impl Fn(Found)) -> Option<Asked> {
-        if asked.rests.is_some_and(|since| since.elapsed() < READ_ANEW_AFTER) {
+        if asked
+            .rests
+            .is_some_and(|since| since.elapsed() < READ_ANEW_AFTER)
+        {
             return Some(asked);
         }
         let why = match self.attempt(&asked.question) {
@@ -287,19 +330,37 @@ impl Asker {
     fn attempt(&self, question: &Question) -> Result<Tried, ClientError> {
         match question {
             Question::Task { partition, epoch } => self.task(*partition, *epoch),
-            Question::Position { id, topic, next, epoch } => Ok(match self.log(topic, id.partition) {
-                Ok(log) if *next > log.end => {
-                    Tried::Stuck(Found::BehindEnd { id: *id, next: *next, end: log.end })
-                }
+            Question::Position {
+                id,
+                topic,
+                next,
+                epoch,
+            } => Ok(match self.log(topic, id.partition) {
+                Ok(log) if *next > log.end => Tried::Stuck(Found::BehindEnd {
+                    id: *id,
+                    next: *next,
+                    end: log.end,
+                }),
                 Ok(log) => {
-                    let loss = Loss { id: *id, from: *next, to: log.start.max(*next) };
-                    Tried::Answered(Found::Position { epoch: *epoch, loss })
+                    let loss = Loss {
+                        id: *id,
+                        from: *next,
+                        to: log.start.max(*next),
+                    };
+                    Tried::Answered(Found::Position {
+                        epoch: *epoch,
+                        loss,
+                    })
                 }
                 Err(error) => not_yet(&error),
             }),
             Question::End { id, epoch } => self.ask_impatiently(|client| {
                 let end = client.end(self.pipeline.lane_topic(id.lane).as_str(), id.partition)?;
-                Ok(Tried::Answered(Found::End { id: *id, epoch: *epoch, end }))
+                Ok(Tried::Answered(Found::End {
+                    id: *id,
+                    epoch: *epoch,
+                    end,
+                }))
             }),
             Question::StartOffsets => self.ask_impatiently(|Client(client)| {
                 Ok(if start::is_committed(client, &self.pipeline, TRY)? {
@@ -308,12 +369,15 @@ impl Asker {
                     Tried::NotYet("a start offset is not committed".to_owned())
                 })
             }),
-            Question::Reach => {
-                Ok(match self.consumer.fetch_metadata(Some(self.pipeline.source.as_str()), TRY) {
+            Question::Reach => Ok(
+                match self
+                    .consumer
+                    .fetch_metadata(Some(self.pipeline.source.as_str()), TRY)
+                {
                     Ok(_) => Tried::Answered(Found::Broker),
                     Err(error) => not_yet(&error),
-                })
-            }
+                },
+            ),
         }
     }
 
@@ -344,19 +408,39 @@ impl Asker {
     }
 
     fn resolver(&self, founding: Founding) -> Resolver<'_> {
-        let Self { consumer, kafka, pipeline, .. } = self;
-        Resolver { consumer, kafka, pipeline, founding, patience: TRY }
+        let Self {
+            consumer,
+            kafka,
+            pipeline,
+            ..
+        } = self;
+        Resolver {
+            consumer,
+            kafka,
+            pipeline,
+            founding,
+            patience: TRY,
+        }
     }
 
     fn log(&self, topic: &TopicName, partition: Partition) -> Result<LogRange, KafkaError> {
-        let (start, end) = self.consumer.fetch_watermarks(topic.as_str(), partition.0, TRY)?;
-        Ok(LogRange { start: Offset(start), end: Offset(end) })
+        let (start, end) = self
+            .consumer
+            .fetch_watermarks(topic.as_str(), partition.0, TRY)?;
+        Ok(LogRange {
+            start: Offset(start),
+            end: Offset(end),
+        })
     }
 }
 
 /// What must change for people to be told again why a question is open.
 fn gist(why: &Found) -> (Discriminant<Found>, Option<String>) {
-    let detail = if let Found::Unusable { detail, .. } = why { Some(detail.clone()) } else { None };
+    let detail = if let Found::Unusable { detail, .. } = why {
+        Some(detail.clone())
+    } else {
+        None
+    };
     (discriminant(why), detail)
 }
 

@@ -44,9 +44,15 @@ impl<C: AnyClient> Moored<C> {
         let (client, bootstrap) = (Arc::new(client), CString::new(bootstrap.join(","))?);
         let mut clients = clients();
         if clients.is_none() {
-            thread::Builder::new().name("mooring".to_owned()).spawn(look_after)?;
+            thread::Builder::new()
+                .name("mooring".to_owned())
+                .spawn(look_after)?;
         }
-        clients.get_or_insert_default().push(Watched { client: client.clone(), bootstrap, adrift: 0 });
+        clients.get_or_insert_default().push(Watched {
+            client: client.clone(),
+            bootstrap,
+            adrift: 0,
+        });
         Ok(Self(client))
     }
 }
@@ -62,7 +68,9 @@ impl<C> Deref for Moored<C> {
 impl<C> Drop for Moored<C> {
     fn drop(&mut self) {
         if let Some(clients) = clients().as_mut() {
-            clients.retain(|watched| !ptr::addr_eq(Arc::as_ptr(&watched.client), Arc::as_ptr(&self.0)));
+            clients.retain(|watched| {
+                !ptr::addr_eq(Arc::as_ptr(&watched.client), Arc::as_ptr(&self.0))
+            });
         }
     }
 }
@@ -70,8 +78,17 @@ impl<C> Drop for Moored<C> {
 fn look_after() {
     loop {
         thread::sleep(LOOK_EVERY);
-        for Watched { client, bootstrap, adrift } in clients().iter_mut().flatten() {
-            *adrift = if client.cluster().has_controller() { 0 } else { adrift.wrapping_add(1) };
+        for Watched {
+            client,
+            bootstrap,
+            adrift,
+        } in clients().iter_mut().flatten()
+        {
+            *adrift = if client.cluster().has_controller() {
+                0
+            } else {
+                adrift.wrapping_add(1)
+            };
             if *adrift > 1 && (adrift.is_power_of_two() || adrift.is_multiple_of(RAREST)) {
                 client.cluster().add_brokers(bootstrap);
             }

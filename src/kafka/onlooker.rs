@@ -29,7 +29,10 @@ impl<'a> Group<'a> {
     /// Makes the client.
     pub(crate) fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let config = settings::lane_consumer(kafka, pipeline);
-        Ok(Self { pipeline, consumer: settings::create(&config, Refusals::default(), kafka)? })
+        Ok(Self {
+            pipeline,
+            consumer: settings::create(&config, Refusals::default(), kafka)?,
+        })
     }
 
     /// Whether it has members. The client's list of groups describes only the classic protocol, but under both a broker
@@ -41,7 +44,9 @@ impl<'a> Group<'a> {
             let mut probe = list.add_partition(self.pipeline.state.name.as_str(), 0);
             probe.set_offset(ClientOffset::Offset(0))?;
             probe.set_metadata("-".repeat(32_000));
-            let Err(error) = self.consumer.commit(&list, CommitMode::Sync) else { return Ok(false) };
+            let Err(error) = self.consumer.commit(&list, CommitMode::Sync) else {
+                return Ok(false);
+            };
             match error.rdkafka_error_code() {
                 Some(RDKafkaErrorCode::OffsetMetadataTooLarge) => Ok(false),
                 Some(RDKafkaErrorCode::UnknownMemberId) => Ok(true),
@@ -56,7 +61,13 @@ impl<'a> Group<'a> {
         topic: &TopicName,
         partitions: usize,
     ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.patiently(|| found(&self.consumer.committed_offsets(listed(topic, partitions), WITHIN)?))
+        self.patiently(|| {
+            found(
+                &self
+                    .consumer
+                    .committed_offsets(listed(topic, partitions), WITHIN)?,
+            )
+        })
     }
 
     /// The coordinator may just be moving, or coming to be.

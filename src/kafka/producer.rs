@@ -89,7 +89,9 @@ pub(super) enum InitError {
 impl Producer {
     /// Makes one. It must be initialised before its first transaction.
     pub(super) fn make(config: &ClientConfig, kafka: &Kafka) -> Result<Self, SettingsError> {
-        Ok(Self { client: settings::create(config, Ledger::default(), kafka)? })
+        Ok(Self {
+            client: settings::create(config, Ledger::default(), kafka)?,
+        })
     }
 
     /// Applies [`settings::topic_compression`]. Must precede every other use of those topics.
@@ -102,7 +104,10 @@ impl Producer {
 
     /// From now on its statistics are told, under the name `client`.
     pub(super) fn sampled(self, telemetry: &Arc<Telemetry>, client: &'static str) -> Self {
-        self.client.context().sampled.get_or_init(|| (Arc::clone(telemetry), client));
+        self.client
+            .context()
+            .sampled
+            .get_or_init(|| (Arc::clone(telemetry), client));
         self
     }
 
@@ -145,10 +150,9 @@ impl Producer {
         // Entries of the state topic have none, and there are as many of them as outputs.
         let headers = (!write.headers.is_empty()).then(|| {
             let headers = OwnedHeaders::new_with_capacity(write.headers.len());
-            write
-                .headers
-                .iter()
-                .fold(headers, |headers, (key, value)| headers.insert(ClientHeader { key, value }))
+            write.headers.iter().fold(headers, |headers, (key, value)| {
+                headers.insert(ClientHeader { key, value })
+            })
         });
         let record = BaseRecord::<[u8], [u8], usize> {
             topic,
@@ -159,16 +163,22 @@ impl Producer {
             headers,
             delivery_opaque: index,
         };
-        self.client.send(record).map_err(|(error, _)| match error.rdkafka_error_code() {
-            Some(RDKafkaErrorCode::QueueFull) => SendError::QueueFull,
-            code => SendError::Failed(code.unwrap_or(RDKafkaErrorCode::InvalidArgument)),
-        })
+        self.client
+            .send(record)
+            .map_err(|(error, _)| match error.rdkafka_error_code() {
+                Some(RDKafkaErrorCode::QueueFull) => SendError::QueueFull,
+                code => SendError::Failed(code.unwrap_or(RDKafkaErrorCode::InvalidArgument)),
+            })
     }
 
     /// Sends what is queued, and waits until no record is in flight.
     pub(super) fn wait_for_deliveries(&self, bound: Duration) -> Result<(), StillInFlight> {
         let flushed = raw::flush(self.client.client(), bound);
-        if flushed { Ok(()) } else { Err(StillInFlight(self.client.in_flight_count())) }
+        if flushed {
+            Ok(())
+        } else {
+            Err(StillInFlight(self.client.in_flight_count()))
+        }
     }
 
     /// Where the entries of held records of this transaction stand, by their places in it.
@@ -216,7 +226,10 @@ impl Producer {
         group: &GroupMetadata,
         bound: Duration,
     ) -> Result<(), Trouble> {
-        self.sorted(self.client.send_offsets_to_transaction(offsets, &group.snapshot, bound))
+        self.sorted(
+            self.client
+                .send_offsets_to_transaction(offsets, &group.snapshot, bound),
+        )
     }
 
     /// Commits. After any error but [`Trouble::Again`] nobody knows whether it took place.
@@ -230,15 +243,25 @@ impl Producer {
     }
 
     /// What the brokers say about a topic.
-    pub(super) fn topic_state(&self, topic: &str, bound: Duration) -> Result<TopicState, KafkaError> {
+    pub(super) fn topic_state(
+        &self,
+        topic: &str,
+        bound: Duration,
+    ) -> Result<TopicState, KafkaError> {
         topic::state(self.client.client(), topic, bound)
     }
 
     fn fatal_error(&self) -> Option<Trouble> {
-        self.client.client().fatal_error().map(|(code, detail)| dead(code, detail))
+        self.client
+            .client()
+            .fatal_error()
+            .map(|(code, detail)| dead(code, detail))
     }
 
-    #[expect(clippy::wildcard_enum_match_arm, reason = "the client's list of errors is open")]
+    #[expect(
+        clippy::wildcard_enum_match_arm,
+        reason = "the client's list of errors is open"
+    )]
     fn sorted(&self, result: Result<(), KafkaError>) -> Result<(), Trouble> {
         let error = match result {
             Ok(()) => return Ok(()),
@@ -252,9 +275,10 @@ impl Producer {
             // The flush before a commit ran out of time; nothing was sent.
             KafkaError::Flush(RDKafkaErrorCode::OperationTimedOut) => Trouble::Again(detail),
             KafkaError::Transaction(error) if error.is_fatal() => dead(error.code(), detail),
-            KafkaError::Transaction(error) if error.txn_requires_abort() => {
-                Trouble::Abort { code: error.code(), detail }
-            }
+            KafkaError::Transaction(error) if error.txn_requires_abort() => Trouble::Abort {
+                code: error.code(),
+                detail,
+            },
             KafkaError::Transaction(error)
                 if error.is_retriable() || error.code() == RDKafkaErrorCode::OperationTimedOut =>
             {
@@ -266,7 +290,10 @@ impl Producer {
     }
 }
 
-#[expect(clippy::wildcard_enum_match_arm, reason = "the client's list of errors is open")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the client's list of errors is open"
+)]
 fn dead(code: RDKafkaErrorCode, detail: String) -> Trouble {
     match code {
         RDKafkaErrorCode::Fenced

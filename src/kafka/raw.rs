@@ -4,7 +4,10 @@
 //! The safe interface panics at a header name that is not UTF-8, which any producer can write; it does not show whether a
 //! snapshot of the group's metadata names a member at all; it tells positions of all partitions or none; and it does not know
 //! that topics have ids.
-#![expect(unsafe_code, reason = "the safe interface panics on foreign header names and hides the rest")]
+#![expect(
+    unsafe_code,
+    reason = "the safe interface panics on foreign header names and hides the rest"
+)]
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int, c_void};
@@ -41,7 +44,13 @@ pub(super) fn headers<'record>(
     // SAFETY: the pointer of a borrowed message is valid as long as the message; the list is owned by it.
     let found = unsafe { bindings::rd_kafka_message_headers(record.ptr(), &raw mut list) };
     let present = found == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
-    (0..).map_while(move |index| if present { header(record, list, index) } else { None })
+    (0..).map_while(move |index| {
+        if present {
+            header(record, list, index)
+        } else {
+            None
+        }
+    })
 }
 
 fn header<'record>(
@@ -53,7 +62,13 @@ fn header<'record>(
         (ptr::null(), ptr::null(), 0);
     // SAFETY: `list` belongs to `_owner`, which is borrowed; an index behind the last is answered with an error.
     let found = unsafe {
-        bindings::rd_kafka_header_get_all(list, index, &raw mut name, &raw mut value, &raw mut length)
+        bindings::rd_kafka_header_get_all(
+            list,
+            index,
+            &raw mut name,
+            &raw mut value,
+            &raw mut length,
+        )
     };
     if found != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR || name.is_null() {
         return None;
@@ -61,7 +76,8 @@ fn header<'record>(
     // SAFETY: the client ends each name with a NUL and keeps it as long as the list.
     let name = unsafe { CStr::from_ptr(name) }.to_bytes();
     // SAFETY: a value that is not null has `length` bytes and lives as long as the list.
-    let value = (!value.is_null()).then(|| unsafe { slice::from_raw_parts(value.cast::<u8>(), length) });
+    let value =
+        (!value.is_null()).then(|| unsafe { slice::from_raw_parts(value.cast::<u8>(), length) });
     Some(RawHeader { name, value })
 }
 
@@ -88,7 +104,11 @@ pub(super) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Memb
         bindings::rd_kafka_consumer_group_metadata_destroy(snapshot);
         // The first of a classic group is 1; a client that has an id of its own but has not joined with it yet has 0
         // (KIP-848).
-        if named && generation > 0 { Membership::Member(Generation(generation)) } else { Membership::Outside }
+        if named && generation > 0 {
+            Membership::Member(Generation(generation))
+        } else {
+            Membership::Outside
+        }
     }
 }
 
@@ -122,12 +142,20 @@ pub(super) fn configure_topic<C: ClientContext>(
     topic: &str,
     (name, value): (&CStr, &CStr),
 ) {
-    let Ok(topic) = CString::new(topic) else { return };
+    let Ok(topic) = CString::new(topic) else {
+        return;
+    };
     // SAFETY: the client is borrowed and copies the strings. `rd_kafka_topic_new` takes the configuration, also if it fails.
     // The client keeps the topic until it is destroyed itself, so the handle is released at once.
     unsafe {
         let config = bindings::rd_kafka_default_topic_conf_dup(producer.native_ptr());
-        bindings::rd_kafka_topic_conf_set(config, name.as_ptr(), value.as_ptr(), ptr::null_mut(), 0);
+        bindings::rd_kafka_topic_conf_set(
+            config,
+            name.as_ptr(),
+            value.as_ptr(),
+            ptr::null_mut(),
+            0,
+        );
         let handle = bindings::rd_kafka_topic_new(producer.native_ptr(), topic.as_ptr(), config);
         if !handle.is_null() {
             bindings::rd_kafka_topic_destroy(handle);
@@ -181,9 +209,9 @@ impl Topic {
     /// How many partitions it has, where it is there and this one is not among them.
     pub(super) fn too_few_for(self, partition: Partition) -> Option<usize> {
         match self {
-            Self::There { partitions, .. } => {
-                usize::try_from(partition.0).is_ok_and(|place| place >= partitions).then_some(partitions)
-            }
+            Self::There { partitions, .. } => usize::try_from(partition.0)
+                .is_ok_and(|place| place >= partitions)
+                .then_some(partitions),
             Self::Missing => None,
         }
     }
@@ -196,7 +224,10 @@ pub(super) fn topics<C: ConsumerContext>(
     within: Duration,
 ) -> KafkaResult<Vec<Topic>> {
     let found = describe(consumer, names, within, Description::topic)?;
-    Ok(found.into_iter().map(|topic| topic.unwrap_or(Topic::Missing)).collect())
+    Ok(found
+        .into_iter()
+        .map(|topic| topic.unwrap_or(Topic::Missing))
+        .collect())
 }
 
 /// All partitions of a topic, each with the id of the broker that leads it, if any does.
@@ -218,7 +249,10 @@ fn describe<C: ConsumerContext, T>(
     within: Duration,
     read: fn(&Description) -> T,
 ) -> KafkaResult<Vec<Option<T>>> {
-    let texts: Vec<CString> = names.iter().filter_map(|name| CString::new(name.as_str()).ok()).collect();
+    let texts: Vec<CString> = names
+        .iter()
+        .filter_map(|name| CString::new(name.as_str()).ok())
+        .collect();
     let mut pointers: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
     let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
     let client = consumer.client().native_ptr();
@@ -226,16 +260,28 @@ fn describe<C: ConsumerContext, T>(
     // collection has copied them; results are read while their event lives.
     unsafe {
         let queue = bindings::rd_kafka_queue_new(client);
-        let wanted = bindings::rd_kafka_TopicCollection_of_topic_names(pointers.as_mut_ptr(), pointers.len());
+        let wanted = bindings::rd_kafka_TopicCollection_of_topic_names(
+            pointers.as_mut_ptr(),
+            pointers.len(),
+        );
         let options = bindings::rd_kafka_AdminOptions_new(
             client,
             bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS,
         );
         // A time that is out of bounds leaves the client's own.
-        let _ = bindings::rd_kafka_AdminOptions_set_request_timeout(options, millis, ptr::null_mut(), 0);
+        let _ = bindings::rd_kafka_AdminOptions_set_request_timeout(
+            options,
+            millis,
+            ptr::null_mut(),
+            0,
+        );
         bindings::rd_kafka_DescribeTopics(client, wanted, options, queue);
         let event = bindings::rd_kafka_queue_poll(queue, millis.saturating_add(500));
-        let found = if event.is_null() { Err(no_answer()) } else { described(event, read) };
+        let found = if event.is_null() {
+            Err(no_answer())
+        } else {
+            described(event, read)
+        };
         bindings::rd_kafka_event_destroy(event);
         bindings::rd_kafka_AdminOptions_destroy(options);
         bindings::rd_kafka_TopicCollection_destroy(wanted);
@@ -267,9 +313,14 @@ unsafe fn described<T>(
         }
         let mut count = 0;
         let list = bindings::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
-        let list = if list.is_null() { &[] } else { slice::from_raw_parts(list, count) };
+        let list = if list.is_null() {
+            &[]
+        } else {
+            slice::from_raw_parts(list, count)
+        };
         let one = |topic: &*const _| {
-            let error = bindings::rd_kafka_error_code(bindings::rd_kafka_TopicDescription_error(*topic));
+            let error =
+                bindings::rd_kafka_error_code(bindings::rd_kafka_TopicDescription_error(*topic));
             if error == RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART {
                 return Ok(None);
             }
@@ -308,7 +359,10 @@ impl Description {
         let led = |partition: &*const _| unsafe {
             let node = bindings::rd_kafka_TopicPartitionInfo_leader(*partition);
             let leader = (!node.is_null()).then(|| bindings::rd_kafka_Node_id(node));
-            (Partition(bindings::rd_kafka_TopicPartitionInfo_partition(*partition)), leader)
+            (
+                Partition(bindings::rd_kafka_TopicPartitionInfo_partition(*partition)),
+                leader,
+            )
         };
         self.partitions().iter().map(led).collect()
     }
@@ -318,7 +372,11 @@ impl Description {
         // SAFETY: the description lives, and the list of `count` partitions belongs to it.
         unsafe {
             let list = bindings::rd_kafka_TopicDescription_partitions(self.0, &raw mut count);
-            if list.is_null() { &[] } else { slice::from_raw_parts(list, count) }
+            if list.is_null() {
+                &[]
+            } else {
+                slice::from_raw_parts(list, count)
+            }
         }
     }
 }

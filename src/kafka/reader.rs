@@ -87,7 +87,13 @@ pub(crate) struct Corrupt {
 
 impl fmt::Display for Corrupt {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { topic, partition, offset, error, .. } = self;
+        let Self {
+            topic,
+            partition,
+            offset,
+            error,
+            ..
+        } = self;
         write!(
             f,
             "corrupt record batch in topic `{topic}`, partition {partition}, at offset {offset} ({error}); move the \
@@ -133,7 +139,10 @@ enum Range {
 
 impl fmt::Debug for Reader {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Reader").field("client", &self.client).field("open", &self.open.keys()).finish()
+        f.debug_struct("Reader")
+            .field("client", &self.client)
+            .field("open", &self.open.keys())
+            .finish()
     }
 }
 
@@ -149,7 +158,9 @@ impl Reader {
         let config = settings::with_statistics(config.clone(), kafka);
 
         let waker = Arc::clone(&wake);
-        let wakes = |consumer: &mut BaseConsumer<_>| consumer.set_nonempty_callback(move || waker.consumer());
+        let wakes = |consumer: &mut BaseConsumer<_>| {
+            consumer.set_nonempty_callback(move || waker.consumer())
+        };
         let consumer = settings::create_with(&config, Context::new(client), kafka, wakes)?;
         let converter = Converter::of_lanes(policy);
         Ok(Self {
@@ -178,26 +189,48 @@ impl Reader {
     /// protocol, so it may come any time after the partitions were assigned.
     pub(crate) fn begin(&mut self, lanes: Vec<Begin>) -> Result<(), ClientError> {
         let mut list = TopicPartitionList::with_capacity(lanes.len());
-        let positions = self.positions(lanes.iter().map(|begin| (&begin.topic, begin.id.partition)))?;
+        let positions =
+            self.positions(lanes.iter().map(|begin| (&begin.topic, begin.id.partition)))?;
         for Begin { id, topic, offset } in lanes {
             // Split before it is assigned, or the first records go to the consumer's main queue.
-            let mut queue = self.consumer.split_partition_queue(topic.as_str(), id.partition.0);
+            let mut queue = self
+                .consumer
+                .split_partition_queue(topic.as_str(), id.partition.0);
             let wake = Arc::clone(&self.wake);
             if let Some(queue) = queue.as_mut() {
                 queue.set_nonempty_callback(move || wake.lane(id));
             }
-            list.add_partition_offset(topic.as_str(), id.partition.0, ClientOffset::Offset(offset.0))
-                .map_err(|source| self.refused("begin a lane", source))?;
+            list.add_partition_offset(
+                topic.as_str(),
+                id.partition.0,
+                ClientOffset::Offset(offset.0),
+            )
+            .map_err(|source| self.refused("begin a lane", source))?;
             let before = positions.get(&(topic.clone(), id.partition)).copied();
-            self.open.insert(id, OpenLane { topic, queue, next: offset, range: Range::Inside, before });
+            self.open.insert(
+                id,
+                OpenLane {
+                    topic,
+                    queue,
+                    next: offset,
+                    range: Range::Inside,
+                    before,
+                },
+            );
         }
-        self.consumer.incremental_assign(&list).map_err(|source| self.refused("begin a lane", source))
+        self.consumer
+            .incremental_assign(&list)
+            .map_err(|source| self.refused("begin a lane", source))
     }
 
     /// Takes up to `most` records of a lane, without waiting. A lane that is not open is empty.
     pub(crate) fn fetch(&mut self, id: LaneId, most: usize) -> Fetch {
-        let Some(open) = self.open.get_mut(&id) else { return Fetch::Empty };
-        let Some(queue) = open.queue.as_ref() else { return Fetch::Empty };
+        let Some(open) = self.open.get_mut(&id) else {
+            return Fetch::Empty;
+        };
+        let Some(queue) = open.queue.as_ref() else {
+            return Fetch::Empty;
+        };
         let mut records = Vec::new();
         while open.range == Range::Inside && records.len() < most {
             match queue.poll(Duration::ZERO) {
@@ -216,13 +249,24 @@ impl Reader {
                 }
                 Some(Err(error)) if is_corrupt(&error) => {
                     open.range = Range::Corrupt;
-                    let (topic, partition, fetched) = (open.topic.clone(), id.partition, Stopwatch::start());
-                    self.corrupt.insert(id, Corrupt { topic, partition, offset: open.next, error, fetched });
+                    let (topic, partition, fetched) =
+                        (open.topic.clone(), id.partition, Stopwatch::start());
+                    self.corrupt.insert(
+                        id,
+                        Corrupt {
+                            topic,
+                            partition,
+                            offset: open.next,
+                            error,
+                            fetched,
+                        },
+                    );
                 }
                 // The client tries again by itself; whether it cannot is asked of `fatal`.
                 Some(Err(error)) => {
                     if refuses_access(&error) {
-                        self.refusals.push(format!("topic `{}`: {error}", open.topic));
+                        self.refusals
+                            .push(format!("topic `{}`: {error}", open.topic));
                     }
                     tracing::debug!(client = self.client, topic = %open.topic, %error, "fetch failed");
                 }
@@ -247,12 +291,16 @@ impl Reader {
     ///
     /// So a position counts only once it differs from that at the beginning.
     pub(crate) fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Offset)>, ClientError> {
-        let open = idle.iter().filter_map(|id| self.open.get(id).map(|open| (id, open)));
+        let open = idle
+            .iter()
+            .filter_map(|id| self.open.get(id).map(|open| (id, open)));
         let open = open.filter(|(_, open)| open.queue.is_some() && open.range == Range::Inside);
         let positions = self.positions(open.map(|(id, open)| (&open.topic, id.partition)))?;
         let mut passed = Vec::new();
         for id in idle {
-            let Some(open) = self.open.get_mut(id) else { continue };
+            let Some(open) = self.open.get_mut(id) else {
+                continue;
+            };
             let position = positions.get(&(open.topic.clone(), id.partition)).copied();
             if let Some(position) = position
                 && open.before != Some(position)
@@ -277,27 +325,43 @@ impl Reader {
         raw::position(&self.consumer, &mut list)
             .map_err(|source| self.refused("tell its position", source))?;
         let elements = list.elements();
-        let known = elements.iter().filter_map(|element| match element.offset() {
-            ClientOffset::Offset(offset) => {
-                Some(((TopicName::new(element.topic()), Partition(element.partition())), Offset(offset)))
-            }
-            ClientOffset::Beginning
-            | ClientOffset::End
-            | ClientOffset::Stored
-            | ClientOffset::Invalid
-            | ClientOffset::OffsetTail(_) => None,
-        });
+        let known = elements
+            .iter()
+            .filter_map(|element| match element.offset() {
+                ClientOffset::Offset(offset) => Some((
+                    (
+                        TopicName::new(element.topic()),
+                        Partition(element.partition()),
+                    ),
+                    Offset(offset),
+                )),
+                ClientOffset::Beginning
+                | ClientOffset::End
+                | ClientOffset::Stored
+                | ClientOffset::Invalid
+                | ClientOffset::OffsetTail(_) => None,
+            });
         Ok(known.collect())
     }
 
     /// The topic of an open lane and the offset of the next record that it will hand over.
     pub(crate) fn position(&self, id: LaneId) -> Option<(&TopicName, Offset)> {
-        self.open.get(&id).filter(|open| open.queue.is_some()).map(|open| (&open.topic, open.next))
+        self.open
+            .get(&id)
+            .filter(|open| open.queue.is_some())
+            .map(|open| (&open.topic, open.next))
     }
 
     /// Begins an open lane anew, at another offset.
     pub(crate) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
-        let Some(OpenLane { topic, queue: Some(_), .. }) = self.open.get(&id) else { return Ok(()) };
+        let Some(OpenLane {
+            topic,
+            queue: Some(_),
+            ..
+        }) = self.open.get(&id)
+        else {
+            return Ok(());
+        };
         let topic = topic.clone();
         self.end(|open| open == id)?;
         self.begin(vec![Begin { id, topic, offset }])?;
@@ -309,13 +373,29 @@ impl Reader {
 
     /// Has another reader go on with an open lane, behind the last record that this one has handed over.
     pub(super) fn hand_over(&mut self, id: LaneId, to: &mut Self) -> Result<(), ClientError> {
-        let Some(open) = self.open.get_mut(&id) else { return Ok(()) };
-        let (queue, begin) = (open.queue.take(), Begin { id, topic: open.topic.clone(), offset: open.next });
+        let Some(open) = self.open.get_mut(&id) else {
+            return Ok(());
+        };
+        let (queue, begin) = (
+            open.queue.take(),
+            Begin {
+                id,
+                topic: open.topic.clone(),
+                offset: open.next,
+            },
+        );
         // The other reader finds a corrupt batch by itself.
-        let range = if open.range == Range::Corrupt { Range::Inside } else { open.range };
+        let range = if open.range == Range::Corrupt {
+            Range::Inside
+        } else {
+            open.range
+        };
         self.end(|open| open == id)?;
         // What was fetched ahead is outdated now; the client frees it only when it is polled.
-        while queue.as_ref().is_some_and(|queue| queue.poll(Duration::ZERO).is_some()) {}
+        while queue
+            .as_ref()
+            .is_some_and(|queue| queue.poll(Duration::ZERO).is_some())
+        {}
         to.begin(vec![begin])?;
         // A log that grows beyond a lost position does not make it good.
         to.open.entry(id).and_modify(|open| open.range = range);
@@ -343,7 +423,9 @@ impl Reader {
             }
             !ends
         });
-        self.consumer.incremental_unassign(&list).map_err(|source| self.refused("end a lane", source))
+        self.consumer
+            .incremental_unassign(&list)
+            .map_err(|source| self.refused("end a lane", source))
     }
 
     /// Serves what the consumer has to say besides the records of open lanes. To be called at least every few hundred
@@ -360,7 +442,8 @@ impl Reader {
             let served = self.consumer.context().served();
             match self.consumer.poll(Duration::ZERO) {
                 Some(Ok(record)) => {
-                    self.astray.insert((record.topic().to_owned(), Partition(record.partition())));
+                    self.astray
+                        .insert((record.topic().to_owned(), Partition(record.partition())));
                 }
                 Some(Err(error)) => self.noted(&error),
                 None if self.consumer.context().served() == served => break,
@@ -368,7 +451,11 @@ impl Reader {
             }
         }
         match self.consumer.client().fatal_error() {
-            Some((code, detail)) => Err(ClientError::Fatal { client: self.client, code, detail }),
+            Some((code, detail)) => Err(ClientError::Fatal {
+                client: self.client,
+                code,
+                detail,
+            }),
             None => Ok(()),
         }
     }
@@ -408,11 +495,15 @@ impl Reader {
     /// Fetches lanes again from their position: those with a record on the main queue, and those at a corrupt batch.
     pub(super) fn bring_back(&mut self) -> Result<(), ClientError> {
         self.corrupt.retain(|id, batch| {
-            let open = self.open.get(id).filter(|open| open.queue.is_some() && open.next == batch.offset);
+            let open = self
+                .open
+                .get(id)
+                .filter(|open| open.queue.is_some() && open.next == batch.offset);
             if open.is_some_and(|open| open.range == Range::Corrupt)
                 && batch.fetched.elapsed() >= REFETCH_CORRUPT
             {
-                self.astray.insert((batch.topic.to_string(), batch.partition));
+                self.astray
+                    .insert((batch.topic.to_string(), batch.partition));
             }
             open.is_some()
         });
@@ -428,14 +519,20 @@ impl Reader {
     }
 
     fn refused(&self, call: &'static str, source: KafkaError) -> ClientError {
-        ClientError::Call { client: self.client, call, source }
+        ClientError::Call {
+            client: self.client,
+            call,
+            source,
+        }
     }
 }
 
 fn refuses_access(error: &KafkaError) -> bool {
     matches!(
         error.rdkafka_error_code(),
-        Some(RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::GroupAuthorizationFailed)
+        Some(
+            RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::GroupAuthorizationFailed
+        )
     )
 }
 

@@ -56,10 +56,20 @@ impl Recaller {
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
         let started = SideThread::start(format!("{}-recall", pipeline.name), move |inbox, _| {
-            let mut work = Work { kafka, pipeline, epochs, inbox, jobs: VecDeque::new() };
-            work.run(&answer).unwrap_or_else(|error| answer(Found::Failed(error)));
+            let mut work = Work {
+                kafka,
+                pipeline,
+                epochs,
+                inbox,
+                jobs: VecDeque::new(),
+            };
+            work.run(&answer)
+                .unwrap_or_else(|error| answer(Found::Failed(error)));
         });
-        started.map(Self).map_err(|source| ClientError::Thread { client: "recall", source })
+        started.map(Self).map_err(|source| ClientError::Thread {
+            client: "recall",
+            source,
+        })
     }
 
     /// Has the entries at these rising offsets read, for as long as the epoch is current. Answered by [`Found::Entries`].
@@ -87,26 +97,50 @@ impl Work {
     fn run(&mut self, answer: &impl Fn(Found)) -> Result<(), ClientError> {
         let mut kept = None;
         let mut pause = Duration::ZERO;
-        while self.hears(if self.jobs.is_empty() { IDLE } else { std::mem::take(&mut pause) }) {
-            self.jobs.retain(|job| self.epochs.is_current(job.partition, job.epoch));
-            let (Some(mut job), client) = (self.jobs.pop_front(), kept.take()) else { continue };
-            let make = || Client::new(&settings::recall_consumer(&self.kafka, &self.pipeline), &self.kafka);
+        while self.hears(if self.jobs.is_empty() {
+            IDLE
+        } else {
+            std::mem::take(&mut pause)
+        }) {
+            self.jobs
+                .retain(|job| self.epochs.is_current(job.partition, job.epoch));
+            let (Some(mut job), client) = (self.jobs.pop_front(), kept.take()) else {
+                continue;
+            };
+            let make = || {
+                Client::new(
+                    &settings::recall_consumer(&self.kafka, &self.pipeline),
+                    &self.kafka,
+                )
+            };
             let client = client.map_or_else(make, Ok)?;
             let partition = job.partition;
-            match self.read(&client, &mut job).and_then(|()| client.0.unassign()) {
+            match self
+                .read(&client, &mut job)
+                .and_then(|()| client.0.unassign())
+            {
                 Ok(()) => kept = Some(client),
                 Err(error) => {
                     pause = TRY;
-                    if job.untold.take_if(|since| since.elapsed() >= LONG).is_some() {
+                    if job
+                        .untold
+                        .take_if(|since| since.elapsed() >= LONG)
+                        .is_some()
+                    {
                         let topic = &self.pipeline.state.name;
-                        let detail =
-                            format!("held records cannot be read from `{topic}/{partition}`: {error}");
+                        let detail = format!(
+                            "held records cannot be read from `{topic}/{partition}`: {error}"
+                        );
                         answer(Found::Waits { partition, detail });
                     }
                 }
             }
             if job.left.is_empty() {
-                answer(Found::Entries { partition, epoch: job.epoch, entries: job.entries });
+                answer(Found::Entries {
+                    partition,
+                    epoch: job.epoch,
+                    entries: job.entries,
+                });
             } else {
                 self.jobs.push_back(job);
             }
@@ -116,7 +150,10 @@ impl Work {
 
     /// Takes in a job that comes within this time; whether the worker is still there.
     fn hears(&mut self, within: Duration) -> bool {
-        let heard = self.inbox.recv_timeout(within).map(|job| self.jobs.push_back(job));
+        let heard = self
+            .inbox
+            .recv_timeout(within)
+            .map(|job| self.jobs.push_back(job));
         heard != Err(RecvTimeoutError::Disconnected)
     }
 
@@ -124,14 +161,19 @@ impl Work {
     fn read(&mut self, Client(consumer): &Client, job: &mut Job) -> Result<(), KafkaError> {
         let pipeline = Arc::clone(&self.pipeline);
         let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
-        let Some(Offset(mut at)) = job.left.front().copied() else { return Ok(()) };
+        let Some(Offset(mut at)) = job.left.front().copied() else {
+            return Ok(());
+        };
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
         consumer.assign(&list)?;
         let (mut converter, mut silent) = (Converter::default(), None);
         let (turn, mut passed) = (Stopwatch::start(), 0_usize);
-        while let Some(Offset(next)) =
-            job.left.front().copied().filter(|next| next.0.saturating_sub(at) < FAR)
+        while let Some(Offset(next)) = job
+            .left
+            .front()
+            .copied()
+            .filter(|next| next.0.saturating_sub(at) < FAR)
         {
             let error = match consumer.poll(TRY) {
                 Some(Ok(found)) => {
@@ -157,13 +199,18 @@ impl Work {
             if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
                 // Either may be left over from the last reading: the broker and the position say whether it is true.
                 let (start, end) = consumer.fetch_watermarks(topic, partition, SILENT)?;
-                let position = consumer.position()?.elements().first().and_then(|of| of.offset().to_raw());
+                let position = consumer
+                    .position()?
+                    .elements()
+                    .first()
+                    .and_then(|of| of.offset().to_raw());
                 if !(start..end).contains(&next) || position > Some(next) {
                     job.left.clear();
                     return Ok(());
                 }
             }
-            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT || !self.hears(Duration::ZERO)
+            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT
+                || !self.hears(Duration::ZERO)
             {
                 return Err(error);
             }
@@ -181,7 +228,8 @@ mod tests {
     #[test]
     fn entries_are_read_near_and_far_up_to_the_first_that_is_not_there() {
         let kafka = broker::Kafka::shared();
-        let topology = fixture::topology(kafka.bootstrap(), fixture::pipeline(&kafka.name("recall")));
+        let topology =
+            fixture::topology(kafka.bootstrap(), fixture::pipeline(&kafka.name("recall")));
         let pipeline = Arc::new(topology.pipelines[0].clone());
         kafka.create(pipeline.state.name.as_str(), 1, &[]);
         let last = FAR + 100;
@@ -190,21 +238,29 @@ mod tests {
             None,
             &(0..=last).map(|_| (None, None)).collect::<Vec<_>>(),
         );
-        let (epochs, (answers, inbox)) = (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
+        let (epochs, (answers, inbox)) =
+            (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
         epochs.set(Partition(0), Epoch(1));
-        let recaller =
-            Recaller::start(&topology.kafka, &pipeline, epochs, move |found| answers.send(found).unwrap())
-                .unwrap();
-        for (offsets, there) in
-            [([3, 7, last], 3), ([1, last, last + 1], 2), ([0, 3 * FAR, 4 * FAR], 1), ([0, 1, 2], 3)]
-        {
+        let recaller = Recaller::start(&topology.kafka, &pipeline, epochs, move |found| {
+            answers.send(found).unwrap()
+        })
+        .unwrap();
+        for (offsets, there) in [
+            ([3, 7, last], 3),
+            ([1, last, last + 1], 2),
+            ([0, 3 * FAR, 4 * FAR], 1),
+            ([0, 1, 2], 3),
+        ] {
             let (offsets, clock) = (offsets.map(Offset), Stopwatch::start());
             recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
             let Ok(Found::Entries { entries, .. }) = inbox.recv_timeout(broker::PATIENCE) else {
                 panic!("{offsets:?}")
             };
             println!("{offsets:?} in {:?}", clock.elapsed());
-            assert_eq!(entries.iter().map(|entry| entry.offset).collect::<Vec<_>>(), offsets[..there]);
+            assert_eq!(
+                entries.iter().map(|entry| entry.offset).collect::<Vec<_>>(),
+                offsets[..there]
+            );
         }
     }
 }

@@ -55,13 +55,17 @@ pub(crate) struct Scribe {
 impl Scribe {
     /// For single records, which are there at once.
     pub(crate) fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, DeskError> {
-        let producer =
-            Producer::make(&settings::request_producer(kafka, pipeline), kafka).map_err(AdminError::from)?;
+        let producer = Producer::make(&settings::request_producer(kafka, pipeline), kafka)
+            .map_err(AdminError::from)?;
         Ok(Self { producer, id: None })
     }
 
     /// For transactions. Fences every other scribe of this id, and ends the transaction that one has left open.
-    pub(crate) fn transactional(kafka: &Kafka, pipeline: &Pipeline, id: String) -> Result<Self, DeskError> {
+    pub(crate) fn transactional(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        id: String,
+    ) -> Result<Self, DeskError> {
         let config = settings::transactional_producer(kafka, pipeline, &id, BATCH_BYTES);
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
         producer.initialise(WITHIN).map_err(|error| match error {
@@ -69,9 +73,15 @@ impl Scribe {
             InitError::Unanswered(detail) | InitError::Again(detail) => {
                 AdminError::Unreachable { detail }.into()
             }
-            InitError::Never(detail) => DeskError::Transaction { id: id.clone(), detail },
+            InitError::Never(detail) => DeskError::Transaction {
+                id: id.clone(),
+                detail,
+            },
         })?;
-        Ok(Self { producer: producer.with_topic_compression(kafka, pipeline), id: Some(id) })
+        Ok(Self {
+            producer: producer.with_topic_compression(kafka, pipeline),
+            id: Some(id),
+        })
     }
 
     /// Writes records; in a transaction, all or none. After an error nobody knows which, and the scribe is of no more use.
@@ -81,13 +91,18 @@ impl Scribe {
 
     /// As [`Self::write`], for a caller that continues without a refused record.
     pub(crate) fn try_write(&self, lines: &[Line<'_>]) -> Result<(), WriteError> {
-        let Some(id) = &self.id else { return self.send(lines).map_err(Undelivered::into_error) };
+        let Some(id) = &self.id else {
+            return self.send(lines).map_err(Undelivered::into_error);
+        };
         let failed = |trouble| {
             WriteError::Failed(match trouble {
                 Trouble::Fenced(_) => DeskError::Fenced { id: id.clone() },
-                Trouble::Again(detail) | Trouble::Abort { detail, .. } | Trouble::Broken(detail) => {
-                    DeskError::Transaction { id: id.clone(), detail }
-                }
+                Trouble::Again(detail)
+                | Trouble::Abort { detail, .. }
+                | Trouble::Broken(detail) => DeskError::Transaction {
+                    id: id.clone(),
+                    detail,
+                },
             })
         };
         let mut is_retry = false;
@@ -98,8 +113,13 @@ impl Scribe {
             };
             // A refused batch leaves a gap in the sequence numbers of its partition, which fails the next transaction
             // there. The client starts new sequences when that transaction is aborted.
-            let has_gap = matches!(undelivered, Undelivered::Record(_, code) if SEQUENCE_GAP.contains(&code));
-            let bound = if matches!(undelivered, Undelivered::Record(..)) { WITHIN } else { REPORT };
+            let has_gap =
+                matches!(undelivered, Undelivered::Record(_, code) if SEQUENCE_GAP.contains(&code));
+            let bound = if matches!(undelivered, Undelivered::Record(..)) {
+                WITHIN
+            } else {
+                REPORT
+            };
             // What is open would hold back the workers until the broker gives it up.
             match self.producer.abort(bound) {
                 Ok(()) if has_gap && !is_retry => is_retry = true,
@@ -112,7 +132,13 @@ impl Scribe {
 
     fn send<'a>(&self, lines: &[Line<'a>]) -> Result<(), Undelivered<'a>> {
         for (index, (topic, partition, record)) in lines.iter().enumerate() {
-            let Record { timestamp, key, value, headers, .. } = record.clone();
+            let Record {
+                timestamp,
+                key,
+                value,
+                headers,
+                ..
+            } = record.clone();
             // The target is the core's word for what a worker writes; the topic is named here.
             let write = Write {
                 target: Target::Replay,
@@ -122,7 +148,10 @@ impl Scribe {
                 value,
                 headers: headers.into(),
             };
-            while let Err(error) = self.producer.send(topic.as_str(), Some(*partition), index, &write) {
+            while let Err(error) =
+                self.producer
+                    .send(topic.as_str(), Some(*partition), index, &write)
+            {
                 match error {
                     SendError::QueueFull => thread::sleep(PAUSE),
                     SendError::Failed(code) => return Err(Undelivered::Record(topic, code)),
@@ -150,12 +179,14 @@ enum Undelivered<'a> {
 impl Undelivered<'_> {
     fn into_error(self) -> WriteError {
         match self {
-            Self::Record(topic, code) if flaw_of(code).is_some() => {
-                WriteError::Refused { topic: topic.clone(), detail: code.to_string() }
-            }
-            Self::Record(topic, code) => {
-                WriteError::Failed(DeskError::Topic { topic: topic.clone(), detail: code.to_string() })
-            }
+            Self::Record(topic, code) if flaw_of(code).is_some() => WriteError::Refused {
+                topic: topic.clone(),
+                detail: code.to_string(),
+            },
+            Self::Record(topic, code) => WriteError::Failed(DeskError::Topic {
+                topic: topic.clone(),
+                detail: code.to_string(),
+            }),
             Self::NoReport(count) => {
                 let detail = format!("`{count}` records without a delivery report");
                 WriteError::Failed(AdminError::Unreachable { detail }.into())
@@ -166,6 +197,8 @@ impl Undelivered<'_> {
 
 impl fmt::Debug for Scribe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Scribe").field("id", &self.id).finish_non_exhaustive()
+        f.debug_struct("Scribe")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
     }
 }

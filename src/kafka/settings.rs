@@ -63,7 +63,11 @@ pub(super) fn source_consumer(
     name: &str,
     partitions: usize,
 ) -> ClientConfig {
-    let less = if partitions > MANY_PARTITIONS { 8 } else { partitions.div_ceil(FEW_PARTITIONS).clamp(1, 4) };
+    let less = if partitions > MANY_PARTITIONS {
+        8
+    } else {
+        partitions.div_ceil(FEW_PARTITIONS).clamp(1, 4)
+    };
     let session = pipeline.workers.session_timeout;
     // `max.poll.interval.ms` is also the time that the group allows for a revocation.
     let revocation = pipeline.policy.flow.drain + pipeline.policy.flow.transaction_timeout * 2;
@@ -80,7 +84,10 @@ pub(super) fn source_consumer(
         .default("queued.max.messages.kbytes", "4096")
         .user(kafka)
         .consumer(&pipeline.group)
-        .ours("max.poll.interval.ms", &millis(session.max(MAX_POLL_INTERVAL).max(revocation)));
+        .ours(
+            "max.poll.interval.ms",
+            &millis(session.max(MAX_POLL_INTERVAL).max(revocation)),
+        );
     let layers = match pipeline.workers.membership {
         Membership::Dynamic => layers,
         Membership::Static => layers.ours("group.instance.id", name),
@@ -89,7 +96,10 @@ pub(super) fn source_consumer(
         Protocol::Classic => layers
             .ours("partition.assignment.strategy", "cooperative-sticky")
             .ours("session.timeout.ms", &millis(session))
-            .ours("heartbeat.interval.ms", &millis((session / 5).min(LONGEST_HEARTBEAT))),
+            .ours(
+                "heartbeat.interval.ms",
+                &millis((session / 5).min(LONGEST_HEARTBEAT)),
+            ),
         // The client refuses the three above: they are the brokers' (KIP-848).
         Protocol::Consumer => layers.ours("group.protocol", "consumer"),
     }
@@ -102,13 +112,20 @@ pub(super) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig 
 }
 
 /// As [`lane_consumer`], for the lanes of so many partitions.
-pub(super) fn calm_lane_consumer(kafka: &Kafka, pipeline: &Pipeline, partitions: usize) -> ClientConfig {
+pub(super) fn calm_lane_consumer(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    partitions: usize,
+) -> ClientConfig {
     let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 2);
     Layers::of(kafka, &pipeline.group)
         .consumer_defaults(kafka)
         // Every fetch names every lane: the client has no fetch sessions. A record that comes ends the wait.
         // What is fetched ahead of a calm lane lasts for 400 ms at least.
-        .default("fetch.wait.max.ms", &(lanes / 4).clamp(100, 300).to_string())
+        .default(
+            "fetch.wait.max.ms",
+            &(lanes / 4).clamp(100, 300).to_string(),
+        )
         // Waiting records fill these queues for as long as they wait.
         .default("queued.min.messages", "100")
         .default("queued.max.messages.kbytes", "1024")
@@ -136,14 +153,20 @@ pub(super) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig
     let mut config = lane_consumer(kafka, pipeline);
     config.set("enable.partition.eof", "true");
     // Enough that the broker is never waited for: one partition at a time is read, and then no more of this is held.
-    config.set("queued.min.messages", "100000").set("queued.max.messages.kbytes", "16384");
+    config
+        .set("queued.min.messages", "100000")
+        .set("queued.max.messages.kbytes", "16384");
     // Its end is told by an answer without records: a broker is not to hold that back for more.
     config.set("fetch.wait.max.ms", "10");
     Layers(config).compressed_fetch(kafka, 64 << 10).0
 }
 
 /// As [`state_consumer`], for ranges of any topic. What retention deletes of one while it is read is gone.
-pub(super) fn browsing_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> ClientConfig {
+pub(super) fn browsing_consumer(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    isolation: Isolation,
+) -> ClientConfig {
     let mut config = state_consumer(kafka, pipeline);
     config
         .set("auto.offset.reset", "earliest")
@@ -159,7 +182,9 @@ pub(super) fn browsing_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: I
 pub(super) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = state_consumer(kafka, pipeline);
     // What is fetched behind the last entry is fetched in vain.
-    config.set("isolation.level", "read_uncommitted").set("queued.max.messages.kbytes", "2048");
+    config
+        .set("isolation.level", "read_uncommitted")
+        .set("queued.max.messages.kbytes", "2048");
     config
 }
 
@@ -171,13 +196,21 @@ pub(super) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientCo
 }
 
 /// For what measures lag, at an `isolation` level: it reads single records, and asks on the same connection.
-pub(super) fn gauge_consumer(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> ClientConfig {
+pub(super) fn gauge_consumer(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    isolation: Isolation,
+) -> ClientConfig {
     let mut config = match isolation {
         Isolation::Committed => lane_consumer(kafka, pipeline),
         Isolation::Uncommitted => impatient_consumer(kafka, pipeline),
     };
-    config.set("enable.partition.eof", "true").set("fetch.wait.max.ms", "10");
-    config.remove("fetch.message.max.bytes").set("max.partition.fetch.bytes", "4096");
+    config
+        .set("enable.partition.eof", "true")
+        .set("fetch.wait.max.ms", "10");
+    config
+        .remove("fetch.message.max.bytes")
+        .set("max.partition.fetch.bytes", "4096");
     config.set("queued.min.messages", "1");
     config
 }
@@ -238,7 +271,14 @@ pub(super) fn transactional_producer(
         .ours("message.max.bytes", "100000000")
         .ours("batch.size", &batch_bytes.to_string())
         // Of a record that is held it must be known where it was written.
-        .ours("delivery.report.only.error", if pipeline.policy.order.holds() { "false" } else { "true" })
+        .ours(
+            "delivery.report.only.error",
+            if pipeline.policy.order.holds() {
+                "false"
+            } else {
+                "true"
+            },
+        )
         // How long a topic that the broker does not know may still be on its way to it (30 s).
         .ours("topic.metadata.propagation.max.ms", "2000")
         // Offsets wait, beyond any timeout, for a coordinator that three answers did not name; the client looks for it
@@ -261,18 +301,29 @@ pub(super) fn topic_compression<'a>(
     }
     // Only redrive reads these. zstd is fast, and a record that fit the source fits them whichever codec it had.
     let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
-    let internal = tiers.chain([&pipeline.state, &pipeline.replay]).map(|topic| &topic.name);
+    let internal = tiers
+        .chain([&pipeline.state, &pipeline.replay])
+        .map(|topic| &topic.name);
     // Nearly every record is written to one of these.
-    let outputs =
-        pipeline.output.iter().chain(pipeline.outputs.values()).chain(pipeline.policy.order.stale_output());
+    let outputs = pipeline
+        .output
+        .iter()
+        .chain(pipeline.outputs.values())
+        .chain(pipeline.policy.order.stale_output());
     let internal = internal.map(|topic| (topic, (c"compression.codec", c"zstd")));
-    internal.chain(outputs.map(|topic| (topic, (c"compression.level", c"1")))).collect()
+    internal
+        .chain(outputs.map(|topic| (topic, (c"compression.level", c"1"))))
+        .collect()
 }
 
 /// The name of the fetch size per partition. It has two, and a default must use the one that the user sets.
 fn fetch_bytes(kafka: &Kafka) -> &'static str {
     let alias = "fetch.message.max.bytes";
-    if kafka.properties.contains_key(alias) { alias } else { "max.partition.fetch.bytes" }
+    if kafka.properties.contains_key(alias) {
+        alias
+    } else {
+        "max.partition.fetch.bytes"
+    }
 }
 
 /// A producer for requests of operators: each is written once, whatever the client repeats.
@@ -294,7 +345,13 @@ pub(super) fn admin(kafka: &Kafka, name: &str) -> ClientConfig {
 
 /// For a client that is polled all the time, and whose statistics are metrics.
 pub(super) fn with_statistics(mut config: ClientConfig, kafka: &Kafka) -> ClientConfig {
-    config.set(STATISTICS, kafka.properties.get(STATISTICS).map_or("30000", |text| &text.plain));
+    config.set(
+        STATISTICS,
+        kafka
+            .properties
+            .get(STATISTICS)
+            .map_or("30000", |text| &text.plain),
+    );
     config
 }
 
@@ -321,14 +378,20 @@ pub(super) fn create_with<X: ClientContext, C: FromClientConfigAndContext<X> + A
 ) -> Result<Moored<C>, SettingsError> {
     let mut client = config.create_with_context(context).map_err(|error| {
         if let KafkaError::ClientConfig(_, detail, property, _) = error {
-            SettingsError::Property { property, detail: masked(detail, kafka) }
+            SettingsError::Property {
+                property,
+                detail: masked(detail, kafka),
+            }
         } else {
-            SettingsError::Together { detail: masked(error.to_string(), kafka) }
+            SettingsError::Together {
+                detail: masked(error.to_string(), kafka),
+            }
         }
     })?;
     prepare(&mut client);
-    Moored::new(client, &kafka.bootstrap)
-        .map_err(|error| SettingsError::Together { detail: error.to_string() })
+    Moored::new(client, &kafka.bootstrap).map_err(|error| SettingsError::Together {
+        detail: error.to_string(),
+    })
 }
 
 /// The client quotes values in its words.
@@ -337,7 +400,9 @@ fn masked(detail: String, kafka: &Kafka) -> String {
         .properties
         .values()
         .filter(|text| text.shown == Shown::Masked && !text.plain.is_empty())
-        .fold(detail, |detail, secret| detail.replace(&secret.plain, "***"))
+        .fold(detail, |detail, secret| {
+            detail.replace(&secret.plain, "***")
+        })
 }
 
 fn millis(duration: Duration) -> String {
@@ -372,7 +437,10 @@ impl Layers {
     fn consumer_defaults(mut self, kafka: &Kafka) -> Self {
         // The client refuses a receive limit below these, and raises its own default to match them.
         let is_higher = |name: &str| {
-            let bytes = kafka.properties.get(name).and_then(|value| value.plain.parse::<u32>().ok());
+            let bytes = kafka
+                .properties
+                .get(name)
+                .and_then(|value| value.plain.parse::<u32>().ok());
             bytes.is_some_and(|bytes| bytes > RECEIVE_BYTES - 512)
         };
         if !is_higher("fetch.max.bytes") && !is_higher("message.max.bytes") {
@@ -387,7 +455,9 @@ impl Layers {
 
     /// Limits a partition's fetch, unless the user does. It counts compressed bytes, and the client decompresses it at once.
     fn compressed_fetch(self, kafka: &Kafka, bytes: usize) -> Self {
-        let is_uncompressed = kafka.compression().is_some_and(|codec| codec.eq_ignore_ascii_case("none"));
+        let is_uncompressed = kafka
+            .compression()
+            .is_some_and(|codec| codec.eq_ignore_ascii_case("none"));
         if is_uncompressed || kafka.properties.contains_key(fetch_bytes(kafka)) {
             return self;
         }

@@ -38,15 +38,23 @@ impl<Order: Send + 'static> SideThread<Order> {
         name: String,
         work: impl FnOnce(Receiver<Order>, Ending) + Send + 'static,
     ) -> io::Result<Self> {
-        let ((orders, inbox), (ends, ended)) =
-            (crossbeam_channel::unbounded(), crossbeam_channel::bounded(0));
+        let ((orders, inbox), (ends, ended)) = (
+            crossbeam_channel::unbounded(),
+            crossbeam_channel::bounded(0),
+        );
         let ending = Ending::default();
         let told = ending.clone();
         thread::Builder::new().name(name.clone()).spawn(move || {
             work(inbox, told);
             drop(ends);
         })?;
-        Ok(Self { name, orders: Some(orders), ending, ended, end_within: END_WITHIN })
+        Ok(Self {
+            name,
+            orders: Some(orders),
+            ending,
+            ended,
+            end_within: END_WITHIN,
+        })
     }
 
     /// A thread that has ended before its handle has said why, or the panic hook has: nobody waits for its answer.

@@ -105,13 +105,23 @@ pub(crate) struct NameTaken {
 
 impl Admission {
     fn asked() -> Self {
-        Self::Asked { since: Stopwatch::start(), last: Stopwatch::start(), name: Name::Free }
+        Self::Asked {
+            since: Stopwatch::start(),
+            last: Stopwatch::start(),
+            name: Name::Free,
+        }
     }
 }
 
 impl Member {
     fn subscribe(&self) -> Result<Reader, ClientError> {
-        let Self { name, partitions, kafka, pipeline, wake } = self;
+        let Self {
+            name,
+            partitions,
+            kafka,
+            pipeline,
+            wake,
+        } = self;
         let config = settings::source_consumer(kafka, pipeline, name, *partitions);
         let reader = Reader::new(CLIENT, &config, kafka, &pipeline.policy, Arc::clone(wake))?;
         self.join(&reader)?;
@@ -119,25 +129,43 @@ impl Member {
     }
 
     fn join(&self, reader: &Reader) -> Result<(), ClientError> {
-        let subscribed = reader.consumer().subscribe(&[self.pipeline.source.as_str()]);
-        subscribed.map_err(|source| ClientError::Call { client: CLIENT, call: "subscribe", source })
+        let subscribed = reader
+            .consumer()
+            .subscribe(&[self.pipeline.source.as_str()]);
+        subscribed.map_err(|source| ClientError::Call {
+            client: CLIENT,
+            call: "subscribe",
+            source,
+        })
     }
 
     fn check_assignment(&self) -> Result<Option<AssignmentCheck>, ClientError> {
-        let Self { kafka, pipeline, partitions, .. } = self;
-        let is_needed =
-            kafka.protocol == Protocol::Classic && pipeline.workers.membership == model::Membership::Static;
-        is_needed.then(|| AssignmentCheck::start(kafka, pipeline, *partitions)).transpose()
+        let Self {
+            kafka,
+            pipeline,
+            partitions,
+            ..
+        } = self;
+        let is_needed = kafka.protocol == Protocol::Classic
+            && pipeline.workers.membership == model::Membership::Static;
+        is_needed
+            .then(|| AssignmentCheck::start(kafka, pipeline, *partitions))
+            .transpose()
     }
 
     fn twin(&self, detail: String) -> ClientError {
-        ClientError::Twin { name: self.name.clone(), detail }
+        ClientError::Twin {
+            name: self.name.clone(),
+            detail,
+        }
     }
 }
 
 impl fmt::Debug for Member {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Member").field("name", &self.name).finish_non_exhaustive()
+        f.debug_struct("Member")
+            .field("name", &self.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -176,10 +204,18 @@ impl Source {
     pub(crate) fn serve(&mut self) -> Result<Vec<GroupChange>, ClientError> {
         match self.reader.listen() {
             Ok(()) => {}
-            Err(ClientError::Fatal { code: RDKafkaErrorCode::FencedInstanceId, detail, .. }) => {
+            Err(ClientError::Fatal {
+                code: RDKafkaErrorCode::FencedInstanceId,
+                detail,
+                ..
+            }) => {
                 return Err(self.member.twin(detail));
             }
-            Err(ClientError::Fatal { code: RDKafkaErrorCode::UnreleasedInstanceId, detail, .. }) => {
+            Err(ClientError::Fatal {
+                code: RDKafkaErrorCode::UnreleasedInstanceId,
+                detail,
+                ..
+            }) => {
                 self.ask_again(detail)?;
                 return Ok(Vec::new());
             }
@@ -193,7 +229,10 @@ impl Source {
                         self.assignment_check = self.member.check_assignment()?;
                     }
                     self.admission = Admission::Granted;
-                    let answered = self.reader.consumer().incremental_assign(&TopicPartitionList::new());
+                    let answered = self
+                        .reader
+                        .consumer()
+                        .incremental_assign(&TopicPartitionList::new());
                     answered.map_err(|source| ClientError::Call {
                         client: CLIENT,
                         call: "answer the group",
@@ -213,7 +252,10 @@ impl Source {
     /// Starts a rebalance if source partitions have no owner, and returns whether it did.
     pub(crate) fn rebalance_if_incomplete(&mut self) -> Result<bool, ClientError> {
         let is_incomplete = self.asked_back == AskedBack::Nothing
-            && self.assignment_check.as_ref().is_some_and(AssignmentCheck::take_incomplete);
+            && self
+                .assignment_check
+                .as_ref()
+                .is_some_and(AssignmentCheck::take_incomplete);
         if is_incomplete {
             // librdkafka has no call that requests a rebalance, and ignores an unchanged subscription.
             self.reader.consumer().unsubscribe();
@@ -225,16 +267,30 @@ impl Source {
     /// The name is taken (KIP-848): by the process before this one, which was killed and whose session goes on, or by one
     /// that lives. Which of the two, time tells. A client that was turned away stays so: it is made anew.
     fn ask_again(&mut self, detail: String) -> Result<(), ClientError> {
-        let Admission::Asked { since, mut last, name } = self.admission else {
+        let Admission::Asked {
+            since,
+            mut last,
+            name,
+        } = self.admission
+        else {
             return Err(self.member.twin(detail));
         };
-        let within = self.member.pipeline.workers.session_timeout.saturating_add(NAME_TAKEN_SLACK);
+        let within = self
+            .member
+            .pipeline
+            .workers
+            .session_timeout
+            .saturating_add(NAME_TAKEN_SLACK);
         if since.left_of(within).is_none() {
             return Err(self.member.twin(detail));
         }
         match name {
             Name::Free => {
-                self.name_taken = Some(NameTaken { name: self.member.name.clone(), within, detail });
+                self.name_taken = Some(NameTaken {
+                    name: self.member.name.clone(),
+                    within,
+                    detail,
+                });
             }
             Name::Taken => {}
         }
@@ -242,7 +298,11 @@ impl Source {
             self.reader = self.member.subscribe()?;
             last = Stopwatch::start();
         }
-        self.admission = Admission::Asked { since, last, name: Name::Taken };
+        self.admission = Admission::Asked {
+            since,
+            last,
+            name: Name::Taken,
+        };
         Ok(())
     }
 
@@ -272,19 +332,39 @@ impl Source {
     }
 
     /// Begins to read a partition.
-    pub(crate) fn begin(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
-        let id = LaneId { partition, lane: Lane::Source };
-        self.reader.begin(vec![Begin { id, topic: self.topic.clone(), offset }])
+    pub(crate) fn begin(
+        &mut self,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<(), ClientError> {
+        let id = LaneId {
+            partition,
+            lane: Lane::Source,
+        };
+        self.reader.begin(vec![Begin {
+            id,
+            topic: self.topic.clone(),
+            offset,
+        }])
     }
 
     /// See [`Reader::fetch`].
     pub(crate) fn fetch(&mut self, partition: Partition, most: usize) -> Fetch {
-        self.reader.fetch(LaneId { partition, lane: Lane::Source }, most)
+        self.reader.fetch(
+            LaneId {
+                partition,
+                lane: Lane::Source,
+            },
+            most,
+        )
     }
 
     /// See [`Reader::position`].
     pub(crate) fn position(&self, partition: Partition) -> Option<(&TopicName, Offset)> {
-        self.reader.position(LaneId { partition, lane: Lane::Source })
+        self.reader.position(LaneId {
+            partition,
+            lane: Lane::Source,
+        })
     }
 
     /// See [`Reader::passed`].
@@ -293,8 +373,18 @@ impl Source {
     }
 
     /// See [`Reader::begin_anew`].
-    pub(crate) fn begin_anew(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
-        self.reader.begin_anew(LaneId { partition, lane: Lane::Source }, offset)
+    pub(crate) fn begin_anew(
+        &mut self,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<(), ClientError> {
+        self.reader.begin_anew(
+            LaneId {
+                partition,
+                lane: Lane::Source,
+            },
+            offset,
+        )
     }
 
     /// Reads no further record of a partition; it is still ours for the group.
@@ -318,7 +408,10 @@ impl Source {
     pub(crate) fn metadata(&self) -> Option<GroupMetadata> {
         let snapshot = self.reader.consumer().group_metadata()?;
         match raw::membership(self.reader.consumer()) {
-            Membership::Member(generation) => Some(GroupMetadata { snapshot, generation }),
+            Membership::Member(generation) => Some(GroupMetadata {
+                snapshot,
+                generation,
+            }),
             Membership::Outside => None,
         }
     }
@@ -332,7 +425,9 @@ impl Source {
         fail_point!(Leaving);
         // The client leaves some time after the group's last change was served, and once it is being closed a static member does not.
         let (consumer, begun) = (self.reader.consumer(), Stopwatch::start());
-        while matches!(raw::membership(consumer), Membership::Member(_)) && begun.elapsed() < patience {
+        while matches!(raw::membership(consumer), Membership::Member(_))
+            && begun.elapsed() < patience
+        {
             let _ = consumer.poll(LOOK_WHETHER_LEFT);
         }
         Ok(())

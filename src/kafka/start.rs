@@ -34,7 +34,11 @@ pub(super) struct Resolver<'a> {
 
 impl Resolver<'_> {
     /// The offset to start at; may lie outside of `log` where another group's offset does.
-    pub(super) fn resolve(&self, partition: Partition, log: LogRange) -> Result<Offset, ClientError> {
+    pub(super) fn resolve(
+        &self,
+        partition: Partition,
+        log: LogRange,
+    ) -> Result<Offset, ClientError> {
         // It has appeared since the pipeline first started: everything in it is new.
         if self.founding != Founding::default() && !self.founding.includes(partition) {
             return Ok(log.start);
@@ -49,7 +53,12 @@ impl Resolver<'_> {
         }
     }
 
-    fn at(&self, partition: Partition, time: Timestamp, log: LogRange) -> Result<Offset, ClientError> {
+    fn at(
+        &self,
+        partition: Partition,
+        time: Timestamp,
+        log: LogRange,
+    ) -> Result<Offset, ClientError> {
         let topic = &self.pipeline.source;
         let found = first_since(self.consumer, topic, partition, time, self.patience);
         // No record is that young.
@@ -58,14 +67,21 @@ impl Resolver<'_> {
             .map_err(|source| refused("find an offset by time", source))
     }
 
-    fn of_group(&self, group: &str, partition: Partition, log: LogRange) -> Result<Offset, ClientError> {
+    fn of_group(
+        &self,
+        group: &str,
+        partition: Partition,
+        log: LogRange,
+    ) -> Result<Offset, ClientError> {
         let mut config = settings::lane_consumer(self.kafka, self.pipeline);
         config.set("group.id", group);
         let other: Moored<BaseConsumer<Context>> =
             settings::create(&config, Context::new("lookup"), self.kafka)?;
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition(self.pipeline.source.as_str(), partition.0);
-        let found = other.committed_offsets(list, self.patience).and_then(|found| first(&found));
+        let found = other
+            .committed_offsets(list, self.patience)
+            .and_then(|found| first(&found));
         match found.map_err(|source| refused("tell another group's offset", source))? {
             ClientOffset::Offset(offset) => Ok(Offset(offset)),
             // That group never stood in this partition: everything in it is new.
@@ -86,9 +102,12 @@ pub(super) fn founding(
     patience: Duration,
 ) -> Result<Founding, ClientError> {
     let config = settings::impatient_consumer(kafka, pipeline);
-    let consumer: Moored<BaseConsumer<Context>> = settings::create(&config, Context::new("lookup"), kafka)?;
+    let consumer: Moored<BaseConsumer<Context>> =
+        settings::create(&config, Context::new("lookup"), kafka)?;
     let found = group_offsets(&consumer, pipeline, patience);
-    found.map(|found| found.founding).map_err(|source| refused("tell the group's offsets", source))
+    found
+        .map(|found| found.founding)
+        .map_err(|source| refused("tell the group's offsets", source))
 }
 
 /// Whether the group has an offset for every partition that it was founded on. Until then a crash resolves `start` again, and
@@ -99,7 +118,9 @@ pub(super) fn is_committed(
     patience: Duration,
 ) -> KafkaResult<bool> {
     let GroupOffsets { founding, missing } = group_offsets(consumer, pipeline, patience)?;
-    Ok(!missing.into_iter().any(|partition| founding.includes(partition)))
+    Ok(!missing
+        .into_iter()
+        .any(|partition| founding.includes(partition)))
 }
 
 struct GroupOffsets {
@@ -115,7 +136,11 @@ fn group_offsets(
 ) -> KafkaResult<GroupOffsets> {
     let topic = pipeline.source.as_str();
     let metadata = consumer.fetch_metadata(Some(topic), patience)?;
-    let partitions: usize = metadata.topics().iter().map(|topic| topic.partitions().len()).sum();
+    let partitions: usize = metadata
+        .topics()
+        .iter()
+        .map(|topic| topic.partitions().len())
+        .sum();
     let mut list = TopicPartitionList::with_capacity(partitions);
     for partition in (0..).take(partitions) {
         list.add_partition(topic, partition);
@@ -126,7 +151,10 @@ fn group_offsets(
         element.error()?;
         if let ClientOffset::Offset(_) = element.offset() {
             let mark = element.metadata().parse::<CommitMark>().ok();
-            founded = founded.into_iter().chain(mark.map(|mark| mark.founding)).min();
+            founded = founded
+                .into_iter()
+                .chain(mark.map(|mark| mark.founding))
+                .min();
         } else {
             missing.push(Partition(element.partition()));
         }
@@ -148,7 +176,11 @@ pub(super) fn first_since(
     patience: Duration,
 ) -> KafkaResult<Option<Offset>> {
     let mut list = TopicPartitionList::with_capacity(1);
-    list.add_partition_offset(topic.as_str(), partition.0, ClientOffset::Offset(time.as_millis()))?;
+    list.add_partition_offset(
+        topic.as_str(),
+        partition.0,
+        ClientOffset::Offset(time.as_millis()),
+    )?;
     let found = consumer.offsets_for_times(list, patience)?;
     Ok(match first(&found)? {
         ClientOffset::Offset(offset) => Some(Offset(offset)),
@@ -162,11 +194,17 @@ pub(super) fn first_since(
 
 fn first(list: &TopicPartitionList) -> KafkaResult<ClientOffset> {
     let elements = list.elements();
-    let Some(element) = elements.first() else { return Ok(ClientOffset::Invalid) };
+    let Some(element) = elements.first() else {
+        return Ok(ClientOffset::Invalid);
+    };
     element.error()?;
     Ok(element.offset())
 }
 
 fn refused(call: &'static str, source: rdkafka::error::KafkaError) -> ClientError {
-    ClientError::Call { client: "lookup", call, source }
+    ClientError::Call {
+        client: "lookup",
+        call,
+        source,
+    }
 }

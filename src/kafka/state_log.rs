@@ -48,7 +48,10 @@ pub(crate) struct Logged<'a> {
 
 impl fmt::Debug for Logged<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Logged").field("partition", &self.partition).field("offset", &self.offset).finish()
+        f.debug_struct("Logged")
+            .field("partition", &self.partition)
+            .field("offset", &self.offset)
+            .finish()
     }
 }
 
@@ -61,7 +64,9 @@ pub(crate) struct StateLog<'a> {
 
 impl fmt::Debug for StateLog<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("StateLog").field("pipeline", &self.pipeline.name).finish_non_exhaustive()
+        f.debug_struct("StateLog")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
     }
 }
 
@@ -72,10 +77,19 @@ impl<'a> StateLog<'a> {
     }
 
     /// The same for another topic of the pipeline.
-    pub(crate) fn of(kafka: &Kafka, pipeline: &'a Pipeline, topic: &'a TopicName) -> Result<Self, DeskError> {
+    pub(crate) fn of(
+        kafka: &Kafka,
+        pipeline: &'a Pipeline,
+        topic: &'a TopicName,
+    ) -> Result<Self, DeskError> {
         let config = settings::state_consumer(kafka, pipeline);
-        let consumer = settings::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
-        Ok(Self { pipeline, topic, consumer })
+        let consumer =
+            settings::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
+        Ok(Self {
+            pipeline,
+            topic,
+            consumer,
+        })
     }
 
     /// Hands over everything that is committed when this is called, each partition in its order. May be called again.
@@ -89,9 +103,12 @@ impl<'a> StateLog<'a> {
     /// Fails while an open transaction hides the end of a partition.
     pub(crate) fn check_settled(&self, kafka: &Kafka) -> Result<(), DeskError> {
         let config = settings::impatient_consumer(kafka, self.pipeline);
-        let consumer = settings::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
+        let consumer =
+            settings::create(&config, Refusals::default(), kafka).map_err(AdminError::from)?;
         let is_settled = Self { consumer, ..*self }.ends()? == self.ends()?;
-        is_settled.then_some(()).ok_or_else(|| self.cannot("a transaction that writes it is open".to_owned()))
+        is_settled
+            .then_some(())
+            .ok_or_else(|| self.cannot("a transaction that writes it is open".to_owned()))
     }
 
     /// As [`Self::read`], each partition from an offset where its log has that.
@@ -110,7 +127,9 @@ impl<'a> StateLog<'a> {
             let added = list.add_partition_offset(topic, partition.0, from);
             added.map_err(|error| self.unreachable(&error))?;
         }
-        self.consumer.assign(&list).map_err(|error| self.unreachable(&error))?;
+        self.consumer
+            .assign(&list)
+            .map_err(|error| self.unreachable(&error))?;
         let mut waited = Stopwatch::start();
         while !ends.is_empty() {
             let polled = self.consumer.poll(Duration::from_millis(200));
@@ -120,8 +139,11 @@ impl<'a> StateLog<'a> {
             match polled {
                 Some(Ok(found)) => {
                     waited = Stopwatch::start();
-                    let (partition, offset) = (Partition(found.partition()), Offset(found.offset()));
-                    let Some((_, end)) = ends.get(&partition).copied() else { continue };
+                    let (partition, offset) =
+                        (Partition(found.partition()), Offset(found.offset()));
+                    let Some((_, end)) = ends.get(&partition).copied() else {
+                        continue;
+                    };
                     if offset < end {
                         hand_over(&found, &mut each);
                     }
@@ -130,7 +152,9 @@ impl<'a> StateLog<'a> {
                     }
                 }
                 // Behind everything that was committed when it was asked for.
-                Some(Err(KafkaError::PartitionEOF(partition))) => drop(ends.remove(&Partition(partition))),
+                Some(Err(KafkaError::PartitionEOF(partition))) => {
+                    drop(ends.remove(&Partition(partition)))
+                }
                 Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
                     return Err(self.cannot(read_failure(&self.consumer, &error)));
                 }
@@ -157,7 +181,9 @@ impl<'a> StateLog<'a> {
         }
         let mut ends = BTreeMap::new();
         for partition in found.partitions() {
-            let range = self.consumer.fetch_watermarks(topic, partition.id(), ANSWER_WITHIN);
+            let range = self
+                .consumer
+                .fetch_watermarks(topic, partition.id(), ANSWER_WITHIN);
             let (start, end) = range.map_err(|error| self.unreachable(&error))?;
             if start < end {
                 ends.insert(Partition(partition.id()), (Offset(start), Offset(end)));
@@ -167,7 +193,10 @@ impl<'a> StateLog<'a> {
     }
 
     fn cannot(&self, detail: String) -> DeskError {
-        DeskError::Topic { topic: self.topic.clone(), detail }
+        DeskError::Topic {
+            topic: self.topic.clone(),
+            detail,
+        }
     }
 
     fn unreachable(&self, error: &KafkaError) -> DeskError {
@@ -192,6 +221,8 @@ pub(super) fn is_refusal(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
     matches!(
         code,
-        Some(RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::GroupAuthorizationFailed)
+        Some(
+            RDKafkaErrorCode::TopicAuthorizationFailed | RDKafkaErrorCode::GroupAuthorizationFailed
+        )
     )
 }

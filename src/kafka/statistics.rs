@@ -14,15 +14,33 @@ use crate::telemetry::event::{ClientSampled, RoundTrips};
 /// What the client of this name tells; `None` where that cannot be read.
 pub(super) fn read(client: &'static str, json: &[u8]) -> Option<ClientSampled> {
     let told: Statistics<'_> = serde_json::from_slice(json)
-        .inspect_err(|error| tracing::debug!(client, %error, "the client's statistics cannot be read"))
+        .inspect_err(
+            |error| tracing::debug!(client, %error, "the client's statistics cannot be read"),
+        )
         .ok()?;
-    let fetched = || told.topics.values().flat_map(|topic| topic.partitions.values());
+    let fetched = || {
+        told.topics
+            .values()
+            .flat_map(|topic| topic.partitions.values())
+    };
     Some(ClientSampled {
         client,
-        records: fetched().map(|queue| queue.fetchq_cnt).fold(told.msg_cnt, i64::saturating_add),
-        bytes: fetched().map(|queue| queue.fetchq_size).fold(told.msg_size, i64::saturating_add),
-        requests: told.brokers.values().map(|broker| broker.outbuf_cnt + broker.waitresp_cnt).sum(),
-        round_trips: told.brokers.values().filter_map(Broker::round_trips).collect(),
+        records: fetched()
+            .map(|queue| queue.fetchq_cnt)
+            .fold(told.msg_cnt, i64::saturating_add),
+        bytes: fetched()
+            .map(|queue| queue.fetchq_size)
+            .fold(told.msg_size, i64::saturating_add),
+        requests: told
+            .brokers
+            .values()
+            .map(|broker| broker.outbuf_cnt + broker.waitresp_cnt)
+            .sum(),
+        round_trips: told
+            .brokers
+            .values()
+            .filter_map(Broker::round_trips)
+            .collect(),
     })
 }
 
@@ -52,7 +70,11 @@ impl Broker<'_> {
             (_, id @ 0..) => id.to_string(),
             _ => return None,
         };
-        Some(RoundTrips { broker, count: self.rtt.cnt, took: Duration::from_micros(self.rtt.sum) })
+        Some(RoundTrips {
+            broker,
+            count: self.rtt.cnt,
+            took: Duration::from_micros(self.rtt.sum),
+        })
     }
 }
 
@@ -94,8 +116,15 @@ mod tests {
             "topics": { "t": { "partitions": { "0": queue, "-1": queue } } },
         });
         let sample = read("source", told.to_string().as_bytes()).unwrap();
-        assert_eq!((sample.records, sample.bytes, sample.requests), (21, 1007, 9));
-        let trips = |to: &str| RoundTrips { broker: to.to_owned(), count: 3, took: Duration::from_millis(6) };
+        assert_eq!(
+            (sample.records, sample.bytes, sample.requests),
+            (21, 1007, 9)
+        );
+        let trips = |to: &str| RoundTrips {
+            broker: to.to_owned(),
+            count: 3,
+            took: Duration::from_millis(6),
+        };
         assert_eq!(sample.round_trips, [trips("0"), trips("coordinator")]);
     }
 }

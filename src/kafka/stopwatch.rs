@@ -23,6 +23,8 @@ impl Stopwatch {
 
     /// What is left of `bound`; `None` when it has passed.
     pub(crate) fn left_of(self, bound: Duration) -> Option<Duration> {
-        bound.checked_sub(self.elapsed()).filter(|left| !left.is_zero())
+        bound
+            .checked_sub(self.elapsed())
+            .filter(|left| !left.is_zero())
     }
 }

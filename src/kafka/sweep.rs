@@ -43,17 +43,27 @@ impl Sweeper {
         answer: impl Fn(Found) + Send + 'static,
     ) -> Result<Self, ClientError> {
         let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
-        let started = SideThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
-            for sweep in inbox {
-                let Sweep { partition, epoch, .. } = sweep;
-                let wanted = || !ending.has_begun() && epochs.is_current(partition, epoch);
-                let found = wanted().then(|| Pass::run(&kafka, &pipeline, &sweep, &wanted));
-                if let Some(found) = found.filter(|_| wanted()) {
-                    answer(Found::Swept { partition, epoch, found });
+        let started =
+            SideThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
+                for sweep in inbox {
+                    let Sweep {
+                        partition, epoch, ..
+                    } = sweep;
+                    let wanted = || !ending.has_begun() && epochs.is_current(partition, epoch);
+                    let found = wanted().then(|| Pass::run(&kafka, &pipeline, &sweep, &wanted));
+                    if let Some(found) = found.filter(|_| wanted()) {
+                        answer(Found::Swept {
+                            partition,
+                            epoch,
+                            found,
+                        });
+                    }
                 }
-            }
-        });
-        started.map(Self).map_err(|source| ClientError::Thread { client: "sweep", source })
+            });
+        started.map(Self).map_err(|source| ClientError::Thread {
+            client: "sweep",
+            source,
+        })
     }
 
     /// Has one pass made, for as long as its epoch is current. Answered by [`Found::Swept`].
@@ -78,10 +88,18 @@ impl<'a> Pass<'a> {
         wanted: &'a dyn Fn() -> bool,
     ) -> Result<Swept, String> {
         let client = |config| Client::new(&config, kafka).map_err(|error| error.to_string());
-        let (reader, partition) = (client(settings::state_consumer(kafka, pipeline))?, sweep.partition.0);
-        let pass =
-            Self { reader, asker: client(settings::impatient_consumer(kafka, pipeline))?, partition, wanted };
-        let failed = |topic: &TopicName, error| format!("`{topic}/{partition}` cannot be read: {error}");
+        let (reader, partition) = (
+            client(settings::state_consumer(kafka, pipeline))?,
+            sweep.partition.0,
+        );
+        let pass = Self {
+            reader,
+            asker: client(settings::impatient_consumer(kafka, pipeline))?,
+            partition,
+            wanted,
+        };
+        let failed =
+            |topic: &TopicName, error| format!("`{topic}/{partition}` cannot be read: {error}");
         let mut backlog = Vec::new();
         for (lane, from) in &sweep.lanes {
             let topic = pipeline.policy.topic(*lane);
@@ -96,7 +114,8 @@ impl<'a> Pass<'a> {
             sieve.take(Offset(entry.offset()), entry.key(), entry.payload());
             ControlFlow::Continue(())
         });
-        read.map(|()| sieve.end()).map_err(|error| failed(topic, error))
+        read.map(|()| sieve.end())
+            .map_err(|error| failed(topic, error))
     }
 
     /// Hands over the committed records from an offset on, at least to the end that the partition has now.
@@ -107,7 +126,10 @@ impl<'a> Pass<'a> {
         mut each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
     ) -> KafkaResult<()> {
         let Client(reader) = &self.reader;
-        let (start, end) = self.asker.0.fetch_watermarks(topic.as_str(), self.partition, ANSWER_WITHIN)?;
+        let (start, end) =
+            self.asker
+                .0
+                .fetch_watermarks(topic.as_str(), self.partition, ANSWER_WITHIN)?;
         let from = from.0.max(start);
         if from >= end {
             return Ok(());
@@ -129,10 +151,18 @@ impl<'a> Pass<'a> {
                 None => KafkaError::NoMessageReceived,
             };
             // The end may be a marker, or lie in aborted records.
-            if reader.position()?.elements().first().and_then(|of| of.offset().to_raw()) >= Some(end) {
+            if reader
+                .position()?
+                .elements()
+                .first()
+                .and_then(|of| of.offset().to_raw())
+                >= Some(end)
+            {
                 return Ok(());
             }
-            if ends_reading(&error) || silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT {
+            if ends_reading(&error)
+                || silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT
+            {
                 return Err(error);
             }
         }

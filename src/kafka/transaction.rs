@@ -151,10 +151,19 @@ impl Transactor {
         let slots = Slots::start(Arc::clone(&settings), telemetry, waits)?;
         let marks = Marks::new(&settings)?;
         SideThread::start("transactor".to_owned(), move |jobs, ending| {
-            Work { settings, slots, marks, epochs, ending }.run(&jobs, &answer)
+            Work {
+                settings,
+                slots,
+                marks,
+                epochs,
+                ending,
+            }
+            .run(&jobs, &answer)
         })
         .map(Self)
-        .map_err(|error| TransactorError::Thread { detail: error.to_string() })
+        .map_err(|error| TransactorError::Thread {
+            detail: error.to_string(),
+        })
     }
 
     /// Has one transaction carried out, with the group's metadata as captured when it was formed. Answered by
@@ -197,9 +206,13 @@ impl Work {
             let answered = match job {
                 Job::Transact(ref transaction, ref group) => self
                     .carry_out(transaction, group, answer)
-                    .map(|result| Answer::Transacted { transaction: transaction.id, result }),
+                    .map(|result| Answer::Transacted {
+                        transaction: transaction.id,
+                        result,
+                    }),
                 Job::ReadBack(transaction, partitions) => {
-                    match self.marks_of(&partitions, &mut || answer(Answer::NotYet { transaction })) {
+                    match self.marks_of(&partitions, &mut || answer(Answer::NotYet { transaction }))
+                    {
                         Ok(Some(marks)) => Ok(Answer::ReadBack { transaction, marks }),
                         Ok(None) => return,
                         Err(fatal) => Err(fatal),
@@ -217,7 +230,10 @@ impl Work {
     }
 
     /// `None`: told to end before it was known.
-    #[expect(clippy::type_complexity, reason = "the shape of the answer, maybe missing, maybe fatal")]
+    #[expect(
+        clippy::type_complexity,
+        reason = "the shape of the answer, maybe missing, maybe fatal"
+    )]
     fn marks_of(
         &mut self,
         partitions: &[Partition],

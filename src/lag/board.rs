@@ -29,17 +29,28 @@ struct Posted {
 impl Board {
     /// Of a worker of this process.
     pub(crate) fn post(&self, key: &str, bulletin: Arc<Bulletin>, now: Monotonic) {
-        self.lock().insert(key.to_owned(), Posted { bulletin, heard: now, is_own: true });
+        self.lock().insert(
+            key.to_owned(),
+            Posted {
+                bulletin,
+                heard: now,
+                is_own: true,
+            },
+        );
     }
 
     pub(super) fn note_growth(&self, pipeline: &str, seen: bool) {
-        self.growth.lock().unwrap_or_else(PoisonError::into_inner).insert(pipeline.to_owned(), seen);
+        self.growth
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(pipeline.to_owned(), seen);
     }
 
     /// Of the pipeline of such a worker.
     pub(crate) fn saw_growth(&self, key: &str) -> bool {
         let growth = self.growth.lock().unwrap_or_else(PoisonError::into_inner);
-        key.split_once('/').is_some_and(|(pipeline, _)| growth.get(pipeline) == Some(&true))
+        key.split_once('/')
+            .is_some_and(|(pipeline, _)| growth.get(pipeline) == Some(&true))
     }
 
     /// A task has left that worker.
@@ -57,12 +68,14 @@ impl Board {
         }
         match value.map(serde_json::from_slice) {
             None => drop(self.lock().remove(key)),
-            Some(Ok(bulletin)) => {
-                drop(self.lock().insert(
-                    key.to_owned(),
-                    Posted { bulletin: Arc::new(bulletin), heard: now, is_own: false },
-                ))
-            }
+            Some(Ok(bulletin)) => drop(self.lock().insert(
+                key.to_owned(),
+                Posted {
+                    bulletin: Arc::new(bulletin),
+                    heard: now,
+                    is_own: false,
+                },
+            )),
             Some(Err(_)) => {}
         }
     }
@@ -73,7 +86,9 @@ impl Board {
         board.retain(|_, posted| now.since(posted.heard) <= SILENCE);
         let mut live: Vec<_> = of(&board, pipeline).collect();
         live.sort_by_key(|(_, posted)| (posted.heard, posted.bulletin.at));
-        live.into_iter().map(|(name, posted)| (name.to_owned(), Arc::clone(&posted.bulletin))).collect()
+        live.into_iter()
+            .map(|(name, posted)| (name.to_owned(), Arc::clone(&posted.bulletin)))
+            .collect()
     }
 
     /// The tasks of a pipeline that this process has.
@@ -93,7 +108,7 @@ fn of<'a>(
     board: &'a BTreeMap<String, Posted>,
     pipeline: &str,
 ) -> impl Iterator<Item = (&'a str, &'a Posted)> {
-    board
-        .iter()
-        .filter_map(move |(key, posted)| Some((key.strip_prefix(pipeline)?.strip_prefix('/')?, posted)))
+    board.iter().filter_map(move |(key, posted)| {
+        Some((key.strip_prefix(pipeline)?.strip_prefix('/')?, posted))
+    })
 }

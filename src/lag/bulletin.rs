@@ -164,11 +164,18 @@ impl Bulletin {
     pub(crate) fn follow(&mut self, before: &Self, ago: Duration) {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         for (partition, task) in &mut self.tasks {
-            let Some(earlier) = before.tasks.get(partition).filter(|task| before.works_on(task)) else {
+            let Some(earlier) = before
+                .tasks
+                .get(partition)
+                .filter(|task| before.works_on(task))
+            else {
                 continue;
             };
-            task.stood =
-                if task.progress == earlier.progress { earlier.stood.saturating_add(ago) } else { 0 };
+            task.stood = if task.progress == earlier.progress {
+                earlier.stood.saturating_add(ago)
+            } else {
+                0
+            };
             for (lane, head) in &mut task.heads {
                 let same = earlier
                     .heads

@@ -40,13 +40,27 @@ struct Sample {
 impl CallHistory {
     /// Takes the calls since the previous sample.
     pub(crate) fn record(&mut self, counts: CallCounts, now: Monotonic) {
-        let (succeeded, failed) = (counts.succeeded, sum(counts.failed.values().map(|it| it.count)));
+        let (succeeded, failed) = (
+            counts.succeeded,
+            sum(counts.failed.values().map(|it| it.count)),
+        );
         if succeeded > 0 || failed > 0 {
-            self.samples.push_back(Sample { at: now, succeeded, failed });
-            self.consecutive_failures =
-                if succeeded > 0 { 0 } else { self.consecutive_failures.saturating_add(failed) };
+            self.samples.push_back(Sample {
+                at: now,
+                succeeded,
+                failed,
+            });
+            self.consecutive_failures = if succeeded > 0 {
+                0
+            } else {
+                self.consecutive_failures.saturating_add(failed)
+            };
         }
-        let end = self.samples.back().filter(|last| last.succeeded == 0).map_or(now, |last| last.at);
+        let end = self
+            .samples
+            .back()
+            .filter(|last| last.succeeded == 0)
+            .map_or(now, |last| last.at);
         self.samples.retain(|sample| end.since(sample.at) < WINDOW);
         if failed > 0 {
             self.failures.retain(|(at, _)| now.since(*at) < WINDOW);
@@ -66,15 +80,20 @@ impl CallHistory {
         }
         let mut kinds = Vec::from_iter(kinds);
         kinds.sort_by_key(|(_, (count, at, _))| Reverse((*count, *at)));
-        let failures = kinds.into_iter().take(MAX_KINDS).map(|(kind, (count, at, detail))| FailureNews {
-            class: kind.class.as_str().to_owned(),
-            reason: kind.reason.to_string(),
-            status: kind.status,
-            count,
-            age: age(at),
-            detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
-            url: url.filter(|_| cause::is_from_handler(&kind.reason)).map(str::to_owned),
-        });
+        let failures = kinds
+            .into_iter()
+            .take(MAX_KINDS)
+            .map(|(kind, (count, at, detail))| FailureNews {
+                class: kind.class.as_str().to_owned(),
+                reason: kind.reason.to_string(),
+                status: kind.status,
+                count,
+                age: age(at),
+                detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
+                url: url
+                    .filter(|_| cause::is_from_handler(&kind.reason))
+                    .map(str::to_owned),
+            });
         CallNews {
             succeeded: sum(self.samples.iter().map(|sample| sample.succeeded)),
             failed: sum(self.samples.iter().map(|sample| sample.failed)),
@@ -87,14 +106,25 @@ impl CallHistory {
 
 /// The calls of all workers; `None` if no worker reports any, as with workers of an older version.
 pub(super) fn total(workers: &[&CallNews]) -> Option<RecentCalls> {
-    let active = latest(workers.iter().filter_map(|news| Some((news.age?, *news))).collect());
+    let active = latest(
+        workers
+            .iter()
+            .filter_map(|news| Some((news.age?, *news)))
+            .collect(),
+    );
     let of = |count: fn(&CallNews) -> u64| sum(active.iter().map(|(_, news)| count(news)));
     let all_fail = active.iter().all(|(_, news)| news.consecutive_failures > 0);
     (!workers.is_empty()).then(|| RecentCalls {
         succeeded: of(|news| news.succeeded),
         failed: of(|news| news.failed),
-        consecutive_failures: if all_fail { of(|news| news.consecutive_failures) } else { 0 },
-        age_seconds: active.first().map(|(age, _)| Duration::from_millis(*age).as_secs_f64()),
+        consecutive_failures: if all_fail {
+            of(|news| news.consecutive_failures)
+        } else {
+            0
+        },
+        age_seconds: active
+            .first()
+            .map(|(age, _)| Duration::from_millis(*age).as_secs_f64()),
     })
 }
 
@@ -107,7 +137,9 @@ pub(super) fn most_frequent(workers: &[&CallNews]) -> Option<RecentFailure> {
         let (count, _) = kinds.entry(kind).or_insert((0_u64, failure));
         *count = count.saturating_add(failure.count);
     }
-    let (count, last) = kinds.into_values().max_by_key(|(count, last)| (*count, Reverse(last.age)))?;
+    let (count, last) = kinds
+        .into_values()
+        .max_by_key(|(count, last)| (*count, Reverse(last.age)))?;
     Some(RecentFailure {
         class: last.class.clone(),
         reason: last.reason.clone(),
@@ -115,7 +147,11 @@ pub(super) fn most_frequent(workers: &[&CallNews]) -> Option<RecentFailure> {
         count,
         age_seconds: Duration::from_millis(last.age).as_secs_f64(),
         summary: cause::describe(&last.class, &last.reason, last.status),
-        hint: last.reason.parse().ok().and_then(|reason| cause::hint(&reason, last.status)),
+        hint: last
+            .reason
+            .parse()
+            .ok()
+            .and_then(|reason| cause::hint(&reason, last.status)),
         detail: Some(last.detail.clone()).filter(|detail| !detail.is_empty()),
         url: last.url.clone(),
     })

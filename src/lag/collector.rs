@@ -62,7 +62,10 @@ impl Collector {
         clocks: Clocks,
     ) -> Result<Self, AdminError> {
         let open = |pipeline| Ok((Gauge::open(&topology.kafka, pipeline)?, Tracker::default()));
-        let pipelines = pipelines.iter().map(open).collect::<Result<_, AdminError>>()?;
+        let pipelines = pipelines
+            .iter()
+            .map(open)
+            .collect::<Result<_, AdminError>>()?;
         Ok(Self {
             app: topology.app.clone(),
             pipelines,
@@ -92,7 +95,11 @@ impl Collector {
         while stop.recv_timeout(HEAR_EVERY) == Err(RecvTimeoutError::Timeout) {
             let now = (self.clocks)().mono;
             self.subscriber.read(|key, value| {
-                if self.pipelines.iter().any(|(gauge, _)| key.starts_with(gauge.pipeline().name.as_bytes())) {
+                if self
+                    .pipelines
+                    .iter()
+                    .any(|(gauge, _)| key.starts_with(gauge.pipeline().name.as_bytes()))
+                {
                     self.board.hear(key, value, now);
                 }
             });
@@ -105,7 +112,12 @@ impl Collector {
 
     /// All pipelines at once, so that one whose brokers do not answer holds up the others only once.
     fn refresh(&mut self, detail: Detail) -> Lag {
-        let look = Look { board: &self.board, clocks: &self.clocks, deaf: self.subscriber.trouble(), detail };
+        let look = Look {
+            board: &self.board,
+            clocks: &self.clocks,
+            deaf: self.subscriber.trouble(),
+            detail,
+        };
         let pipelines: Vec<PipelineLag> = thread::scope(|scope| {
             let threads: Vec<_> = self
                 .pipelines
@@ -114,24 +126,41 @@ impl Collector {
                 .collect();
             threads
                 .into_iter()
-                .map(|thread| thread.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
+                .map(|thread| {
+                    thread
+                        .join()
+                        .unwrap_or_else(|bug| panic::resume_unwind(bug))
+                })
                 .collect()
         });
-        let times =
-            |each: Duration, count: usize| each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX));
-        let partitions = pipelines.iter().map(|it| it.tasks.saturating_mul(it.lanes.len())).sum();
-        let workers = pipelines.iter().map(|it| it.workers.len()).max().unwrap_or(0);
+        let times = |each: Duration, count: usize| {
+            each.saturating_mul(u32::try_from(count).unwrap_or(u32::MAX))
+        };
+        let partitions = pipelines
+            .iter()
+            .map(|it| it.tasks.saturating_mul(it.lanes.len()))
+            .sum();
+        let workers = pipelines
+            .iter()
+            .map(|it| it.workers.len())
+            .max()
+            .unwrap_or(0);
         let pause = times(PAUSE_PER_PARTITION, partitions)
             .max(times(PAUSE_PER_WORKER, workers))
             .clamp(LEAST_PAUSE, LONGEST_PAUSE);
         self.pause = Some(pause);
-        Lag { app: self.app.clone(), refresh_seconds: pause.as_secs_f64(), pipelines }
+        Lag {
+            app: self.app.clone(),
+            refresh_seconds: pause.as_secs_f64(),
+            pipelines,
+        }
     }
 }
 
 /// Whether a second look would add nothing.
 fn is_plain(lag: &PipelineLag) -> bool {
-    lag.total.is_none_or(|total| total.due == 0 && total.uncommitted == 0 && lag.exit_code == 0)
+    lag.total
+        .is_none_or(|total| total.due == 0 && total.uncommitted == 0 && lag.exit_code == 0)
 }
 
 /// One refresh.
@@ -165,7 +194,9 @@ impl Look<'_> {
             crew: Crew::of(&live),
             trouble,
         };
-        let mut lag = tracker.assess(&sample, |wanted| gauge.peek(wanted, sample.reading.tasks().count()));
+        let mut lag = tracker.assess(&sample, |wanted| {
+            gauge.peek(wanted, sample.reading.tasks().count())
+        });
         if sample.crew.reads_beyond(gauge.pipeline()) {
             gauge.look_for_tiers();
         }
@@ -185,8 +216,11 @@ fn timeline(gauge: &Gauge, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upco
     let mut waiting: Vec<_> = tracker.waiting().collect();
     let upcoming = |within_seconds| {
         let until = now.plus(Duration::from_secs(within_seconds));
-        let ids: Vec<_> =
-            waiting.iter().filter(|(.., first_due)| *first_due < Some(until)).map(|(id, ..)| *id).collect();
+        let ids: Vec<_> = waiting
+            .iter()
+            .filter(|(.., first_due)| *first_due < Some(until))
+            .map(|(id, ..)| *id)
+            .collect();
         let later = gauge.first_due_from(&ids, until)?;
         let mut records = 0_u64;
         waiting.retain_mut(|(id, spans, first_due)| {
@@ -194,11 +228,16 @@ fn timeline(gauge: &Gauge, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upco
             if *first_due >= Some(until) {
                 return true;
             }
-            let end = later.get(id).map_or(spans.stable, |first| (*first).clamp(spans.due_end, spans.stable));
+            let end = later.get(id).map_or(spans.stable, |first| {
+                (*first).clamp(spans.due_end, spans.stable)
+            });
             records = records.saturating_add(end.since(std::mem::replace(&mut spans.due_end, end)));
             end < spans.stable
         });
-        Some(Upcoming { within_seconds, records })
+        Some(Upcoming {
+            within_seconds,
+            records,
+        })
     };
     TIMELINE.into_iter().map(upcoming).collect()
 }

@@ -28,10 +28,16 @@ pub(super) struct Crew<'a> {
 impl<'a> Crew<'a> {
     /// Of two that name a task, the one that was heard last has it.
     pub(super) fn of(live: &'a [(String, Arc<Bulletin>)]) -> Self {
-        let named = live.iter().map(|(name, bulletin)| (name.as_str(), &**bulletin));
-        let owners =
-            named.clone().flat_map(|(name, bulletin)| bulletin.tasks.keys().map(move |task| (*task, name)));
-        Self { owners: owners.collect(), workers: named.collect() }
+        let named = live
+            .iter()
+            .map(|(name, bulletin)| (name.as_str(), &**bulletin));
+        let owners = named
+            .clone()
+            .flat_map(|(name, bulletin)| bulletin.tasks.keys().map(move |task| (*task, name)));
+        Self {
+            owners: owners.collect(),
+            workers: named.collect(),
+        }
     }
 
     pub(super) fn owner(&self, task: Partition) -> Option<(&'a Bulletin, &'a TaskNews)> {
@@ -40,14 +46,23 @@ impl<'a> Crew<'a> {
     }
 
     pub(super) fn works_on(&self, task: Partition) -> bool {
-        self.owner(task).is_some_and(|(worker, task)| worker.works_on(task))
+        self.owner(task)
+            .is_some_and(|(worker, task)| worker.works_on(task))
     }
 
     /// Whether a worker reads a lane that this topology does not know of.
     pub(super) fn reads_beyond(&self, pipeline: &Pipeline) -> bool {
-        let mut read =
-            self.workers.values().flat_map(|worker| worker.tasks.values()).flat_map(|task| task.heads.keys());
-        read.any(|word| pipeline.policy.lanes().all(|lane| pipeline.lane_label(lane) != word))
+        let mut read = self
+            .workers
+            .values()
+            .flat_map(|worker| worker.tasks.values())
+            .flat_map(|task| task.heads.keys());
+        read.any(|word| {
+            pipeline
+                .policy
+                .lanes()
+                .all(|lane| pipeline.lane_label(lane) != word)
+        })
     }
 
     pub(super) fn saw_growth(&self) -> bool {
@@ -55,19 +70,39 @@ impl<'a> Crew<'a> {
     }
 
     pub(super) fn lateness(&self, lane: &str) -> Option<f64> {
-        self.workers.values().filter_map(|worker| worker.lateness.get(lane).copied()).reduce(f64::max)
+        self.workers
+            .values()
+            .filter_map(|worker| worker.lateness.get(lane).copied())
+            .reduce(f64::max)
     }
 
     /// The part of a report that is not about lanes. Of a task without an owner its last mark speaks.
-    pub(super) fn report(&self, pipeline: &Pipeline, reading: &Reading, now: Timestamp) -> PipelineLag {
-        let owned = || self.owners.keys().filter_map(|task| Some((*task, self.owner(Partition(*task))?.1)));
-        let those =
-            |is: fn(&TaskNews) -> bool| owned().filter(|(_, news)| is(news)).map(|(task, _)| task).collect();
+    pub(super) fn report(
+        &self,
+        pipeline: &Pipeline,
+        reading: &Reading,
+        now: Timestamp,
+    ) -> PipelineLag {
+        let owned = || {
+            self.owners
+                .keys()
+                .filter_map(|task| Some((*task, self.owner(Partition(*task))?.1)))
+        };
+        let those = |is: fn(&TaskNews) -> bool| {
+            owned()
+                .filter(|(_, news)| is(news))
+                .map(|(task, _)| task)
+                .collect()
+        };
         let pause = |task| match self.owner(task).filter(|(_, news)| !news.restoring) {
             Some((_, news)) => news.pause.clone(),
             None => reading.marks.get(&task)?.paused.then(PauseNews::default),
         };
-        let paused = grouped(reading.tasks().filter_map(|task| Some((task.0, pause(task)?))));
+        let paused = grouped(
+            reading
+                .tasks()
+                .filter_map(|task| Some((task.0, pause(task)?))),
+        );
         let mut tasks = grouped(self.owners.clone());
         let worker = |(name, bulletin): (&&'a str, &&Bulletin)| Worker {
             name: (*name).to_owned(),
@@ -81,22 +116,37 @@ impl<'a> Crew<'a> {
             concurrency_limit: bulletin.concurrency_limit,
             calls: bulletin.calls.clone(),
         };
-        let keeping = reading.tasks().filter(|_| pipeline.policy.order.keeps_state());
-        let recent: Vec<_> = self.workers.values().filter_map(|worker| worker.recent.as_ref()).collect();
+        let keeping = reading
+            .tasks()
+            .filter(|_| pipeline.policy.order.keeps_state());
+        let recent: Vec<_> = self
+            .workers
+            .values()
+            .filter_map(|worker| worker.recent.as_ref())
+            .collect();
         PipelineLag {
             recent_calls: calls::total(&recent),
             failure: calls::most_frequent(&recent),
             held: keeping.map(|task| self.held(task, reading, now)).collect(),
             paused: paused
                 .into_iter()
-                .map(|(PauseNews { at, by, ticket }, tasks)| Paused { tasks, by, at, ticket })
+                .map(|(PauseNews { at, by, ticket }, tasks)| Paused {
+                    tasks,
+                    by,
+                    at,
+                    ticket,
+                })
                 .collect(),
             blocked: self.blocked(pipeline, reading),
             cases: cases::of(self, pipeline, reading, now),
             restoring: those(|news| news.restoring),
             on_trial: those(|news| news.on_trial),
             workers: self.workers.iter().map(worker).collect(),
-            together: self.workers.values().map(|worker| worker.calls.clone()).reduce(together),
+            together: self
+                .workers
+                .values()
+                .map(|worker| worker.calls.clone())
+                .reduce(together),
             ..PipelineLag::default()
         }
     }
@@ -110,18 +160,26 @@ impl<'a> Crew<'a> {
         Held {
             partition: task.0,
             records: keys.map_or(committed, |keys| keys.held),
-            oldest_seconds: keys
-                .map(|keys| now.since(keys.oldest_held.map_or(now, Timestamp::from_millis)).as_secs_f64()),
+            oldest_seconds: keys.map(|keys| {
+                now.since(keys.oldest_held.map_or(now, Timestamp::from_millis))
+                    .as_secs_f64()
+            }),
             version_keys: keys.map(|keys| keys.versions),
         }
     }
 
     fn blocked(&self, pipeline: &Pipeline, reading: &Reading) -> Vec<Blocked> {
         let seen = |task| {
-            let (by, why) = pipeline
-                .policy
-                .lanes()
-                .find_map(|lane| Self::obstacle(pipeline, reading, LaneId { partition: task, lane }))?;
+            let (by, why) = pipeline.policy.lanes().find_map(|lane| {
+                Self::obstacle(
+                    pipeline,
+                    reading,
+                    LaneId {
+                        partition: task,
+                        lane,
+                    },
+                )
+            })?;
             Some((by.as_str(), why))
         };
         let said = |task| {
@@ -129,39 +187,62 @@ impl<'a> Crew<'a> {
                 return (!self.workers.is_empty()).then(|| {
                     (
                         NO_WORKER,
-                        "no worker has them: one is gone or starting, or the group rebalances".to_owned(),
+                        "no worker has them: one is gone or starting, or the group rebalances"
+                            .to_owned(),
                     )
                 });
             };
             let by = worker.blocked.first().or(news.blocked.first())?;
-            let known = BlockedBy::ALL.into_iter().find(|known| known.as_str() == by);
+            let known = BlockedBy::ALL
+                .into_iter()
+                .find(|known| known.as_str() == by);
             let why = known.map_or_else(|| format!("blocked by `{by}`"), in_words);
-            Some((by.as_str(), news.asks.iter().fold(why, |why, asks| format!("{why}: {asks}"))))
+            Some((
+                by.as_str(),
+                news.asks
+                    .iter()
+                    .fold(why, |why, asks| format!("{why}: {asks}")),
+            ))
         };
         let mut tasks: Vec<Partition> = reading.tasks().collect();
         // Without a broker only workers know of tasks.
         if tasks.is_empty() {
             tasks.extend(self.owners.keys().copied().map(Partition));
         }
-        let causes = tasks.into_iter().filter_map(|task| Some((task.0, seen(task).or_else(|| said(task))?)));
+        let causes = tasks
+            .into_iter()
+            .filter_map(|task| Some((task.0, seen(task).or_else(|| said(task))?)));
         let mut blocked: Vec<_> = grouped(causes)
             .into_iter()
-            .map(|((by, why), tasks)| Blocked { tasks, by: by.to_owned(), why })
+            .map(|((by, why), tasks)| Blocked {
+                tasks,
+                by: by.to_owned(),
+                why,
+            })
             .collect();
         if blocked.is_empty()
-            && let Some(by) = self
-                .workers
-                .values()
-                .find_map(|worker| worker.blocked.iter().find(|by| *by == BlockedBy::Broker.as_str()))
+            && let Some(by) = self.workers.values().find_map(|worker| {
+                worker
+                    .blocked
+                    .iter()
+                    .find(|by| *by == BlockedBy::Broker.as_str())
+            })
         {
-            blocked.push(Blocked { tasks: Vec::new(), by: by.clone(), why: in_words(BlockedBy::Broker) });
+            blocked.push(Blocked {
+                tasks: Vec::new(),
+                by: by.clone(),
+                why: in_words(BlockedBy::Broker),
+            });
         }
         blocked
     }
 
     /// What the brokers show to be in the way of a lane.
     fn obstacle(pipeline: &Pipeline, reading: &Reading, id: LaneId) -> Option<(BlockedBy, String)> {
-        let (topic, tasks) = (pipeline.lane_topic(id.lane), reading.partitions.get(&Lane::Source)?);
+        let (topic, tasks) = (
+            pipeline.lane_topic(id.lane),
+            reading.partitions.get(&Lane::Source)?,
+        );
         let by = unread(&pipeline.policy, id.lane);
         match (reading.partitions.get(&id.lane), reading.offsets.get(&id)) {
             (None, _) => Some((by?, format!("there is no topic `{topic}`"))),
@@ -169,9 +250,10 @@ impl<'a> Crew<'a> {
                 BlockedBy::Partitions,
                 format!("`{topic}` has {count} of the source's {tasks} partitions"),
             )),
-            (Some(_), None) => {
-                Some((BlockedBy::Broker, format!("their partitions of `{topic}` have no leader")))
-            }
+            (Some(_), None) => Some((
+                BlockedBy::Broker,
+                format!("their partitions of `{topic}` have no leader"),
+            )),
             (Some(_), Some(log)) => Some((
                 by.filter(|_| log.committed > Some(log.high))?,
                 format!("the group stands behind the end of `{topic}`"),
@@ -183,8 +265,10 @@ impl<'a> Crew<'a> {
 fn together(mut all: Calls, one: Calls) -> Calls {
     for (share, used) in one.shares {
         let sum = all.shares.entry(share).or_default();
-        (sum.calls, sum.per_second) =
-            (sum.calls.saturating_add(used.calls), sum.per_second + used.per_second);
+        (sum.calls, sum.per_second) = (
+            sum.calls.saturating_add(used.calls),
+            sum.per_second + used.per_second,
+        );
     }
     Calls {
         rate: [all.rate, one.rate].into_iter().sum(),

@@ -48,7 +48,9 @@ impl From<IncidentKind> for &str {
 /// Sets the incident of a report that has its state, and the fields that depend on it.
 pub(super) fn assess(lag: &mut PipelineLag) {
     let dead_letters = open_dead_letters(lag);
-    let failing = lag.recent_calls.filter(|calls| is_failing(lag, calls, dead_letters));
+    let failing = lag
+        .recent_calls
+        .filter(|calls| is_failing(lag, calls, dead_letters));
     lag.nothing_succeeds = match lag.recent_calls {
         Some(_) => failing.is_some_and(|calls| all_fail(&calls)),
         None => rates_show_no_success(lag),
@@ -56,7 +58,8 @@ pub(super) fn assess(lag: &mut PipelineLag) {
     lag.incident = find(lag, failing, dead_letters);
     lag.needs_attention = lag.exit_code != 0 || lag.incident.is_some();
     let Some(incident) = &lag.incident else {
-        lag.failure.take_if(|failure| failure.age_seconds > FAILURE_SHOWN_SECONDS);
+        lag.failure
+            .take_if(|failure| failure.age_seconds > FAILURE_SHOWN_SECONDS);
         return;
     };
     if incident.primary {
@@ -84,10 +87,17 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
         });
     }
     let mut reason = failing.map_or_else(|| "nothing succeeds at present".to_owned(), failed_calls);
-    reason.extend(lag.failure.as_ref().map(|failure| format!(": {}", failure.summary)));
+    reason.extend(
+        lag.failure
+            .as_ref()
+            .map(|failure| format!(": {}", failure.summary)),
+    );
     reason.extend(open.map(|open| format!("; {open}")));
     let is_final = |class: &str| matches!(class.parse(), Ok(Class::Permanent | Class::Poison));
-    let retried = lag.failure.as_ref().filter(|failure| !is_final(&failure.class));
+    let retried = lag
+        .failure
+        .as_ref()
+        .filter(|failure| !is_final(&failure.class));
     let check_url = retried.and_then(|failure| failure.url.clone());
     let is_waiting = lag.total.is_some_and(|total| total.waiting > 0);
     let next = match (&check_url, retried.is_some() || lag.failure.is_none()) {
@@ -107,7 +117,9 @@ fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> O
 
 fn is_failing(lag: &PipelineLag, calls: &RecentCalls, dead_letters: u64) -> bool {
     let is_current = calls.age_seconds.is_some_and(|age| age < IDLE_SECONDS)
-        || lag.total.is_none_or(|total| total.due > 0 || total.waiting > 0)
+        || lag
+            .total
+            .is_none_or(|total| total.due > 0 || total.waiting > 0)
         || dead_letters > 0 && calls.consecutive_failures >= MANY_FAILURES;
     (calls.failed > calls.succeeded || all_fail(calls)) && is_current
 }
@@ -119,23 +131,39 @@ const fn all_fail(calls: &RecentCalls) -> bool {
 /// For workers that do not report their calls: records arrive, none succeeds, and some are retried or dead-lettered.
 fn rates_show_no_success(lag: &PipelineLag) -> bool {
     lag.forecast.is_some_and(|it| {
-        let some_fail = it.dead_letters_per_second > 0.0 || lag.total.is_some_and(|total| total.waiting > 0);
+        let some_fail =
+            it.dead_letters_per_second > 0.0 || lag.total.is_some_and(|total| total.waiting > 0);
         it.keeps_up && it.arrivals_per_second > 0.0 && it.completions_per_second == 0.0 && some_fail
     })
 }
 
 /// Cases that an operator has neither closed nor replayed.
 fn open_dead_letters(lag: &PipelineLag) -> u64 {
-    let states = [case::State::Open, case::State::Claimed, case::State::EvidenceLost];
+    let states = [
+        case::State::Open,
+        case::State::Claimed,
+        case::State::EvidenceLost,
+    ];
     let count = |state: case::State| lag.cases.as_ref()?.states.get(state.as_str()).copied();
-    states.into_iter().filter_map(count).fold(0, u64::saturating_add)
+    states
+        .into_iter()
+        .filter_map(count)
+        .fold(0, u64::saturating_add)
 }
 
 fn failed_calls(calls: RecentCalls) -> String {
-    let RecentCalls { succeeded, failed, consecutive_failures, .. } = calls;
+    let RecentCalls {
+        succeeded,
+        failed,
+        consecutive_failures,
+        ..
+    } = calls;
     let text = match consecutive_failures {
         _ if !all_fail(&calls) => {
-            format!("{failed} of the last {} calls failed", failed.saturating_add(succeeded))
+            format!(
+                "{failed} of the last {} calls failed",
+                failed.saturating_add(succeeded)
+            )
         }
         0 | 1 => "the last call failed".to_owned(),
         failed => format!("the last {failed} calls failed"),

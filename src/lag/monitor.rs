@@ -29,7 +29,11 @@ pub struct Feed {
 
 impl Feed {
     pub(crate) fn new(http: &Http, own: Option<Board>) -> Self {
-        Self { own, compat: http.compat, ..Self::default() }
+        Self {
+            own,
+            compat: http.compat,
+            ..Self::default()
+        }
     }
 
     pub(crate) fn latest(&self) -> Option<Arc<Lag>> {
@@ -43,10 +47,20 @@ impl Feed {
 
     /// In Prometheus' text format.
     pub(crate) fn metrics(&self) -> Vec<u8> {
-        let Some(lag) = self.latest() else { return Vec::new() };
+        let Some(lag) = self.latest() else {
+            return Vec::new();
+        };
         let mut text = lag.buffer();
         // A vector takes whatever is written.
-        let _ = write!(text, "{}", Exposition { lag: &lag, own: self.own.as_ref(), compat: self.compat });
+        let _ = write!(
+            text,
+            "{}",
+            Exposition {
+                lag: &lag,
+                own: self.own.as_ref(),
+                compat: self.compat
+            }
+        );
         text
     }
 }
@@ -60,20 +74,35 @@ pub(crate) struct Monitor {
 
 impl Monitor {
     pub(crate) fn start(mut collector: Collector, feed: Feed) -> io::Result<Self> {
-        let ((stop, stopped), (ends, ended)) = (crossbeam_channel::bounded(0), crossbeam_channel::bounded(0));
-        thread::Builder::new().name("lag".to_owned()).spawn(move || {
-            let detail = || if feed.latest.is_closed() { Detail::Numbers } else { Detail::Timeline };
-            loop {
-                match panic::catch_unwind(AssertUnwindSafe(|| collector.next(&stopped, detail))) {
-                    Ok(Some(lag)) => drop(feed.latest.send_replace(Some(Arc::new(lag.redacted())))),
-                    Ok(None) => break,
-                    // Such as for a thread that the system refuses: no reason to end workers. It is logged, and the report grows old.
-                    Err(_) => {}
+        let ((stop, stopped), (ends, ended)) =
+            (crossbeam_channel::bounded(0), crossbeam_channel::bounded(0));
+        thread::Builder::new()
+            .name("lag".to_owned())
+            .spawn(move || {
+                let detail = || {
+                    if feed.latest.is_closed() {
+                        Detail::Numbers
+                    } else {
+                        Detail::Timeline
+                    }
+                };
+                loop {
+                    match panic::catch_unwind(AssertUnwindSafe(|| collector.next(&stopped, detail)))
+                    {
+                        Ok(Some(lag)) => {
+                            drop(feed.latest.send_replace(Some(Arc::new(lag.redacted()))))
+                        }
+                        Ok(None) => break,
+                        // Such as for a thread that the system refuses: no reason to end workers. It is logged, and the report grows old.
+                        Err(_) => {}
+                    }
                 }
-            }
-            drop((collector, ends));
-        })?;
-        Ok(Self { stop: Some(stop), ended })
+                drop((collector, ends));
+            })?;
+        Ok(Self {
+            stop: Some(stop),
+            ended,
+        })
     }
 }
 

@@ -23,8 +23,14 @@ impl Lag {
     /// Removes what must not be served without a login: the handler's text and URL.
     pub(super) fn redacted(mut self) -> Self {
         for pipeline in &mut self.pipelines {
-            pipeline.failure.iter_mut().for_each(|failure| (failure.detail, failure.url) = (None, None));
-            pipeline.incident.iter_mut().for_each(|incident| incident.check_url = None);
+            pipeline
+                .failure
+                .iter_mut()
+                .for_each(|failure| (failure.detail, failure.url) = (None, None));
+            pipeline
+                .incident
+                .iter_mut()
+                .for_each(|incident| incident.check_url = None);
         }
         self
     }
@@ -104,11 +110,16 @@ impl PipelineLag {
 
     /// Whether most of its recent calls fail.
     pub(crate) fn is_failing(&self) -> bool {
-        self.incident.as_ref().is_some_and(|incident| incident.kind == IncidentKind::Failing)
+        self.incident
+            .as_ref()
+            .is_some_and(|incident| incident.kind == IncidentKind::Failing)
     }
 
     pub(crate) fn held_records(&self) -> usize {
-        self.held.iter().map(|held| held.records).fold(0, usize::saturating_add)
+        self.held
+            .iter()
+            .map(|held| held.records)
+            .fold(0, usize::saturating_add)
     }
 
     pub(super) fn paused_tasks(&self) -> usize {

@@ -25,7 +25,14 @@ impl Spans {
         let committed = offsets.committed.unwrap_or(unread).min(stable);
         let next = committed.max(start);
         let due_end = offsets.first_waiting.unwrap_or(stable).clamp(next, stable);
-        Self { start, next, due_end, stable, high: offsets.high.max(stable), committed }
+        Self {
+            start,
+            next,
+            due_end,
+            stable,
+            high: offsets.high.max(stable),
+            committed,
+        }
     }
 
     /// Its counts; no time is known from offsets.
@@ -74,8 +81,18 @@ mod tests {
 
     fn numbers([start, committed, first_waiting, stable, high]: [i64; 5]) -> (Spans, Numbers) {
         let [start, stable, high] = [start, stable, high].map(Offset);
-        let [committed, first_waiting] = [committed, first_waiting].map(|offset| Some(Offset(offset)));
-        let spans = Spans::of(&Offsets { start, committed, first_waiting, stable, high }, start);
+        let [committed, first_waiting] =
+            [committed, first_waiting].map(|offset| Some(Offset(offset)));
+        let spans = Spans::of(
+            &Offsets {
+                start,
+                committed,
+                first_waiting,
+                stable,
+                high,
+            },
+            start,
+        );
         (spans, spans.numbers())
     }
 

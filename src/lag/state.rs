@@ -74,7 +74,12 @@ impl State {
 
     /// `next` is what is typed behind `redrive`.
     fn found(self, reason: String, next: &str) -> Finding {
-        Finding { state: self, reason, needs_person: self < Self::Behind, next: format!("redrive {next}") }
+        Finding {
+            state: self,
+            reason,
+            needs_person: self < Self::Behind,
+            next: format!("redrive {next}"),
+        }
     }
 }
 
@@ -103,7 +108,11 @@ pub(super) struct Circumstances {
 pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
     let look = format!("lag {} --partitions", lag.pipeline);
     let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
-    let caveat = if circumstances.lacks_retention { "; the brokers do not tell its retention" } else { "" };
+    let caveat = if circumstances.lacks_retention {
+        "; the brokers do not tell its retention"
+    } else {
+        ""
+    };
     let findings = [
         lost(lag),
         unattended(lag, circumstances),
@@ -111,7 +120,10 @@ pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
         found(State::LsoStuck, pinned(lag)),
         breaker(lag).or_else(|| paused(lag)),
         found(State::Stalled, stalled(lag)),
-        found(State::RetentionRisk, behind(lag).and_then(|_| at_risk(lag, circumstances))),
+        found(
+            State::RetentionRisk,
+            behind(lag).and_then(|_| at_risk(lag, circumstances)),
+        ),
         found(State::Behind, behind(lag).map(|reason| reason + caveat)),
     ];
     lag.findings = findings.into_iter().flatten().collect();
@@ -120,7 +132,10 @@ pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
         lag.findings.push(first.clone());
     }
     // What is lost stays so: whatever may lose more comes before its acknowledgement.
-    let urgent = lag.findings.get(1).filter(|second| !lag.losses.is_empty() && second.state < State::Behind);
+    let urgent = lag
+        .findings
+        .get(1)
+        .filter(|second| !lag.losses.is_empty() && second.state < State::Behind);
     (lag.state, lag.reason, lag.next, lag.exit_code) = (
         first.state,
         first.reason,
@@ -147,13 +162,20 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
         "{} offsets were deleted before their fate was committed, in {place}; what was not fetched by then is lost, which can be acknowledged once a worker has passed them",
         lag.lost()
     );
-    let next = if lag.workers.is_empty() { "run".to_owned() } else { format!("status {}", lag.pipeline) };
+    let next = if lag.workers.is_empty() {
+        "run".to_owned()
+    } else {
+        format!("status {}", lag.pipeline)
+    };
     Some(State::Lost.found(reason, &next))
 }
 
 fn unattended(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
     let Some(why) = &circumstances.unknown else {
-        let is_asked = lag.lanes.iter().any(|lane| lane.lane == "control" && lane.numbers.due > 0);
+        let is_asked = lag
+            .lanes
+            .iter()
+            .any(|lane| lane.lane == "control" && lane.numbers.due > 0);
         let asked = if is_asked {
             "; the next one first obeys what is due in `control`, such as a pause"
         } else {
@@ -165,30 +187,46 @@ fn unattended(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Findin
             .then(|| State::Stopped.found(format!("no worker is running{asked}"), "run"));
     };
     let is_told = lag.blocked.iter().any(|blocked| blocked.by != NO_WORKER);
-    let all_are_heard =
-        lag.tasks > 0 && lag.workers.iter().map(|worker| worker.tasks.len()).sum::<usize>() >= lag.tasks;
+    let all_are_heard = lag.tasks > 0
+        && lag
+            .workers
+            .iter()
+            .map(|worker| worker.tasks.len())
+            .sum::<usize>()
+            >= lag.tasks;
     (!is_told && !all_are_heard).then(|| State::Unknown.found(why.clone(), "topics plan"))
 }
 
 fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
-    let mut certain =
-        lag.blocked.iter().filter(|blocked| blocked.by != NO_WORKER || circumstances.unknown.is_none());
+    let mut certain = lag
+        .blocked
+        .iter()
+        .filter(|blocked| blocked.by != NO_WORKER || circumstances.unknown.is_none());
     let (first, name) = (certain.next()?, &lag.pipeline);
     // It is pasted into a shell, and comes from whoever may write bulletins.
-    let is_plain = |text: &str| text.chars().all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it));
+    let is_plain = |text: &str| {
+        text.chars()
+            .all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it))
+    };
     let next = match first
         .why
         .split_once(": redrive ")
         .filter(|(_, asked)| is_plain(asked) && !asked.contains("--yes"))
     {
         Some((_, asked)) => asked.to_owned(),
-        None if first.by == BlockedBy::Held.as_str() => format!("versions ls --held --pipeline {name}"),
+        None if first.by == BlockedBy::Held.as_str() => {
+            format!("versions ls --held --pipeline {name}")
+        }
         None if [NO_WORKER, BlockedBy::Registry.as_str()].contains(&first.by.as_str()) => {
             format!("status {name}")
         }
         None => "topics plan".to_owned(),
     };
-    let tasks = if first.tasks.is_empty() { String::new() } else { format!("{}: ", named(&first.tasks)) };
+    let tasks = if first.tasks.is_empty() {
+        String::new()
+    } else {
+        format!("{}: ", named(&first.tasks))
+    };
     let more = match certain.map(|blocked| blocked.tasks.len()).sum() {
         0_usize => String::new(),
         more => format!(" (and {more} more blocked)"),
@@ -197,7 +235,9 @@ fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> 
 }
 
 fn pinned(lag: &PipelineLag) -> Option<String> {
-    let (seconds, place) = worst(lag, |it| Some(it.pinned_seconds).filter(|open| *open >= PINNED))?;
+    let (seconds, place) = worst(lag, |it| {
+        Some(it.pinned_seconds).filter(|open| *open >= PINNED)
+    })?;
     Some(format!(
         "a transaction has been open for {} in {place}: nothing behind its first record can be read",
         span(seconds)
@@ -212,9 +252,11 @@ fn breaker(lag: &PipelineLag) -> Option<Finding> {
             .filter(|worker| worker.open && !worker.tasks.is_empty())
             .map(|worker| worker.breaker.as_str())
     };
-    let trips = Some(Vec::from_iter(open().collect::<BTreeSet<_>>())).filter(|trips| !trips.is_empty())?;
+    let trips =
+        Some(Vec::from_iter(open().collect::<BTreeSet<_>>())).filter(|trips| !trips.is_empty())?;
     // Nor does a paused task send one.
-    let waits = lag.paused_tasks() == lag.tasks || trips.contains(&BreakerState::Open(Trip::Flood).as_str());
+    let waits = lag.paused_tasks() == lag.tasks
+        || trips.contains(&BreakerState::Open(Trip::Flood).as_str());
     let (advice, next) = if waits {
         ("put the cause right, then resume", "resume")
     } else {
@@ -230,7 +272,10 @@ fn breaker(lag: &PipelineLag) -> Option<Finding> {
 }
 
 fn paused(lag: &PipelineLag) -> Option<Finding> {
-    let (by, name) = (lag.paused.last()?.by.as_deref().unwrap_or("an operator"), &lag.pipeline);
+    let (by, name) = (
+        lag.paused.last()?.by.as_deref().unwrap_or("an operator"),
+        &lag.pipeline,
+    );
     let (paused, all) = (lag.paused_tasks(), lag.tasks);
     if paused == all {
         return Some(Finding {
@@ -238,19 +283,25 @@ fn paused(lag: &PipelineLag) -> Option<Finding> {
             ..State::Paused.found(format!("by {by}"), &format!("resume {name}"))
         });
     }
-    let reason =
-        format!("only partly, {paused} of {all} tasks: the others call the handler; pause again, or resume");
+    let reason = format!(
+        "only partly, {paused} of {all} tasks: the others call the handler; pause again, or resume"
+    );
     Some(State::Paused.found(reason, &format!("pause {name}")))
 }
 
 fn stalled(lag: &PipelineLag) -> Option<String> {
-    let (seconds, place) = worst(lag, |it| Some(it.stalled_seconds).filter(|stood| *stood >= STALLED))?;
+    let (seconds, place) = worst(lag, |it| {
+        Some(it.stalled_seconds).filter(|stood| *stood >= STALLED)
+    })?;
     let cause = if lag.restoring.is_empty() {
         "a call hangs, or transactions fail".to_owned()
     } else {
         format!("still restoring: {}", named(&lag.restoring))
     };
-    Some(format!("records are due in {place}, and none was committed for {}; {cause}", span(seconds)))
+    Some(format!(
+        "records are due in {place}, and none was committed for {}; {cause}",
+        span(seconds)
+    ))
 }
 
 fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
@@ -262,38 +313,82 @@ fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
         None => SAFETY,
     };
     if let Some((overdue, place)) = worst(lag, |it| {
-        it.expires_in_seconds.filter(|left| it.due > 0 && *left < needed(it)).map(|left| -left)
+        it.expires_in_seconds
+            .filter(|left| it.due > 0 && *left < needed(it))
+            .map(|left| -left)
     }) {
-        let when = if overdue < 0.0 { format!("in {}", span(-overdue)) } else { "at any moment".to_owned() };
-        return Some(format!("retention may delete unread records of {place} {when}{}", outlook(lag)));
+        let when = if overdue < 0.0 {
+            format!("in {}", span(-overdue))
+        } else {
+            "at any moment".to_owned()
+        };
+        return Some(format!(
+            "retention may delete unread records of {place} {when}{}",
+            outlook(lag)
+        ));
     }
     let grows = drain.is_none() && circumstances.has_grown && circumstances.perishes;
-    grows.then(|| format!("the backlog has been growing for 5m or more{}", outlook(lag)))
+    grows.then(|| {
+        format!(
+            "the backlog has been growing for 5m or more{}",
+            outlook(lag)
+        )
+    })
 }
 
 fn behind(lag: &PipelineLag) -> Option<String> {
     let (seconds, place) = worst(lag, |it| it.due_lag_seconds.filter(|late| *late > BEHIND))?;
-    Some(format!("{} due, the oldest for {} in {place}{}", lag.total?.due, span(seconds), outlook(lag)))
+    Some(format!(
+        "{} due, the oldest for {} in {place}{}",
+        lag.total?.due,
+        span(seconds),
+        outlook(lag)
+    ))
 }
 
 fn well(lag: &PipelineLag) -> Finding {
-    let Numbers { due, waiting, next_due_seconds, .. } = lag.total.unwrap_or_default();
+    let Numbers {
+        due,
+        waiting,
+        next_due_seconds,
+        ..
+    } = lag.total.unwrap_or_default();
     let (state, mut reason) = match (due, waiting) {
         (0, 0) => (State::Ok, "nothing is due".to_owned()),
         (0, _) => {
             let next = next_due_seconds.map(|next| format!(", the next is due in {}", span(next)));
-            (State::Waiting, format!("nothing is due; {waiting} waiting{}", next.unwrap_or_default()))
+            (
+                State::Waiting,
+                format!(
+                    "nothing is due; {waiting} waiting{}",
+                    next.unwrap_or_default()
+                ),
+            )
         }
-        _ => (State::Ok, format!("{due} due, none known to be late by more than {}", span(BEHIND))),
+        _ => (
+            State::Ok,
+            format!(
+                "{due} due, none known to be late by more than {}",
+                span(BEHIND)
+            ),
+        ),
     };
-    reason
-        .extend((lag.held_records() > 0).then(|| format!("; {} held behind their keys", lag.held_records())));
-    reason.extend((!lag.restoring.is_empty()).then(|| format!("; restoring {}", named(&lag.restoring))));
+    reason.extend(
+        (lag.held_records() > 0)
+            .then(|| format!("; {} held behind their keys", lag.held_records())),
+    );
+    reason.extend(
+        (!lag.restoring.is_empty()).then(|| format!("; restoring {}", named(&lag.restoring))),
+    );
     state.found(reason, &format!("lag {} --watch", lag.pipeline))
 }
 
 fn outlook(lag: &PipelineLag) -> String {
-    match lag.forecast.filter(|forecast| !forecast.keeps_up).map(|forecast| forecast.drain_seconds) {
+    match lag
+        .forecast
+        .filter(|forecast| !forecast.keeps_up)
+        .map(|forecast| forecast.drain_seconds)
+    {
         None => String::new(),
         Some(None) => "; it does not drain at this pace".to_owned(),
         Some(Some(seconds)) => format!("; drained in about {}", span(approximate(seconds))),
@@ -302,11 +397,21 @@ fn outlook(lag: &PipelineLag) -> String {
 
 /// The highest measure of the partitions that have one, and where that is.
 fn worst(lag: &PipelineLag, measure: impl Fn(&Numbers) -> Option<f64>) -> Option<(f64, String)> {
-    let all = lag.lanes.iter().flat_map(|lane| lane.partitions.iter().map(move |it| (&lane.lane, it)));
-    let measured: Vec<_> =
-        all.filter_map(|(lane, it)| Some((measure(&it.numbers)?, lane, it.partition))).collect();
-    let (most, lane, partition) = measured.iter().min_by(|one, other| other.0.total_cmp(&one.0))?;
-    let more = if measured.len() > 1 { format!(" (and {} more)", measured.len() - 1) } else { String::new() };
+    let all = lag
+        .lanes
+        .iter()
+        .flat_map(|lane| lane.partitions.iter().map(move |it| (&lane.lane, it)));
+    let measured: Vec<_> = all
+        .filter_map(|(lane, it)| Some((measure(&it.numbers)?, lane, it.partition)))
+        .collect();
+    let (most, lane, partition) = measured
+        .iter()
+        .min_by(|one, other| other.0.total_cmp(&one.0))?;
+    let more = if measured.len() > 1 {
+        format!(" (and {} more)", measured.len() - 1)
+    } else {
+        String::new()
+    };
     Some((*most, format!("{lane} partition {partition}{more}")))
 }
 

@@ -11,14 +11,22 @@ pub(crate) fn named(tasks: &[i32]) -> String {
         [first, .., last] => format!("{first}-{last}"),
         one => one.iter().map(i32::to_string).collect(),
     };
-    let runs: Vec<String> = tasks.chunk_by(|one, next| one.checked_add(1) == Some(*next)).map(run).collect();
-    format!("{} {}", if tasks.len() == 1 { "task" } else { "tasks" }, runs.join(", "))
+    let runs: Vec<String> = tasks
+        .chunk_by(|one, next| one.checked_add(1) == Some(*next))
+        .map(run)
+        .collect();
+    format!(
+        "{} {}",
+        if tasks.len() == 1 { "task" } else { "tasks" },
+        runs.join(", ")
+    )
 }
 
 /// Brings tasks together of which the same is said.
 pub(crate) fn grouped<T: Ord>(said: impl IntoIterator<Item = (i32, T)>) -> BTreeMap<T, Vec<i32>> {
     let mut groups: BTreeMap<T, Vec<i32>> = BTreeMap::new();
-    said.into_iter().for_each(|(task, what)| groups.entry(what).or_default().push(task));
+    said.into_iter()
+        .for_each(|(task, what)| groups.entry(what).or_default().push(task));
     groups
 }
 
@@ -26,6 +34,9 @@ pub(crate) fn grouped<T: Ord>(said: impl IntoIterator<Item = (i32, T)>) -> BTree
 mod tests {
     #[test]
     fn neighbours_are_named_as_a_run() {
-        assert_eq!([&[3][..], &[0, 1, 2, 5, 7, 8]].map(super::named), ["task 3", "tasks 0-2, 5, 7-8"]);
+        assert_eq!(
+            [&[3][..], &[0, 1, 2, 5, 7, 8]].map(super::named),
+            ["task 3", "tasks 0-2, 5, 7-8"]
+        );
     }
 }

@@ -58,7 +58,10 @@ impl Trend {
         rate: Option<f64>,
     ) -> Option<Forecast> {
         // Every task is noted, whether or not one before it is known.
-        let paces: Vec<_> = tasks.iter().map(|(task, due)| self.pace(now, *task, due, crew)).collect();
+        let paces: Vec<_> = tasks
+            .iter()
+            .map(|(task, due)| self.pace(now, *task, due, crew))
+            .collect();
         let (mut all, mut behind) = (Forecast::default(), Vec::new());
         for (pace, due) in paces.into_iter().zip(tasks.values()) {
             let (backlog, dead_letters) = pace?;
@@ -69,9 +72,17 @@ impl Trend {
             behind.extend(due.is_behind.then_some(backlog));
         }
         // What was completed just before a pause says nothing of its end.
-        let all_work = tasks.iter().all(|(task, due)| !due.is_behind || crew.works_on(*task));
-        let drain_seconds = forecast::forecast(&behind, rate).filter(|_| all_work).map(|time| time.as_secs());
-        Some(Forecast { keeps_up: behind.is_empty(), drain_seconds, ..all })
+        let all_work = tasks
+            .iter()
+            .all(|(task, due)| !due.is_behind || crew.works_on(*task));
+        let drain_seconds = forecast::forecast(&behind, rate)
+            .filter(|_| all_work)
+            .map(|time| time.as_secs());
+        Some(Forecast {
+            keeps_up: behind.is_empty(),
+            drain_seconds,
+            ..all
+        })
     }
 
     /// The backlog of a task in records, and its dead letters per second.
@@ -84,7 +95,12 @@ impl Trend {
     ) -> Option<(Backlog, f64)> {
         let (worker, news) = crew.owner(task).filter(|(_, news)| !news.restoring)?;
         let (told, progress) = (Timestamp::from_millis(worker.at), news.progress);
-        let point = Point { source_end: due.source_end?, writer: worker.writer, told, progress };
+        let point = Point {
+            source_end: due.source_end?,
+            writer: worker.writer,
+            told,
+            progress,
+        };
         let past = self.tasks.entry(task).or_default();
         // Counts begin anew with every take-over.
         past.retain(|(_, was)| {
@@ -104,11 +120,24 @@ impl Trend {
         };
         let arrivals = per_second(point.source_end.since(was.source_end), now.since(then))?;
         let backlog = Backlog {
-            records: due.source_due.saturating_mul(records).div_ceil(offsets).saturating_add(due.tiers_due),
+            records: due
+                .source_due
+                .saturating_mul(records)
+                .div_ceil(offsets)
+                .saturating_add(due.tiers_due),
             arrivals: arrivals * approximate(records) / approximate(offsets),
-            completions: per_second(progress.completed - was.progress.completed, told.since(was.told))?,
+            completions: per_second(
+                progress.completed - was.progress.completed,
+                told.since(was.told),
+            )?,
         };
-        Some((backlog, per_second(progress.dead.saturating_sub(was.progress.dead), told.since(was.told))?))
+        Some((
+            backlog,
+            per_second(
+                progress.dead.saturating_sub(was.progress.dead),
+                told.since(was.told),
+            )?,
+        ))
     }
 
     /// Whether a backlog has been worked on at some `pace` for five minutes, and is larger than it was then.
@@ -123,9 +152,16 @@ impl Trend {
 }
 
 /// Adds the present, and gives the last that is `over` old, or else the oldest.
-fn remember<T: Copy>(past: &mut Past<T>, present: (Monotonic, T), over: Duration) -> (Monotonic, T) {
+fn remember<T: Copy>(
+    past: &mut Past<T>,
+    present: (Monotonic, T),
+    over: Duration,
+) -> (Monotonic, T) {
     past.push_back(present);
-    while past.get(1).is_some_and(|(then, _)| present.0.since(*then) >= over) {
+    while past
+        .get(1)
+        .is_some_and(|(then, _)| present.0.since(*then) >= over)
+    {
         past.pop_front();
     }
     past.front().copied().unwrap_or(present)

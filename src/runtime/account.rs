@@ -21,11 +21,11 @@ use crate::telemetry::Telemetry;
 use crate::telemetry::blocked::BlockedBy;
 use crate::telemetry::event::{
     APPLY, AccessRefused, BrokerFound, BrokerLost, CorruptBatch, FatalError, HeldMissing, LaneBack,
-    LaneBehindEnd, LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed, Rebalance,
-    RebalanceSeen, RecordsFetched, RecordsLost, Reported, SchemasAwaited, SchemasSettled, StateUnusable,
-    StateUsable, SweepFailed, TaskLeft, TaskRestored, TaskRestores, TaskState, TaskWaits, TasksCounted,
-    TimePassed, TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown, WorkerSampled,
-    WorkerStarted, WorkerStopped,
+    LaneBehindEnd, LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed,
+    Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, Reported, SchemasAwaited,
+    SchemasSettled, StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored, TaskRestores,
+    TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded,
+    TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
 };
 use crate::telemetry::failure_log::FailureLog;
 
@@ -103,7 +103,9 @@ impl Account {
         self.health.producers_ready();
         // One per producer.
         let ids = [0, 1].map(|slot| format!("{transactional_id}.{slot}"));
-        self.telemetry.emit(WorkerStarted { transactional_ids: &ids });
+        self.telemetry.emit(WorkerStarted {
+            transactional_ids: &ids,
+        });
     }
 
     /// A turn of the loop ended. How the worker is, is asked only now and then.
@@ -137,12 +139,19 @@ impl Account {
     /// Adds to a bulletin what the core does not know: the recent calls, which tasks have just left, and all that blocks the
     /// others.
     pub(super) fn complete(&self, bulletin: &mut Bulletin) {
-        bulletin.recent = Some(self.calls.news(self.telemetry.handler_url(), self.clock.mono()));
+        bulletin.recent = Some(
+            self.calls
+                .news(self.telemetry.handler_url(), self.clock.mono()),
+        );
         let (blocked, mut asks) = self.health.hindrances();
         let of_all = blocked.into_iter().filter(|by| !self.blocked.has(*by));
         bulletin.blocked = of_all.map(|by| by.as_str().to_owned()).collect();
         bulletin.tasks.retain(|&task, news| {
-            news.blocked = self.blocked.causes(Partition(task)).map(|by| by.as_str().to_owned()).collect();
+            news.blocked = self
+                .blocked
+                .causes(Partition(task))
+                .map(|by| by.as_str().to_owned())
+                .collect();
             news.asks = asks.remove(&Partition(task));
             self.tasks.contains_key(&Partition(task))
         });
@@ -159,8 +168,19 @@ impl Account {
     pub(super) fn assigned(&mut self, partitions: &[Partition]) {
         self.named();
         let since = self.clock.mono();
-        self.telemetry.emit(RebalanceSeen { kind: Rebalance::Assigned, partitions });
-        let restoring = |partition: &Partition| (*partition, Taken { state: TaskState::Restoring, since });
+        self.telemetry.emit(RebalanceSeen {
+            kind: Rebalance::Assigned,
+            partitions,
+        });
+        let restoring = |partition: &Partition| {
+            (
+                *partition,
+                Taken {
+                    state: TaskState::Restoring,
+                    since,
+                },
+            )
+        };
         self.tasks.extend(partitions.iter().map(restoring));
         self.count();
         self.health.assigned(self.tasks.len());
@@ -169,7 +189,13 @@ impl Account {
     /// A task that was stopped begins anew.
     pub(super) fn taken_anew(&mut self, partition: Partition) {
         let since = self.clock.mono();
-        self.tasks.insert(partition, Taken { state: TaskState::Restoring, since });
+        self.tasks.insert(
+            partition,
+            Taken {
+                state: TaskState::Restoring,
+                since,
+            },
+        );
         self.count();
     }
 
@@ -180,13 +206,19 @@ impl Account {
             && keys.versions.is_empty()
             && next.0 > 0
         {
-            self.telemetry.emit(VersionsUnknown { partition, next: *next });
+            self.telemetry.emit(VersionsUnknown {
+                partition,
+                next: *next,
+            });
         }
     }
 
     /// The group asks partitions back.
     pub(super) fn revoked(&mut self, partitions: &[Partition]) {
-        self.telemetry.emit(RebalanceSeen { kind: Rebalance::Revoked, partitions });
+        self.telemetry.emit(RebalanceSeen {
+            kind: Rebalance::Revoked,
+            partitions,
+        });
         for partition in partitions {
             if let Some(task) = self.tasks.get_mut(partition) {
                 task.state = TaskState::Leaving;
@@ -197,7 +229,10 @@ impl Account {
 
     /// The group has taken partitions; this worker is outside until it is assigned again.
     pub(super) fn lost(&mut self, partitions: &[Partition]) {
-        self.telemetry.emit(RebalanceSeen { kind: Rebalance::Lost, partitions });
+        self.telemetry.emit(RebalanceSeen {
+            kind: Rebalance::Lost,
+            partitions,
+        });
         self.health.outside(self.clock.mono());
     }
 
@@ -246,21 +281,48 @@ impl Account {
 
     /// Records were read.
     pub(super) fn fetched(&self, lane: Lane, records: &[Record]) {
-        self.telemetry.emit(RecordsFetched { lane, bytes: records.iter().map(size).sum() });
+        self.telemetry.emit(RecordsFetched {
+            lane,
+            bytes: records.iter().map(size).sum(),
+        });
     }
 
     /// Retention deleted records before they were read.
     pub(super) fn records_lost(&self, loss: Loss) {
-        let Loss { id: LaneId { partition, lane }, from, to } = loss;
+        let Loss {
+            id: LaneId { partition, lane },
+            from,
+            to,
+        } = loss;
         if from < to {
-            self.telemetry.emit(RecordsLost { partition, lane, from, to });
+            self.telemetry.emit(RecordsLost {
+                partition,
+                lane,
+                from,
+                to,
+            });
         }
     }
 
     /// The state of a task is being read, so far to here.
-    pub(super) fn restores(&self, Progress { partition, next, end }: Progress) {
-        if self.tasks.get(&partition).is_some_and(|task| task.state == TaskState::Restoring) {
-            self.telemetry.emit(TaskRestores { partition, next, end });
+    pub(super) fn restores(
+        &self,
+        Progress {
+            partition,
+            next,
+            end,
+        }: Progress,
+    ) {
+        if self
+            .tasks
+            .get(&partition)
+            .is_some_and(|task| task.state == TaskState::Restoring)
+        {
+            self.telemetry.emit(TaskRestores {
+                partition,
+                next,
+                end,
+            });
             self.health.restores(partition, (next, end));
         }
     }
@@ -274,16 +336,28 @@ impl Account {
     pub(super) fn too_few_partitions(&mut self, partition: Partition, detail: &str) {
         if self.tasks.contains_key(&partition) {
             let now = self.clock.mono();
-            self.telemetry.emit(TooFewPartitions { partition, detail, now });
-            self.blocked.block(Stop::Partitions, BlockedBy::Partitions, &[partition]);
+            self.telemetry.emit(TooFewPartitions {
+                partition,
+                detail,
+                now,
+            });
+            self.blocked
+                .block(Stop::Partitions, BlockedBy::Partitions, &[partition]);
             self.health.asks(partition, APPLY.to_owned());
         }
     }
 
     /// They have it.
     pub(super) fn has_partitions(&mut self, partition: Partition) {
-        if self.blocked.causes(partition).any(|by| by == BlockedBy::Partitions) {
-            self.telemetry.emit(PartitionsFollowed { partition, now: self.clock.mono() });
+        if self
+            .blocked
+            .causes(partition)
+            .any(|by| by == BlockedBy::Partitions)
+        {
+            self.telemetry.emit(PartitionsFollowed {
+                partition,
+                now: self.clock.mono(),
+            });
             self.blocked.unblock(Stop::Partitions, &[partition]);
         }
     }
@@ -291,15 +365,23 @@ impl Account {
     /// A task cannot go by its state.
     pub(super) fn unusable(&mut self, partition: Partition, detail: String) {
         if self.tasks.contains_key(&partition) {
-            self.telemetry.emit(StateUnusable { partition, detail: &detail, now: self.clock.mono() });
-            self.blocked.block(Stop::State, BlockedBy::StateUnusable, &[partition]);
+            self.telemetry.emit(StateUnusable {
+                partition,
+                detail: &detail,
+                now: self.clock.mono(),
+            });
+            self.blocked
+                .block(Stop::State, BlockedBy::StateUnusable, &[partition]);
             self.health.asks(partition, detail);
         }
     }
 
     /// It can.
     pub(super) fn usable(&mut self, partition: Partition) {
-        self.telemetry.emit(StateUsable { partition, now: self.clock.mono() });
+        self.telemetry.emit(StateUsable {
+            partition,
+            now: self.clock.mono(),
+        });
         self.blocked.unblock(Stop::State, &[partition]);
     }
 
@@ -307,23 +389,43 @@ impl Account {
     pub(super) fn awaits_schemas(&mut self, mut hindered: BTreeMap<Partition, String>) {
         hindered.retain(|partition, _| self.tasks.contains_key(partition));
         let before = self.blocked.tasks(BlockedBy::Registry, Stop::Schemas);
-        let free: Vec<_> = before.iter().copied().filter(|task| !hindered.contains_key(task)).collect();
+        let free: Vec<_> = before
+            .iter()
+            .copied()
+            .filter(|task| !hindered.contains_key(task))
+            .collect();
         if !free.is_empty() {
-            self.telemetry.emit(SchemasSettled { partitions: &free, now: self.clock.mono() });
+            self.telemetry.emit(SchemasSettled {
+                partitions: &free,
+                now: self.clock.mono(),
+            });
             self.blocked.unblock(Stop::Schemas, &free);
         }
-        let new: Vec<_> = hindered.keys().copied().filter(|task| !before.contains(task)).collect();
+        let new: Vec<_> = hindered
+            .keys()
+            .copied()
+            .filter(|task| !before.contains(task))
+            .collect();
         if let Some(detail) = new.first().and_then(|task| hindered.get(task)) {
-            self.telemetry.emit(SchemasAwaited { partitions: &new, detail, now: self.clock.mono() });
+            self.telemetry.emit(SchemasAwaited {
+                partitions: &new,
+                detail,
+                now: self.clock.mono(),
+            });
             self.blocked.block(Stop::Schemas, BlockedBy::Registry, &new);
         }
-        hindered.into_iter().for_each(|(task, detail)| self.health.asks(task, detail));
+        hindered
+            .into_iter()
+            .for_each(|(task, detail)| self.health.asks(task, detail));
     }
 
     /// These lanes have stopped at a corrupt batch, and no others.
     pub(super) fn corrupt_batches(&mut self, batches: BTreeMap<LaneId, String>) {
         let before = std::mem::replace(&mut self.corrupt, batches.keys().copied().collect());
-        let resumed = before.iter().filter(|id| !batches.contains_key(id)).map(|id| (*id, None));
+        let resumed = before
+            .iter()
+            .filter(|id| !batches.contains_key(id))
+            .map(|id| (*id, None));
         let stopped = batches.iter().filter(|(id, _)| !before.contains(id));
         let stopped = stopped.map(|(id, detail)| (*id, Some(detail.as_str())));
         for (LaneId { partition, lane }, detail) in resumed.chain(stopped) {
@@ -333,7 +435,13 @@ impl Account {
                 Lane::Control => BlockedBy::Cases,
                 Lane::Held => BlockedBy::State,
             };
-            self.telemetry.emit(CorruptBatch { partition, lane, by, detail, now: self.clock.mono() });
+            self.telemetry.emit(CorruptBatch {
+                partition,
+                lane,
+                by,
+                detail,
+                now: self.clock.mono(),
+            });
             if let Some(detail) = detail {
                 self.blocked.block(Stop::Corrupt(lane), by, &[partition]);
                 self.health.asks(partition, detail.to_owned());
@@ -366,30 +474,51 @@ impl Account {
     /// A lane stands behind the end of its log.
     pub(super) fn behind_end(&self, id: LaneId, next: Offset, end: Offset) {
         let LaneId { partition, lane } = id;
-        self.telemetry.emit(LaneBehindEnd { partition, lane, next, end });
+        self.telemetry.emit(LaneBehindEnd {
+            partition,
+            lane,
+            next,
+            end,
+        });
     }
 
     /// The topic of a lane is gone: what that blocks waits until it is back.
     pub(super) fn vanished(&self, lane: Lane, blocks: Option<BlockedBy>) {
         blocks.into_iter().for_each(|by| self.health.blocked(by));
-        self.telemetry.emit(LaneVanished { lane, blocks, now: self.clock.mono() });
+        self.telemetry.emit(LaneVanished {
+            lane,
+            blocks,
+            now: self.clock.mono(),
+        });
     }
 
     /// It is there again.
     pub(super) fn back(&self, lane: Lane, blocked: Option<BlockedBy>) {
         blocked.into_iter().for_each(|by| self.health.unblocked(by));
-        self.telemetry.emit(LaneBack { lane, blocked, now: self.clock.mono() });
+        self.telemetry.emit(LaneBack {
+            lane,
+            blocked,
+            now: self.clock.mono(),
+        });
     }
 
     /// A lane begins at the beginning of a topic that was made anew.
     pub(super) fn remade(&self, id: LaneId, left: Offset) {
         let LaneId { partition, lane } = id;
-        self.telemetry.emit(LaneRemade { partition, lane, left });
+        self.telemetry.emit(LaneRemade {
+            partition,
+            lane,
+            left,
+        });
     }
 
     /// A transaction came to a result.
     pub(super) fn transacted(&self, result: &TransactionResult, records: usize, took: Duration) {
-        self.telemetry.emit(TransactionEnded { result, records, took });
+        self.telemetry.emit(TransactionEnded {
+            result,
+            records,
+            took,
+        });
     }
 
     /// What the transactor is at.
@@ -416,20 +545,38 @@ impl Account {
         {
             return;
         }
-        self.telemetry.emit(Reported { report: &report, now: self.clock.mono() });
+        self.telemetry.emit(Reported {
+            report: &report,
+            now: self.clock.mono(),
+        });
         match &report {
-            Report::Blocked { part, partitions, target, .. } => {
+            Report::Blocked {
+                part,
+                partitions,
+                target,
+                ..
+            } => {
                 // A part is stopped by one topic at a time: what stopped it before no longer does.
                 self.blocked.unblock(Stop::Part(*part), partitions);
-                self.blocked.block(Stop::Part(*part), (*target).into(), partitions);
+                self.blocked
+                    .block(Stop::Part(*part), (*target).into(), partitions);
             }
             Report::Stale { partition, ranges } => {
-                self.blocked.block(Stop::Positions, BlockedBy::PositionsStale, &[*partition]);
-                self.health.asks(*partition, self.telemetry.resume_command(ranges));
+                self.blocked
+                    .block(Stop::Positions, BlockedBy::PositionsStale, &[*partition]);
+                self.health
+                    .asks(*partition, self.telemetry.resume_command(ranges));
             }
-            Report::RepeatsAccepted { partition } => self.blocked.unblock(Stop::Positions, &[*partition]),
-            Report::Unblocked { part, partitions, .. } => self.blocked.unblock(Stop::Part(*part), partitions),
-            Report::Full { partition } => self.blocked.block(Stop::Source, BlockedBy::Held, &[*partition]),
+            Report::RepeatsAccepted { partition } => {
+                self.blocked.unblock(Stop::Positions, &[*partition])
+            }
+            Report::Unblocked {
+                part, partitions, ..
+            } => self.blocked.unblock(Stop::Part(*part), partitions),
+            Report::Full { partition } => {
+                self.blocked
+                    .block(Stop::Source, BlockedBy::Held, &[*partition])
+            }
             Report::Room { partition } => self.blocked.unblock(Stop::Source, &[*partition]),
             Report::CopiesGone { .. }
             | Report::HeldLost { .. }
@@ -456,8 +603,17 @@ impl Account {
         self.name = Name::Taken;
         self.health.blocked(BlockedBy::MemberName);
         self.health.waits_for_name(now.plus(taken.within));
-        let NameTaken { name, within, detail } = taken;
-        self.telemetry.emit(MemberNameTaken { name, within: *within, detail, now });
+        let NameTaken {
+            name,
+            within,
+            detail,
+        } = taken;
+        self.telemetry.emit(MemberNameTaken {
+            name,
+            within: *within,
+            detail,
+            now,
+        });
     }
 
     /// The group has taken it in.
@@ -466,7 +622,9 @@ impl Account {
             Name::Ours => {}
             Name::Taken => {
                 self.health.unblocked(BlockedBy::MemberName);
-                self.telemetry.emit(MemberNameGiven { now: self.clock.mono() });
+                self.telemetry.emit(MemberNameGiven {
+                    now: self.clock.mono(),
+                });
             }
         }
     }
@@ -474,18 +632,27 @@ impl Account {
     /// No broker answers.
     pub(super) fn broker_lost(&self, detail: &str) {
         self.health.blocked(BlockedBy::Broker);
-        self.telemetry.emit(BrokerLost { detail, now: self.clock.mono() });
+        self.telemetry.emit(BrokerLost {
+            detail,
+            now: self.clock.mono(),
+        });
     }
 
     /// One answers again.
     pub(super) fn broker_found(&self) {
         self.health.unblocked(BlockedBy::Broker);
-        self.telemetry.emit(BrokerFound { now: self.clock.mono() });
+        self.telemetry.emit(BrokerFound {
+            now: self.clock.mono(),
+        });
     }
 
     fn count(&self) {
         for state in TaskState::ALL {
-            let count = self.tasks.values().filter(|task| task.state == state).count();
+            let count = self
+                .tasks
+                .values()
+                .filter(|task| task.state == state)
+                .count();
             self.telemetry.emit(TasksCounted { state, count });
         }
     }
@@ -494,7 +661,12 @@ impl Account {
 /// The bytes of a record's key, value and headers.
 fn size(record: &Record) -> usize {
     let of = |part: &Option<bytes::Bytes>| part.as_ref().map_or(0, bytes::Bytes::len);
-    let headers =
-        record.headers.iter().map(|header| header.name.as_str().len().saturating_add(of(&header.value)));
-    headers.fold(of(&record.key).saturating_add(of(&record.value)), usize::saturating_add)
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| header.name.as_str().len().saturating_add(of(&header.value)));
+    headers.fold(
+        of(&record.key).saturating_add(of(&record.value)),
+        usize::saturating_add,
+    )
 }

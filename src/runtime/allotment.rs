@@ -31,10 +31,15 @@ impl Allotment {
         let allotted = |pipeline: &Pipeline| {
             (
                 pipeline.name.clone(),
-                Allotted { limits: pipeline.policy.limits.clone(), ..Allotted::default() },
+                Allotted {
+                    limits: pipeline.policy.limits.clone(),
+                    ..Allotted::default()
+                },
             )
         };
-        Self(Arc::new(Mutex::new(pipelines.iter().map(allotted).collect())))
+        Self(Arc::new(Mutex::new(
+            pipelines.iter().map(allotted).collect(),
+        )))
     }
 
     /// Tells a worker what holds now, and every change from now on. A worker takes its first notes before it serves its
@@ -60,7 +65,9 @@ impl Allotment {
         let (mut all, mut changed) = (self.lock(), Vec::new());
         for pipeline in pipelines {
             let limits = &pipeline.policy.limits;
-            if let Some(allotted) = all.get_mut(&pipeline.name).filter(|allotted| allotted.limits != *limits)
+            if let Some(allotted) = all
+                .get_mut(&pipeline.name)
+                .filter(|allotted| allotted.limits != *limits)
             {
                 allotted.limits = limits.clone();
                 changed.push(pipeline);
@@ -85,18 +92,32 @@ impl Allotted {
 /// Tells the workers of the pipelines whose spread is another now, or whose limits have `changed`.
 fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
     let mut groups: BTreeMap<String, u32> = BTreeMap::new();
-    for Allotted { limits, partitions, .. } in all.values() {
+    for Allotted {
+        limits, partitions, ..
+    } in all.values()
+    {
         if let Some(group) = &limits.group {
             let sum = groups.entry(group.clone()).or_default();
             *sum = sum.saturating_add(*partitions);
         }
     }
     for (name, allotted) in all {
-        let group = allotted.limits.group.as_ref().and_then(|group| groups.get(group)).copied();
-        let spread = Spread { pipeline: allotted.partitions, group: group.unwrap_or(allotted.partitions) };
+        let group = allotted
+            .limits
+            .group
+            .as_ref()
+            .and_then(|group| groups.get(group))
+            .copied();
+        let spread = Spread {
+            pipeline: allotted.partitions,
+            group: group.unwrap_or(allotted.partitions),
+        };
         if allotted.spread != spread || changed.iter().any(|pipeline| pipeline.name == *name) {
             allotted.spread = spread;
-            allotted.workers.iter().for_each(|worker| allotted.tell(worker));
+            allotted
+                .workers
+                .iter()
+                .for_each(|worker| allotted.tell(worker));
         }
     }
 }
@@ -115,7 +136,12 @@ mod tests {
 
     /// `a` and `b` are of one group.
     fn allotment() -> Allotment {
-        let groups = [("a", Some("bank")), ("b", Some("bank")), ("c", None), ("d", None)];
+        let groups = [
+            ("a", Some("bank")),
+            ("b", Some("bank")),
+            ("c", None),
+            ("d", None),
+        ];
         let allotment = Allotment::new(&groups.map(|(name, group)| pipeline(name, group)));
         for (name, partitions) in [("a", 2), ("b", 3), ("c", 4), ("d", 8)] {
             allotment.count(name, partitions);
@@ -131,7 +157,9 @@ mod tests {
 
     fn told(worker: &Inbox) -> Vec<(u32, u32)> {
         let spread = |note| {
-            let Note::Allotted(_, spread) = note else { panic!("{note:?}") };
+            let Note::Allotted(_, spread) = note else {
+                panic!("{note:?}")
+            };
             (spread.pipeline, spread.group)
         };
         worker.try_iter().map(spread).collect()
@@ -141,10 +169,16 @@ mod tests {
     fn new_limits_reach_workers_that_run_and_workers_that_join_later() {
         let allotment = allotment();
         let early = worker(&allotment, "c");
-        let new = [pipeline("c", Some("alone")), pipeline("d", None), pipeline("added", Some("alone"))];
+        let new = [
+            pipeline("c", Some("alone")),
+            pipeline("d", None),
+            pipeline("added", Some("alone")),
+        ];
         assert_eq!(allotment.limit(&new).len(), 1);
         for worker in [early, worker(&allotment, "c")] {
-            let Some(Note::Allotted(limits, spread)) = worker.try_iter().last() else { panic!("no note") };
+            let Some(Note::Allotted(limits, spread)) = worker.try_iter().last() else {
+                panic!("no note")
+            };
             assert_eq!((limits.group.as_deref(), spread.group), (Some("alone"), 4));
         }
     }
@@ -161,9 +195,15 @@ mod tests {
     fn a_source_that_grows_is_told_once_to_every_worker_of_its_group_and_to_no_other() {
         let allotment = allotment();
         let workers = ["a", "a", "b", "c"].map(|name| worker(&allotment, name));
-        assert_eq!(workers.each_ref().map(told), [[(2, 5)], [(2, 5)], [(3, 5)], [(4, 4)]]);
+        assert_eq!(
+            workers.each_ref().map(told),
+            [[(2, 5)], [(2, 5)], [(3, 5)], [(4, 4)]]
+        );
         allotment.count("a", 6);
         allotment.count("a", 6);
-        assert_eq!(workers.each_ref().map(told), [vec![(6, 9)], vec![(6, 9)], vec![(3, 9)], vec![]]);
+        assert_eq!(
+            workers.each_ref().map(told),
+            [vec![(6, 9)], vec![(6, 9)], vec![(3, 9)], vec![]]
+        );
     }
 }

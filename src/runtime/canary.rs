@@ -53,8 +53,14 @@ pub(crate) enum Step {
 }
 
 impl Step {
-    const ALL: [Self; 6] =
-        [Self::Prepared, Self::Sent, Self::Waited, Self::Delivered, Self::Committed, Self::Left];
+    const ALL: [Self; 6] = [
+        Self::Prepared,
+        Self::Sent,
+        Self::Waited,
+        Self::Delivered,
+        Self::Committed,
+        Self::Left,
+    ];
 }
 
 impl fmt::Display for Step {
@@ -75,7 +81,10 @@ type Progress = Sender<Result<(), RunError>>;
 impl Canary {
     /// With the app and the brokers of a topology, and the replicas of its first pipeline.
     pub(crate) fn beside(given: &Topology) -> Result<Self, RunError> {
-        let refused = |detail| RunError { ended: Ended::BadConfiguration, detail };
+        let refused = |detail| RunError {
+            ended: Ended::BadConfiguration,
+            detail,
+        };
         if given.pipelines.iter().any(|pipeline| pipeline.name == NAME) {
             return Err(refused(format!(
                 "pipeline `{NAME}` has the name of the canary's\nhint: call it otherwise"
@@ -104,11 +113,17 @@ workers.transaction-timeout = "5s"
         let mut topology = Topology::compile(&text, "the canary's topology", &Process)
             .map_err(|problems| refused(problems.to_string()))?;
         topology.kafka = given.kafka.clone();
-        let (Some(pipeline), Some(first)) = (topology.pipelines.first_mut(), given.pipelines.first()) else {
+        let (Some(pipeline), Some(first)) =
+            (topology.pipelines.first_mut(), given.pipelines.first())
+        else {
             return Err(refused("the topology has no pipeline".to_owned()));
         };
         pipeline.topics = first.topics;
-        Ok(Self { text, pipeline: pipeline.clone(), topology })
+        Ok(Self {
+            text,
+            pipeline: pipeline.clone(),
+            topology,
+        })
     }
 
     /// Its topology, without the properties of the client.
@@ -118,7 +133,9 @@ workers.transaction-timeout = "5s"
 
     /// Makes those of its topics that are missing.
     pub(crate) fn prepare(&self) -> Result<(), RunError> {
-        let Self { topology, pipeline, .. } = self;
+        let Self {
+            topology, pipeline, ..
+        } = self;
         for topic in pipeline.output.iter().chain([&pipeline.source]) {
             admin::provide(topology, topic, pipeline.topics, RETENTION)?;
         }
@@ -136,12 +153,24 @@ workers.transaction-timeout = "5s"
     ///
     /// The first thing that goes wrong, or the step that was not reached `within` the time. A thread that waits for brokers
     /// is then left behind.
-    pub(crate) fn send(self, within: Duration, mut tell: impl FnMut(Step, Duration)) -> Result<(), RunError> {
+    pub(crate) fn send(
+        self,
+        within: Duration,
+        mut tell: impl FnMut(Step, Duration),
+    ) -> Result<(), RunError> {
         let ((progress, heard), shutdown, clock) = (unbounded(), Shutdown::new(), Clock::start());
         let (began, told) = (clock.mono(), shutdown.clone());
         let group = self.pipeline.group.clone();
-        let follow = move || drop(self.follow(&progress, &told).map_err(|error| progress.send(Err(error))));
-        thread::Builder::new().name("canary".to_owned()).spawn(follow).map_err(from_system)?;
+        let follow = move || {
+            drop(
+                self.follow(&progress, &told)
+                    .map_err(|error| progress.send(Err(error))),
+            )
+        };
+        thread::Builder::new()
+            .name("canary".to_owned())
+            .spawn(follow)
+            .map_err(from_system)?;
         let elapsed = || clock.mono().since(began);
         let result = Step::ALL.into_iter().try_for_each(|step| {
             heard.recv_timeout(within.saturating_sub(elapsed())).map_err(|_| RunError {
@@ -166,22 +195,39 @@ workers.transaction-timeout = "5s"
 
     /// Tells of each [`Step`] in turn; its worker tells of the last.
     fn follow(&self, progress: &Progress, shutdown: &Shutdown) -> Result<(), RunError> {
-        let Self { topology, pipeline, .. } = self;
+        let Self {
+            topology, pipeline, ..
+        } = self;
         let reached = || drop(progress.send(Ok(())));
         self.prepare()?;
         reached();
 
         // Two canaries at once are two members of the group, and either handles both records.
         let name = format!("{:016x}", desk::random());
-        let (own, instance, ends, told) =
-            (topology.clone(), name.clone(), progress.clone(), shutdown.clone());
+        let (own, instance, ends, told) = (
+            topology.clone(),
+            name.clone(),
+            progress.clone(),
+            shutdown.clone(),
+        );
         let work = move || drop(ends.send(run(&own, &Handlers::new(), &instance, &told)));
-        thread::Builder::new().name("canary-worker".to_owned()).spawn(work).map_err(from_system)?;
+        thread::Builder::new()
+            .name("canary-worker".to_owned())
+            .spawn(work)
+            .map_err(from_system)?;
 
         let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
-        let end = |topic| Ok::<_, DeskError>(logs.bounds(topic)?.first().map_or(Offset(0), |range| range.to));
+        let end = |topic| {
+            Ok::<_, DeskError>(
+                logs.bounds(topic)?
+                    .first()
+                    .map_or(Offset(0), |range| range.to),
+            )
+        };
         let tiers = || pipeline.tiers.iter().map(|tier| &tier.topic.name);
-        let way = tiers().chain(&pipeline.output).map(|topic| Ok((topic, end(topic)?)));
+        let way = tiers()
+            .chain(&pipeline.output)
+            .map(|topic| Ok((topic, end(topic)?)));
         let way: Vec<(&TopicName, Offset)> = way.collect::<Result<_, DeskError>>()?;
 
         let record = Record {
@@ -193,7 +239,11 @@ workers.transaction-timeout = "5s"
             unnamed_headers: 0,
             decoded: Default::default(),
         };
-        Scribe::plain(&topology.kafka, pipeline)?.write(vec![(&pipeline.source, PARTITION, record)])?;
+        Scribe::plain(&topology.kafka, pipeline)?.write(vec![(
+            &pipeline.source,
+            PARTITION,
+            record,
+        )])?;
         reached();
 
         for (topic, from) in way {
@@ -216,7 +266,9 @@ fn until_seen(logs: &Logs, topic: &TopicName, from: Offset, key: &[u8]) -> Resul
     logs.follow(topic, [(PARTITION, from)].into_iter())?;
     let mut is_seen = false;
     while !is_seen {
-        logs.hear(topic, PAUSE, |record| is_seen |= record.key.as_deref() == Some(key))?;
+        logs.hear(topic, PAUSE, |record| {
+            is_seen |= record.key.as_deref() == Some(key)
+        })?;
     }
     logs.leave();
     Ok(())

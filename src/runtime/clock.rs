@@ -16,7 +16,10 @@ impl Clock {
     /// A clock whose monotonic time begins now.
     #[expect(clippy::disallowed_methods, reason = "time enters here")]
     pub(crate) fn start() -> Self {
-        Self { start: Instant::now(), skew: skew() }
+        Self {
+            start: Instant::now(),
+            skew: skew(),
+        }
     }
 
     /// Wall and monotonic time, read together.
@@ -24,10 +27,15 @@ impl Clock {
     pub(crate) fn now(self) -> Now {
         let wall = match SystemTime::now().duration_since(UNIX_EPOCH) {
             Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
-            Err(before) => i64::try_from(before.duration().as_millis()).map_or(i64::MIN, |millis| -millis),
+            Err(before) => {
+                i64::try_from(before.duration().as_millis()).map_or(i64::MIN, |millis| -millis)
+            }
         };
         let wall = wall.saturating_add(self.skew);
-        Now { wall: Timestamp::from_millis(wall), mono: self.mono() }
+        Now {
+            wall: Timestamp::from_millis(wall),
+            mono: self.mono(),
+        }
     }
 
     /// Monotonic time alone.
@@ -49,7 +57,13 @@ const fn skew() -> i64 {
 
 /// What a test says that the calendar of this process is off by.
 #[cfg(feature = "broker-tests")]
-#[expect(clippy::disallowed_methods, reason = "it is for the tests alone, and no release has it")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "it is for the tests alone, and no release has it"
+)]
 fn skew() -> i64 {
-    std::env::var("REDRIVE_CLOCK_SKEW_MS").ok().and_then(|skew| skew.parse().ok()).unwrap_or(0)
+    std::env::var("REDRIVE_CLOCK_SKEW_MS")
+        .ok()
+        .and_then(|skew| skew.parse().ok())
+        .unwrap_or(0)
 }

@@ -26,7 +26,11 @@ impl Decoder {
     pub(super) fn new(mut codec: Codec) -> Self {
         // The registry may have answered before anybody watched.
         codec.refresh();
-        Self { codec, withheld: BTreeMap::new(), calls: BTreeMap::new() }
+        Self {
+            codec,
+            withheld: BTreeMap::new(),
+            calls: BTreeMap::new(),
+        }
     }
 
     /// Those of the records just read that the core may have: the first ones.
@@ -36,7 +40,9 @@ impl Decoder {
 
     /// The same of what a lane has withheld, if anything; no more than `most`.
     pub(super) fn release(&mut self, id: LaneId, most: usize) -> Option<Vec<Record>> {
-        self.withheld.remove(&id).map(|withheld| self.let_through(id, withheld, most))
+        self.withheld
+            .remove(&id)
+            .map(|withheld| self.let_through(id, withheld, most))
     }
 
     /// Whether a lane has come less far than its consumer.
@@ -51,11 +57,17 @@ impl Decoder {
     }
 
     /// Makes a delivery what its handler is to get; see [`Codec::prepare`].
-    pub(super) fn prepare(&mut self, delivery: &mut Delivery) -> Result<Option<Box<Epilogue>>, Failure> {
+    pub(super) fn prepare(
+        &mut self,
+        delivery: &mut Delivery,
+    ) -> Result<Option<Box<Epilogue>>, Failure> {
         let mut awaited = Awaited::default();
         let prepared = self.codec.prepare(delivery, &mut awaited);
         if !awaited.is_empty() {
-            self.calls.entry(delivery.id.partition).or_default().join(awaited);
+            self.calls
+                .entry(delivery.id.partition)
+                .or_default()
+                .join(awaited);
         }
         prepared
     }
@@ -63,9 +75,17 @@ impl Decoder {
     /// The tasks that the registry holds up, each with its words.
     pub(super) fn hindered(&mut self) -> BTreeMap<Partition, String> {
         self.calls.retain(|_, awaited| awaited.keep_open());
-        let lanes = self.withheld.iter().map(|(id, (_, awaited))| (id.partition, awaited));
-        let all = lanes.chain(self.calls.iter().map(|(partition, awaited)| (*partition, awaited)));
-        all.filter_map(|(partition, awaited)| Some((partition, awaited.hindrance()?))).collect()
+        let lanes = self
+            .withheld
+            .iter()
+            .map(|(id, (_, awaited))| (id.partition, awaited));
+        let all = lanes.chain(
+            self.calls
+                .iter()
+                .map(|(partition, awaited)| (*partition, awaited)),
+        );
+        all.filter_map(|(partition, awaited)| Some((partition, awaited.hindrance()?)))
+            .collect()
     }
 
     /// A task has gone.
@@ -81,7 +101,9 @@ impl Decoder {
         most: usize,
     ) -> Vec<Record> {
         let wanted = most.min(records.len());
-        let ready = self.codec.decode(id.lane, records.split_at_mut(wanted).0, &mut awaited);
+        let ready = self
+            .codec
+            .decode(id.lane, records.split_at_mut(wanted).0, &mut awaited);
         if ready == records.len() {
             return records;
         }

@@ -70,13 +70,21 @@ impl Deliveries {
         let (id, clock) = (delivery.id, self.clock);
         let span = self.span(Call::Execution, &mut delivery);
         let began = clock.mono();
-        self.telemetry.emit(ExecutionStarted { delivery: &delivery });
+        self.telemetry.emit(ExecutionStarted {
+            delivery: &delivery,
+        });
         let work = match self.caller.begin(delivery.clone()) {
             Begun::Runs(work) => work,
             Begun::Ended(mut outcome) => {
-                epilogue.iter().for_each(|epilogue| epilogue.handled(&mut outcome));
+                epilogue
+                    .iter()
+                    .for_each(|epilogue| epilogue.handled(&mut outcome));
                 let took = clock.mono().since(began);
-                self.telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
+                self.telemetry.emit(ExecutionEnded {
+                    delivery: &delivery,
+                    outcome: &outcome,
+                    took,
+                });
                 return Some((id, traced(outcome, &delivery, span)));
             }
         };
@@ -84,9 +92,15 @@ impl Deliveries {
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut outcome = work.await;
-            epilogue.iter().for_each(|epilogue| epilogue.handled(&mut outcome));
+            epilogue
+                .iter()
+                .for_each(|epilogue| epilogue.handled(&mut outcome));
             let took = clock.mono().since(began);
-            telemetry.emit(ExecutionEnded { delivery: &delivery, outcome: &outcome, took });
+            telemetry.emit(ExecutionEnded {
+                delivery: &delivery,
+                outcome: &outcome,
+                took,
+            });
             // A worker that is gone has given the task up; whoever has it now delivers the record again.
             let _ = outcomes.send((id, traced(outcome, &delivery, span)));
         });
@@ -102,7 +116,9 @@ impl Deliveries {
         let task = self.runtime.spawn(async move {
             let _abort = AbortOnPanic;
             let mut finding = work.await;
-            epilogue.iter().for_each(|epilogue| epilogue.verified(&mut finding));
+            epilogue
+                .iter()
+                .for_each(|epilogue| epilogue.verified(&mut finding));
             if let Some(span) = span {
                 span.verified(&finding);
             }

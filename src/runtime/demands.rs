@@ -51,7 +51,11 @@ impl Demands {
             && std::mem::replace(attention, Attention::InLine) != Attention::InLine
         {
             let [source, tiers] = &mut self.lines;
-            if id.lane == Lane::Source { source.join(id) } else { tiers.join(id) }
+            if id.lane == Lane::Source {
+                source.join(id)
+            } else {
+                tiers.join(id)
+            }
         }
     }
 
@@ -62,35 +66,53 @@ impl Demands {
     /// The lane whose turn it is.
     pub(super) fn next_in_line(&mut self) -> Option<LaneId> {
         let [source, tiers] = &mut self.lines;
-        let (first, second) = if self.tiers_next { (tiers, source) } else { (source, tiers) };
+        let (first, second) = if self.tiers_next {
+            (tiers, source)
+        } else {
+            (source, tiers)
+        };
         self.tiers_next = !self.tiers_next;
-        first.next().or_else(|| second.next()).inspect(|id| self.stir(*id))
+        first
+            .next()
+            .or_else(|| second.next())
+            .inspect(|id| self.stir(*id))
     }
 
     /// A lane that is in no line is read.
     pub(super) fn stir(&mut self, id: LaneId) {
-        self.open.entry(id).and_modify(|(_, attention)| *attention = Attention::Stirred);
+        self.open
+            .entry(id)
+            .and_modify(|(_, attention)| *attention = Attention::Stirred);
     }
 
     /// Of the lanes that are not in line: those that stirred since the last call, and so many `quiet` ones in turn.
     pub(super) fn idle(&mut self, quiet: usize) -> Vec<LaneId> {
-        let from = if quiet.max(self.rotor) >= self.open.len() { 0 } else { self.rotor };
+        let from = if quiet.max(self.rotor) >= self.open.len() {
+            0
+        } else {
+            self.rotor
+        };
         self.rotor = from.saturating_add(quiet);
         let chosen =
-            self.open.iter_mut().enumerate().filter_map(|(place, (id, (_, attention)))| match attention {
-                Attention::InLine => None,
-                Attention::Quiet => (from..self.rotor).contains(&place).then_some(*id),
-                Attention::Stirred => {
-                    *attention = Attention::Quiet;
-                    Some(*id)
-                }
-            });
+            self.open
+                .iter_mut()
+                .enumerate()
+                .filter_map(|(place, (id, (_, attention)))| match attention {
+                    Attention::InLine => None,
+                    Attention::Quiet => (from..self.rotor).contains(&place).then_some(*id),
+                    Attention::Stirred => {
+                        *attention = Attention::Quiet;
+                        Some(*id)
+                    }
+                });
         chosen.collect()
     }
 
     pub(super) fn give_up(&mut self, partition: Partition) {
         self.open.retain(|id, _| id.partition != partition);
-        self.lines.iter_mut().for_each(|line| line.waiting.retain(|id| id.partition != partition));
+        self.lines
+            .iter_mut()
+            .for_each(|line| line.waiting.retain(|id| id.partition != partition));
     }
 }
 
@@ -116,7 +138,11 @@ impl Line {
 
     fn next(&mut self) -> Option<LaneId> {
         let id = self.waiting.pop_front()?;
-        self.in_a_row = if self.last.replace(id) == Some(id) { self.in_a_row.saturating_add(1) } else { 1 };
+        self.in_a_row = if self.last.replace(id) == Some(id) {
+            self.in_a_row.saturating_add(1)
+        } else {
+            1
+        };
         Some(id)
     }
 }
@@ -127,30 +153,63 @@ mod tests {
     use crate::core::position::TierIndex;
 
     const fn lane(partition: i32) -> LaneId {
-        LaneId { partition: Partition(partition), lane: Lane::Source }
+        LaneId {
+            partition: Partition(partition),
+            lane: Lane::Source,
+        }
     }
 
     fn of_five_lanes() -> Demands {
         let mut demands = Demands::default();
-        (0..5).for_each(|partition| demands.add(lane(partition), Demand { epoch: Epoch(1), most: 1 }));
+        (0..5).for_each(|partition| {
+            demands.add(
+                lane(partition),
+                Demand {
+                    epoch: Epoch(1),
+                    most: 1,
+                },
+            )
+        });
         demands
     }
 
     #[test]
     fn lanes_that_are_wanted_have_one_turn_each_in_the_order_in_which_they_woke() {
         let mut demands = of_five_lanes();
-        [3, 1, 3, 7, 2, 0].into_iter().for_each(|partition| demands.line_up(lane(partition)));
+        [3, 1, 3, 7, 2, 0]
+            .into_iter()
+            .for_each(|partition| demands.line_up(lane(partition)));
         demands.give_up(Partition(2));
         assert_eq!(demands.idle(9), [lane(4)], "nobody is read before its turn");
-        assert_eq!(Vec::from_iter(std::iter::from_fn(|| demands.next_in_line())), [3, 1, 0].map(lane));
+        assert_eq!(
+            Vec::from_iter(std::iter::from_fn(|| demands.next_in_line())),
+            [3, 1, 0].map(lane)
+        );
     }
 
     #[test]
     fn lanes_with_a_backlog_are_read_several_times_in_a_row_and_a_tier_in_between() {
-        let (mut demands, tier) = (of_five_lanes(), LaneId { lane: Lane::Tier(TierIndex(0)), ..lane(0) });
-        demands.add(tier, Demand { epoch: Epoch(1), most: 1 });
-        [lane(0), lane(1), tier].into_iter().for_each(|id| demands.line_up(id));
-        for wanted in [0, 1, 0].into_iter().flat_map(|partition| [lane(partition), tier].repeat(IN_A_ROW)) {
+        let (mut demands, tier) = (
+            of_five_lanes(),
+            LaneId {
+                lane: Lane::Tier(TierIndex(0)),
+                ..lane(0)
+            },
+        );
+        demands.add(
+            tier,
+            Demand {
+                epoch: Epoch(1),
+                most: 1,
+            },
+        );
+        [lane(0), lane(1), tier]
+            .into_iter()
+            .for_each(|id| demands.line_up(id));
+        for wanted in [0, 1, 0]
+            .into_iter()
+            .flat_map(|partition| [lane(partition), tier].repeat(IN_A_ROW))
+        {
             assert_eq!(demands.next_in_line(), Some(wanted));
             demands.line_up(wanted);
         }

@@ -55,14 +55,20 @@ impl fmt::Display for RunError {
 /// The first error, with the worst exit code so far.
 pub(super) fn worst(so_far: Result<(), RunError>, next: RunError) -> Result<(), RunError> {
     match so_far {
-        Err(first) => Err(RunError { ended: first.ended.max(next.ended), detail: first.detail }),
+        Err(first) => Err(RunError {
+            ended: first.ended.max(next.ended),
+            detail: first.detail,
+        }),
         Ok(()) => Err(next),
     }
 }
 
 /// Where the system gives no thread.
 pub(super) fn from_system(error: io::Error) -> RunError {
-    RunError { ended: Ended::NeedsPerson, detail: format!("the system gives no thread: {error}") }
+    RunError {
+        ended: Ended::NeedsPerson,
+        detail: format!("the system gives no thread: {error}"),
+    }
 }
 
 impl From<WorkerError> for RunError {
@@ -88,27 +94,41 @@ impl From<ClientError> for RunError {
         let ended = match &error {
             ClientError::Settings(_) => Ended::BadConfiguration,
             ClientError::Thread { .. } => Ended::NeedsPerson,
-            ClientError::Call { .. } | ClientError::Fatal { .. } | ClientError::Twin { .. } => Ended::Fatal,
+            ClientError::Call { .. } | ClientError::Fatal { .. } | ClientError::Twin { .. } => {
+                Ended::Fatal
+            }
         };
-        Self { ended, detail: error.to_string() }
+        Self {
+            ended,
+            detail: error.to_string(),
+        }
     }
 }
 
 impl From<BuildHandlerError> for RunError {
     fn from(error: BuildHandlerError) -> Self {
-        Self { ended: Ended::BadConfiguration, detail: error.to_string() }
+        Self {
+            ended: Ended::BadConfiguration,
+            detail: error.to_string(),
+        }
     }
 }
 
 impl From<CodecError> for RunError {
     fn from(error: CodecError) -> Self {
-        Self { ended: Ended::BadConfiguration, detail: error.to_string() }
+        Self {
+            ended: Ended::BadConfiguration,
+            detail: error.to_string(),
+        }
     }
 }
 
 impl From<ListenError> for RunError {
     fn from(error: ListenError) -> Self {
-        Self { ended: Ended::NeedsPerson, detail: error.to_string() }
+        Self {
+            ended: Ended::NeedsPerson,
+            detail: error.to_string(),
+        }
     }
 }
 
@@ -118,7 +138,10 @@ impl From<OpenError> for RunError {
             OpenError::Tokens(_) | OpenError::NeedsTokens(_) => Ended::BadConfiguration,
             OpenError::Listen { .. } => Ended::NeedsPerson,
         };
-        Self { ended, detail: error.to_string() }
+        Self {
+            ended,
+            detail: error.to_string(),
+        }
     }
 }
 
@@ -126,9 +149,9 @@ impl From<&AdminError> for Ended {
     fn from(error: &AdminError) -> Self {
         match error {
             AdminError::Settings(_) | AdminError::Authentication { .. } => Self::BadConfiguration,
-            AdminError::Unreachable { .. } | AdminError::Refused { .. } | AdminError::NotSeen { .. } => {
-                Self::NeedsPerson
-            }
+            AdminError::Unreachable { .. }
+            | AdminError::Refused { .. }
+            | AdminError::NotSeen { .. } => Self::NeedsPerson,
         }
     }
 }
@@ -154,7 +177,10 @@ impl From<AdminError> for RunError {
 
 impl From<DeskError> for RunError {
     fn from(error: DeskError) -> Self {
-        Self { ended: (&error).into(), detail: error.to_string() }
+        Self {
+            ended: (&error).into(),
+            detail: error.to_string(),
+        }
     }
 }
 
@@ -164,6 +190,9 @@ impl From<VerifyError> for RunError {
             VerifyError::Admin(error) => error.into(),
             VerifyError::Topics { .. } | VerifyError::Session { .. } => Ended::NeedsPerson,
         };
-        Self { ended, detail: error.to_string() }
+        Self {
+            ended,
+            detail: error.to_string(),
+        }
     }
 }

@@ -34,17 +34,29 @@ impl Front {
         clock: Clock,
     ) -> Result<Self, RunError> {
         let feed = Feed::new(&topology.http, own.clone());
-        let sources = Sources { health, metrics, lag: feed.clone(), now: Arc::new(move || clock.mono()) };
+        let sources = Sources {
+            health,
+            metrics,
+            lag: feed.clone(),
+            now: Arc::new(move || clock.mono()),
+        };
         let operations = Operations::open(topology, feed.clone(), Arc::new(move || clock.now()))?;
-        let listener =
-            listen_beside(topology.http.listen, sources, operations.as_ref().map(Operations::address))?;
+        let listener = listen_beside(
+            topology.http.listen,
+            sources,
+            operations.as_ref().map(Operations::address),
+        )?;
         let collector = Collector::open(
             topology,
             &topology.pipelines,
             own.unwrap_or_default(),
             Arc::new(move || clock.now()),
         )?;
-        Ok(Self { listener, operations, _monitor: Monitor::start(collector, feed).map_err(from_system)? })
+        Ok(Self {
+            listener,
+            operations,
+            _monitor: Monitor::start(collector, feed).map_err(from_system)?,
+        })
     }
 
     pub(crate) const fn address(&self) -> SocketAddr {

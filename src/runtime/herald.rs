@@ -33,8 +33,21 @@ pub(crate) struct Herald {
 }
 
 impl Herald {
-    pub(super) const fn new(key: String, writer: WriterId, board: Board, publisher: Arc<Publisher>) -> Self {
-        Self { key, writer, board, publisher, last: None, lateness: BTreeMap::new(), is_failing: false }
+    pub(super) const fn new(
+        key: String,
+        writer: WriterId,
+        board: Board,
+        publisher: Arc<Publisher>,
+    ) -> Self {
+        Self {
+            key,
+            writer,
+            board,
+            publisher,
+            last: None,
+            lateness: BTreeMap::new(),
+            is_failing: false,
+        }
     }
 
     /// Publishes a bulletin.
@@ -43,7 +56,10 @@ impl Herald {
         let used = |share: Share| {
             (
                 share.as_str().to_owned(),
-                Used { calls: *status.calls.of(share), per_second: *status.recent.of(share) },
+                Used {
+                    calls: *status.calls.of(share),
+                    per_second: *status.recent.of(share),
+                },
             )
         };
         let mut bulletin = Bulletin {
@@ -73,8 +89,12 @@ impl Herald {
             bulletin.follow(last, now.mono.since(*then));
         }
         let value = serde_json::to_vec(&bulletin).map_err(|error| error.to_string());
-        let published = value.and_then(|value| self.publisher.publish(&self.key, Some(&value), now.wall));
-        match (std::mem::replace(&mut self.is_failing, published.is_err()), published) {
+        let published =
+            value.and_then(|value| self.publisher.publish(&self.key, Some(&value), now.wall));
+        match (
+            std::mem::replace(&mut self.is_failing, published.is_err()),
+            published,
+        ) {
             (false, Err(detail)) => telemetry.emit(Published::Failing(&detail)),
             (true, Ok(_)) => telemetry.emit(Published::Again),
             (false, Ok(Some(skew))) => telemetry.emit(Published::Skew(skew)),
@@ -91,8 +111,16 @@ impl Herald {
 
     fn mean_lateness(&mut self, telemetry: &Telemetry) -> BTreeMap<String, f64> {
         let mean = |(lane, (count, sum)): (&str, (u64, f64))| {
-            let (counted, summed) = self.lateness.insert(lane.to_owned(), (count, sum)).unwrap_or_default();
-            (count > counted).then(|| (lane.to_owned(), (sum - summed) / approximate(count - counted)))
+            let (counted, summed) = self
+                .lateness
+                .insert(lane.to_owned(), (count, sum))
+                .unwrap_or_default();
+            (count > counted).then(|| {
+                (
+                    lane.to_owned(),
+                    (sum - summed) / approximate(count - counted),
+                )
+            })
         };
         telemetry.lateness().filter_map(mean).collect()
     }
@@ -102,21 +130,42 @@ impl Drop for Herald {
     fn drop(&mut self) {
         if let Some((_, last)) = &self.last {
             // Where it is not written, silence says the same.
-            let _ = self.publisher.publish(&self.key, None, Timestamp::from_millis(last.at));
+            let _ = self
+                .publisher
+                .publish(&self.key, None, Timestamp::from_millis(last.at));
         }
     }
 }
 
 fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
-    let (offset, taken) =
-        status.source.map_or((0, 0), |(offset, taken)| (offset.0, u64::try_from(taken).unwrap_or(u64::MAX)));
-    let head = |(lane, Head { offset, stamp, due, queued })| {
-        let news =
-            HeadNews { offset: offset.0, stamp: stamp.as_millis(), due: due.as_millis(), queued, stood: 0 };
+    let (offset, taken) = status.source.map_or((0, 0), |(offset, taken)| {
+        (offset.0, u64::try_from(taken).unwrap_or(u64::MAX))
+    });
+    let head = |(
+        lane,
+        Head {
+            offset,
+            stamp,
+            due,
+            queued,
+        },
+    )| {
+        let news = HeadNews {
+            offset: offset.0,
+            stamp: stamp.as_millis(),
+            due: due.as_millis(),
+            queued,
+            stood: 0,
+        };
         (telemetry.lane_label(lane).to_owned(), news)
     };
     TaskNews {
-        progress: Progress { offset, taken, completed: status.completed, dead: status.dead_letters },
+        progress: Progress {
+            offset,
+            taken,
+            completed: status.completed,
+            dead: status.dead_letters,
+        },
         restoring: status.restoring,
         on_trial: status.on_trial,
         pause: status.pause.map(|Pause { by, at, ticket }| PauseNews {
@@ -125,15 +174,26 @@ fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
             ticket,
         }),
         heads: status.heads.into_iter().map(head).collect(),
-        keys: status.keys.map(|KeyStatus { versions, held, oldest_held }| KeyNews {
-            versions,
-            held,
-            oldest_held: oldest_held.map(Timestamp::as_millis),
-        }),
+        keys: status.keys.map(
+            |KeyStatus {
+                 versions,
+                 held,
+                 oldest_held,
+             }| KeyNews {
+                versions,
+                held,
+                oldest_held: oldest_held.map(Timestamp::as_millis),
+            },
+        ),
         cases: status.cases.map(|Tally { states, references }| CaseNews {
             states: states
                 .into_iter()
-                .map(|(state, count)| (state.as_str().to_owned(), (count.cases, count.oldest.as_millis())))
+                .map(|(state, count)| {
+                    (
+                        state.as_str().to_owned(),
+                        (count.cases, count.oldest.as_millis()),
+                    )
+                })
                 .collect(),
             references: references
                 .into_iter()

@@ -51,7 +51,12 @@ impl Wakes {
     /// Wakes that go to `notes`.
     pub(crate) fn new(notes: Sender<Note>) -> Arc<Self> {
         let (under_way, consumer) = (AtomicBool::new(false), AtomicBool::new(false));
-        Arc::new(Self { under_way, consumer, lanes: Mutex::new(BTreeSet::new()), notes })
+        Arc::new(Self {
+            under_way,
+            consumer,
+            lanes: Mutex::new(BTreeSet::new()),
+            notes,
+        })
     }
 
     /// Takes the lanes that woke since the last call; to be called when [`Note::Wake`] was received.
@@ -75,7 +80,10 @@ impl Wakes {
 
 impl Wake for Wakes {
     fn lane(&self, lane: LaneId) {
-        self.lanes.lock().unwrap_or_else(PoisonError::into_inner).insert(lane);
+        self.lanes
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(lane);
         self.send();
     }
 
@@ -113,8 +121,14 @@ mod tests {
     use super::*;
     use crate::core::position::{Lane, Partition};
 
-    const LANE: LaneId = LaneId { partition: Partition(1), lane: Lane::Source };
-    const OTHER: LaneId = LaneId { partition: Partition(2), lane: Lane::Source };
+    const LANE: LaneId = LaneId {
+        partition: Partition(1),
+        lane: Lane::Source,
+    };
+    const OTHER: LaneId = LaneId {
+        partition: Partition(2),
+        lane: Lane::Source,
+    };
 
     #[test]
     fn many_wakes_are_one_note() {

@@ -74,7 +74,13 @@ pub fn run(
     instance: &str,
     shutdown: &Shutdown,
 ) -> Result<(), RunError> {
-    run_within(&Allotment::new(&topology.pipelines), topology, handlers, instance, shutdown)
+    run_within(
+        &Allotment::new(&topology.pipelines),
+        topology,
+        handlers,
+        instance,
+        shutdown,
+    )
 }
 
 /// As [`run`]; on SIGHUP the `limits` of the file reach every worker. Any other change is logged as one that needs a restart,
@@ -91,7 +97,9 @@ pub fn run_reloading(
     reload: Reload,
 ) -> Result<(), RunError> {
     let allotment = Allotment::new(&topology.pipelines);
-    let _serving = reload.serve(topology.clone(), allotment.clone()).map_err(from_system)?;
+    let _serving = reload
+        .serve(topology.clone(), allotment.clone())
+        .map_err(from_system)?;
     run_within(&allotment, topology, handlers, instance, shutdown)
 }
 
@@ -102,7 +110,10 @@ fn run_within(
     instance: &str,
     shutdown: &Shutdown,
 ) -> Result<(), RunError> {
-    let runtime = tokio::runtime::Builder::new_multi_thread().enable_all().build().map_err(from_system)?;
+    let runtime = tokio::runtime::Builder::new_multi_thread()
+        .enable_all()
+        .build()
+        .map_err(from_system)?;
     // Handlers are built in the runtime that runs them.
     let _entered = runtime.enter();
     // What the topology says of them is told before anything outside is asked.
@@ -116,17 +127,34 @@ fn run_within(
     });
     let health = Health::new(names, clock.mono());
     let board = Board::default();
-    let _front = Front::open(topology, health.clone(), metrics.clone(), Some(board.clone()), clock)?;
+    let _front = Front::open(
+        topology,
+        health.clone(),
+        metrics.clone(),
+        Some(board.clone()),
+        clock,
+    )?;
     let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
     let mut waiting = accounts(&topology.pipelines);
     let Some(verified) = patience::until_verified(topology, &mut waiting, clock, shutdown)? else {
         return Ok(());
     };
     for warning in &verified.warnings {
-        TopicWarning { topic: &warning.topic, detail: &warning.text }.tell();
+        TopicWarning {
+            topic: &warning.topic,
+            detail: &warning.text,
+        }
+        .tell();
     }
-    verified.pipelines.iter().for_each(|(name, found)| allotment.count(name, found.partitions));
-    let pipelines: Vec<_> = topology.pipelines.iter().map(|pipeline| tuned(pipeline, &verified)).collect();
+    verified
+        .pipelines
+        .iter()
+        .for_each(|(name, found)| allotment.count(name, found.partitions));
+    let pipelines: Vec<_> = topology
+        .pipelines
+        .iter()
+        .map(|pipeline| tuned(pipeline, &verified))
+        .collect();
     let mut accounts = accounts(&pipelines).into_iter();
     let mut built = build_all(topology, handlers, Some(&verified))?.into_iter();
 
@@ -135,12 +163,19 @@ fn run_within(
     let mut workers = Vec::new();
     for (pipeline, codec) in pipelines.into_iter().zip(codecs) {
         let pipeline = Arc::new(pipeline);
-        let partitions = verified.pipelines.get(&pipeline.name).map_or(1, |found| found.partitions);
-        let batch_bytes =
-            verified.pipelines.get(&pipeline.name).map_or(BATCH_BYTES, |found| found.batch_bytes);
+        let partitions = verified
+            .pipelines
+            .get(&pipeline.name)
+            .map_or(1, |found| found.partitions);
+        let batch_bytes = verified
+            .pipelines
+            .get(&pipeline.name)
+            .map_or(BATCH_BYTES, |found| found.batch_bytes);
         for thread in 0..pipeline.workers.threads {
             // There are as many accounts and handlers as workers, in this order.
-            let Some((account, handler)) = accounts.next().zip(built.next()) else { continue };
+            let Some((account, handler)) = accounts.next().zip(built.next()) else {
+                continue;
+            };
             let (writer, seed) = (writer::draw(), writer::draw().0);
             let key = format!("{}/{instance}/{thread}", pipeline.name);
             let parts = Parts {
@@ -164,7 +199,15 @@ fn run_within(
                 transactional_id: format!("{}.{}.{instance}.{thread}", topology.app, pipeline.name),
                 batch_bytes,
             };
-            workers.push((WorkerSettings { transactor, partitions, writer, seed }, parts));
+            workers.push((
+                WorkerSettings {
+                    transactor,
+                    partitions,
+                    writer,
+                    seed,
+                },
+                parts,
+            ));
         }
     }
     let mut threads = Vec::new();
@@ -192,7 +235,12 @@ fn run_within(
 }
 
 /// The account of each worker.
-fn accounts(pipelines: &[Pipeline], metrics: &Metrics, health: &Health, clock: Clock) -> Vec<Account> {
+fn accounts(
+    pipelines: &[Pipeline],
+    metrics: &Metrics,
+    health: &Health,
+    clock: Clock,
+) -> Vec<Account> {
     let workers = pipelines
         .iter()
         .flat_map(|pipeline| (0..pipeline.workers.threads).map(move |thread| (pipeline, thread)));
@@ -201,7 +249,9 @@ fn accounts(pipelines: &[Pipeline], metrics: &Metrics, health: &Health, clock: C
         .filter_map(|(index, (pipeline, thread))| {
             let telemetry = Arc::new(Telemetry::new(metrics, pipeline, thread));
             // There are as many places as workers, in this order.
-            health.worker(index).map(|health| Account::new(telemetry, health, clock))
+            health
+                .worker(index)
+                .map(|health| Account::new(telemetry, health, clock))
         })
         .collect()
 }
@@ -212,11 +262,14 @@ fn build_all(
     handlers: &Handlers,
     verified: Option<&Verified>,
 ) -> Result<Vec<AnyHandler>, BuildHandlerError> {
-    let workers =
-        topology.pipelines.iter().flat_map(|pipeline| (0..pipeline.workers.threads).map(move |_| pipeline));
+    let workers = topology
+        .pipelines
+        .iter()
+        .flat_map(|pipeline| (0..pipeline.workers.threads).map(move |_| pipeline));
     let build = |pipeline: &Pipeline| {
         let mut options = topology.settings(pipeline).http;
-        let output_bytes = verified.and_then(|verified| verified.pipelines.get(&pipeline.name)?.output_bytes);
+        let output_bytes =
+            verified.and_then(|verified| verified.pipelines.get(&pipeline.name)?.output_bytes);
         let by_topic = output_bytes.map(HttpOptions::response_size_for);
         options.max_response_size = options.max_response_size.or(by_topic);
         build_with(&topology.app, pipeline, options, handlers)
@@ -226,11 +279,14 @@ fn build_all(
 
 /// The codec of each pipeline. They share one client of the registry.
 fn codecs(topology: &Topology) -> Result<Vec<Codec>, CodecError> {
-    let settings =
-        topology.schema_registry.as_ref().filter(|_| topology.pipelines.iter().any(Pipeline::uses_schemas));
+    let settings = topology
+        .schema_registry
+        .as_ref()
+        .filter(|_| topology.pipelines.iter().any(Pipeline::uses_schemas));
     let registry = settings.map(Registry::open).transpose()?;
-    let codec =
-        |pipeline| Ok(Codec::new(pipeline, registry.as_ref())?.with_settings(&topology.settings(pipeline)));
+    let codec = |pipeline| {
+        Ok(Codec::new(pipeline, registry.as_ref())?.with_settings(&topology.settings(pipeline)))
+    };
     topology.pipelines.iter().map(codec).collect()
 }
 
@@ -289,12 +345,18 @@ fn spawn(
 /// The pipeline with what only the brokers know: which tiers are left to be drained; offsets of idle lanes are committed four
 /// times while they are kept, and a task is given back well within the session.
 fn tuned(pipeline: &Pipeline, verified: &Verified) -> Pipeline {
-    let mut pipeline = pipeline.clone().draining(verified.drained.of(&pipeline.name).to_vec());
+    let mut pipeline = pipeline
+        .clone()
+        .draining(verified.drained.of(&pipeline.name).to_vec());
     if let Some(kept) = verified.offsets_retention {
         let flow = &mut pipeline.policy.flow;
         flow.recommit = flow.recommit.min(kept / 4);
     }
-    if let Some(session) = verified.pipelines.get(&pipeline.name).and_then(|found| found.session) {
+    if let Some(session) = verified
+        .pipelines
+        .get(&pipeline.name)
+        .and_then(|found| found.session)
+    {
         pipeline.workers.session_timeout = session;
         pipeline.policy.flow.revoke = session / 3;
     }

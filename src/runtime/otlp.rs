@@ -34,22 +34,39 @@ pub(super) fn export(
     instance: &str,
     metrics: &Metrics,
 ) -> Result<Option<Export>, RunError> {
-    let Some(spec) = &topology.tracing else { return Ok(None) };
-    let collector = Collector::new(spec, &resource(&topology.app, instance)).map_err(|error| RunError {
-        ended: Ended::BadConfiguration,
-        detail: format!("spans cannot be exported: {error}\nhint: correct [tracing], or leave it out"),
-    })?;
-    Ok(Some(Export::start(collector, spec, metrics, clock::calendar)))
+    let Some(spec) = &topology.tracing else {
+        return Ok(None);
+    };
+    let collector =
+        Collector::new(spec, &resource(&topology.app, instance)).map_err(|error| RunError {
+            ended: Ended::BadConfiguration,
+            detail: format!(
+                "spans cannot be exported: {error}\nhint: correct [tracing], or leave it out"
+            ),
+        })?;
+    Ok(Some(Export::start(
+        collector,
+        spec,
+        metrics,
+        clock::calendar,
+    )))
 }
 
 /// Who the spans are from. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` have the last word.
 fn resource(app: &str, instance: &str) -> Resource {
     let detected = Resource::builder().build();
-    let is_open =
-        |key: &Key| detected.get(key).is_none_or(|value| value.as_str().starts_with("unknown_service"));
+    let is_open = |key: &Key| {
+        detected
+            .get(key)
+            .is_none_or(|value| value.as_str().starts_with("unknown_service"))
+    };
     let ours = [("service.name", app), ("service.instance.id", instance)];
-    let ours = ours.into_iter().map(|(key, value)| KeyValue::new(key, value.to_owned()));
-    Resource::builder().with_attributes(ours.filter(|pair| is_open(&pair.key))).build()
+    let ours = ours
+        .into_iter()
+        .map(|(key, value)| KeyValue::new(key, value.to_owned()));
+    Resource::builder()
+        .with_attributes(ours.filter(|pair| is_open(&pair.key)))
+        .build()
 }
 
 #[derive(Debug)]
@@ -71,13 +88,20 @@ impl Collector {
         let connection = Arc::new(Connection {
             pool: client::single(&url, spec.ca_file.as_deref(), TIMEOUT)?,
             headers,
-            runtime: Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?),
+            runtime: Some(
+                tokio::runtime::Builder::new_current_thread()
+                    .enable_all()
+                    .build()?,
+            ),
             trouble: Mutex::default(),
         });
-        let builder =
-            opentelemetry_otlp::SpanExporter::builder().with_http().with_protocol(Protocol::HttpBinary);
+        let builder = opentelemetry_otlp::SpanExporter::builder()
+            .with_http()
+            .with_protocol(Protocol::HttpBinary);
         let builder = builder.with_endpoint(url).with_timeout(TIMEOUT);
-        let mut otlp = builder.with_shared_http_client(Arc::<Connection>::clone(&connection)).build()?;
+        let mut otlp = builder
+            .with_shared_http_client(Arc::<Connection>::clone(&connection))
+            .build()?;
         otlp.set_resource(resource);
         Ok(Self { otlp, connection })
     }
@@ -86,7 +110,12 @@ impl Collector {
 impl SpanExporter for Collector {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.otlp.export(batch).await;
-        let trouble = self.connection.trouble.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let trouble = self
+            .connection
+            .trouble
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .take();
         result.map_err(|error| trouble.map_or(error, OTelSdkError::InternalFailure))
     }
 }
@@ -106,13 +135,18 @@ impl HttpClient for Connection {
     async fn send_bytes(&self, mut request: Request<Bytes>) -> Result<Response<Bytes>, HttpError> {
         request.headers_mut().extend(self.headers.clone());
         let call = async {
-            let (head, body) = self.pool.request(request.map(Full::new)).await?.into_parts();
+            let (head, body) = self
+                .pool
+                .request(request.map(Full::new))
+                .await?
+                .into_parts();
             let body = Limited::new(body, LONGEST_ANSWER).collect().await?;
             Ok::<_, HttpError>(Response::from_parts(head, body.to_bytes()))
         };
         let runtime = self.runtime.as_ref().ok_or("the export has ended")?;
         let answer = runtime.block_on(async { tokio::time::timeout(TIMEOUT, call).await });
-        let answer = answer.unwrap_or_else(|_| Err(format!("no whole answer within {TIMEOUT:?}").into()));
+        let answer =
+            answer.unwrap_or_else(|_| Err(format!("no whole answer within {TIMEOUT:?}").into()));
         *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) =
             answer.as_ref().err().map(|error| in_words(&**error));
         answer

@@ -43,7 +43,9 @@ pub(super) fn until_verified(
             }
             Err(VerifyError::Admin(AdminError::Unreachable { detail })) => detail,
             Err(
-                error @ (VerifyError::Admin(_) | VerifyError::Topics { .. } | VerifyError::Session { .. }),
+                error @ (VerifyError::Admin(_)
+                | VerifyError::Topics { .. }
+                | VerifyError::Session { .. }),
             ) => return Err(error.into()),
         };
         wait.goes_on(accounts, &detail);
@@ -63,13 +65,22 @@ pub(super) struct Starting<'a> {
 
 impl<'a> Starting<'a> {
     pub(super) fn begin(account: &'a mut Account, clock: Clock, ending: Arc<AtomicBool>) -> Self {
-        Self { account, ending, wait: Wait::begin(clock) }
+        Self {
+            account,
+            ending,
+            wait: Wait::begin(clock),
+        }
     }
 
     /// Still no answer.
     pub(super) fn goes_on(&mut self, detail: &str) -> Patience {
-        self.wait.goes_on(std::slice::from_mut(self.account), detail);
-        if self.ending.load(Ordering::Relaxed) { Patience::GiveUp } else { Patience::TryAgain }
+        self.wait
+            .goes_on(std::slice::from_mut(self.account), detail);
+        if self.ending.load(Ordering::Relaxed) {
+            Patience::GiveUp
+        } else {
+            Patience::TryAgain
+        }
     }
 
     /// An answer came.
@@ -94,14 +105,20 @@ enum Told {
 
 impl Wait {
     fn begin(clock: Clock) -> Self {
-        Self { clock, since: clock.mono(), told: Told::No }
+        Self {
+            clock,
+            since: clock.mono(),
+            told: Told::No,
+        }
     }
 
     fn goes_on(&mut self, accounts: &mut [Account], detail: &str) {
         accounts.iter_mut().for_each(Account::starting);
         if self.told == Told::No && self.clock.mono().since(self.since) >= TOLD_AFTER {
             self.told = Told::Yes;
-            accounts.iter().for_each(|account| account.broker_lost(detail));
+            accounts
+                .iter()
+                .for_each(|account| account.broker_lost(detail));
         }
     }
 

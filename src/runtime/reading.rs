@@ -29,12 +29,21 @@ pub(super) enum Met {
     /// Nothing yet, or no demand.
     Nothing,
     /// The record at `next` is not there; the demand stands.
-    OutOfRange { epoch: Epoch, topic: TopicName, next: Offset },
+    OutOfRange {
+        epoch: Epoch,
+        topic: TopicName,
+        next: Offset,
+    },
 }
 
 impl Reading {
     pub(super) fn new(source: Source, tiers: Lanes, codec: Codec) -> Self {
-        Self { source, tiers, decoder: Decoder::new(codec), demands: Demands::default() }
+        Self {
+            source,
+            tiers,
+            decoder: Decoder::new(codec),
+            demands: Demands::default(),
+        }
     }
 
     /// Begins to read all lanes of a task.
@@ -52,7 +61,8 @@ impl Reading {
                 offset: *offset,
             }
         });
-        let (source, tiers): (Vec<_>, Vec<_>) = begins.partition(|begin| begin.id.lane == Lane::Source);
+        let (source, tiers): (Vec<_>, Vec<_>) =
+            begins.partition(|begin| begin.id.lane == Lane::Source);
         for begin in source {
             self.source.begin(partition, begin.offset)?;
         }
@@ -72,7 +82,9 @@ impl Reading {
 
     /// Tries to meet the demand for a lane, if there is one.
     pub(super) fn try_meet(&mut self, id: LaneId) -> Met {
-        let Some(Demand { epoch, most }) = self.demands.of(id) else { return Met::Nothing };
+        let Some(Demand { epoch, most }) = self.demands.of(id) else {
+            return Met::Nothing;
+        };
         if let Some(records) = self.decoder.release(id, most) {
             return self.meet(id, epoch, records);
         }
@@ -87,7 +99,11 @@ impl Reading {
             }
             Fetch::Empty => Met::Nothing,
             Fetch::OutOfRange { next } => match self.position(id) {
-                Some((topic, _)) => Met::OutOfRange { epoch, topic: topic.clone(), next },
+                Some((topic, _)) => Met::OutOfRange {
+                    epoch,
+                    topic: topic.clone(),
+                    next,
+                },
                 None => Met::Nothing,
             },
         }
@@ -103,14 +119,20 @@ impl Reading {
 
     /// The registry has answered.
     pub(super) fn schemas_came(&mut self) {
-        self.decoder.answered().for_each(|id| self.demands.line_up(id));
+        self.decoder
+            .answered()
+            .for_each(|id| self.demands.line_up(id));
     }
 
     /// How far lanes have come that just gave nothing to their demand.
-    pub(super) fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Epoch, Offset)>, ClientError> {
+    pub(super) fn passed(
+        &mut self,
+        idle: &[LaneId],
+    ) -> Result<Vec<(LaneId, Epoch, Offset)>, ClientError> {
         // What is withheld is not passed: its offset would be committed without a fate.
         let idle = idle.iter().filter(|id| !self.decoder.withholds(**id));
-        let (source, tiers): (Vec<LaneId>, Vec<LaneId>) = idle.partition(|id| id.lane == Lane::Source);
+        let (source, tiers): (Vec<LaneId>, Vec<LaneId>) =
+            idle.partition(|id| id.lane == Lane::Source);
         let mut passed = self.source.passed(&source)?;
         passed.extend(self.tiers.passed(&tiers)?);
         let demands = &self.demands;
@@ -130,7 +152,9 @@ impl Reading {
     pub(super) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         match id.lane {
             Lane::Source => self.source.begin_anew(id.partition, offset),
-            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => self.tiers.begin_anew(id, offset),
+            Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
+                self.tiers.begin_anew(id, offset)
+            }
         }
     }
 

@@ -32,7 +32,10 @@ impl Reload {
     /// # Errors
     ///
     /// The system's, where signals cannot be received.
-    pub fn on_sighup(file: &Path, environment: impl Environment + Send + 'static) -> io::Result<Self> {
+    pub fn on_sighup(
+        file: &Path,
+        environment: impl Environment + Send + 'static,
+    ) -> io::Result<Self> {
         let file = file.to_owned();
         Ok(Self {
             signals: Signals::new([SIGHUP])?,
@@ -44,30 +47,35 @@ impl Reload {
     #[must_use]
     pub fn inspect(self, also: impl Fn(&Topology) + Send + 'static) -> Self {
         let Self { signals, load } = self;
-        Self { signals, load: Box::new(move || load().inspect(&also)) }
+        Self {
+            signals,
+            load: Box::new(move || load().inspect(&also)),
+        }
     }
 
     /// Acts on every signal, those that have come included, until what is returned is dropped.
     pub(super) fn serve(mut self, running: Topology, allotment: Allotment) -> io::Result<Serving> {
         let serving = Serving(self.signals.handle());
-        thread::Builder::new().name("reload".to_owned()).spawn(move || {
-            let _abort = AbortOnPanic;
-            for _ in self.signals.forever() {
-                match &(self.load)() {
-                    Ok(newer) => Reloaded::Read {
-                        // The default limits of another edition assume its other defaults, which need a restart.
-                        limited: if newer.edition == running.edition {
-                            allotment.limit(&newer.pipelines)
-                        } else {
-                            Vec::new()
+        thread::Builder::new()
+            .name("reload".to_owned())
+            .spawn(move || {
+                let _abort = AbortOnPanic;
+                for _ in self.signals.forever() {
+                    match &(self.load)() {
+                        Ok(newer) => Reloaded::Read {
+                            // The default limits of another edition assume its other defaults, which need a restart.
+                            limited: if newer.edition == running.edition {
+                                allotment.limit(&newer.pipelines)
+                            } else {
+                                Vec::new()
+                            },
+                            needs_restart: running.needs_restart_for(newer),
                         },
-                        needs_restart: running.needs_restart_for(newer),
-                    },
-                    Err(diagnostics) => Reloaded::Refused(diagnostics),
+                        Err(diagnostics) => Reloaded::Refused(diagnostics),
+                    }
+                    .tell();
                 }
-                .tell();
-            }
-        })?;
+            })?;
         Ok(serving)
     }
 }
@@ -91,14 +99,17 @@ mod tests {
 
     #[test]
     fn a_signal_that_comes_before_anything_runs_is_kept() {
-        let (text, file) =
-            (include_str!("../../topology/minimal.toml"), tempfile::NamedTempFile::new().unwrap());
+        let (text, file) = (
+            include_str!("../../topology/minimal.toml"),
+            tempfile::NamedTempFile::new().unwrap(),
+        );
         let reload = Reload::on_sighup(file.path(), Process).unwrap();
         let running = Topology::compile(text, "f", &Process).unwrap();
         std::fs::write(&file, format!("{text}\n[defaults.limits]\nrate = '7/s'")).unwrap();
         signal_hook::low_level::raise(SIGHUP).unwrap();
 
-        let (allotment, Channel { notes, inbox }) = (Allotment::new(&running.pipelines), Channel::new());
+        let (allotment, Channel { notes, inbox }) =
+            (Allotment::new(&running.pipelines), Channel::new());
         allotment.join(&running.pipelines[0].name, notes);
         let _serving = reload.serve(running, allotment).unwrap();
         let next = || {

@@ -23,7 +23,11 @@ pub(super) struct Seat {
 
 impl Seat {
     pub(super) fn new(worker: WriterId) -> Self {
-        Self { worker, floor: Floor::Shared, ask_at: Monotonic::default() }
+        Self {
+            worker,
+            floor: Floor::Shared,
+            ask_at: Monotonic::default(),
+        }
     }
 
     /// Who may call, where that has changed. The core must hear it before any other event.

@@ -43,15 +43,17 @@ impl Shutdown {
         let shutdown = Self::new();
         let drain = shutdown.clone();
         let mut signals = Signals::new([SIGTERM, SIGINT])?;
-        thread::Builder::new().name("signals".to_owned()).spawn(move || {
-            let mut signals = signals.forever();
-            if signals.next().is_some() {
-                drain.drain();
-            }
-            if signals.next().is_some() {
-                std::process::exit(1);
-            }
-        })?;
+        thread::Builder::new()
+            .name("signals".to_owned())
+            .spawn(move || {
+                let mut signals = signals.forever();
+                if signals.next().is_some() {
+                    drain.drain();
+                }
+                if signals.next().is_some() {
+                    std::process::exit(1);
+                }
+            })?;
         Ok(shutdown)
     }
 

@@ -148,7 +148,8 @@ impl Worker {
         // Dropped before `self`.
         let _abort = AbortOnPanic;
         let result = self.work();
-        self.account.record_last_calls(self.processor.take_call_counts());
+        self.account
+            .record_last_calls(self.processor.take_call_counts());
         match result {
             Ok(reason) => {
                 fail_point!(Drained);
@@ -193,7 +194,9 @@ impl Worker {
             });
             self.watch_transaction();
             // Any other event tells the time as well.
-            if self.due.is_empty() && self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO) {
+            if self.due.is_empty()
+                && self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO)
+            {
                 self.due.push_back(Event::Tick);
             }
         }
@@ -220,7 +223,9 @@ impl Worker {
         }
         let now = self.clock.now();
         let serve = SERVE_EVERY.saturating_sub(now.mono.since(self.served));
-        self.processor.poll_timeout(now).map_or(serve, |timeout| timeout.min(serve))
+        self.processor
+            .poll_timeout(now)
+            .map_or(serve, |timeout| timeout.min(serve))
     }
 
     /// Hands events to the core and does what it wants, until there is nothing more or others must get a turn.
@@ -240,7 +245,8 @@ impl Worker {
             }
             heard += 1 + self.outcomes.len();
             if !self.outcomes.is_empty() {
-                self.processor.handle_outcomes(self.outcomes.drain(..), self.clock.now());
+                self.processor
+                    .handle_outcomes(self.outcomes.drain(..), self.clock.now());
                 if let stop @ Step::Stop(_) = self.act()? {
                     return Ok(stop);
                 }
@@ -267,19 +273,30 @@ impl Worker {
                 }
             }
             Note::Handled(outcomes) => {
-                outcomes.iter().for_each(|(delivery, _)| self.deliveries.ended(*delivery));
+                outcomes
+                    .iter()
+                    .for_each(|(delivery, _)| self.deliveries.ended(*delivery));
                 self.outcomes.extend(outcomes);
             }
             Note::Verified(delivery, finding) => {
                 self.deliveries.ended(delivery);
                 self.due.push_back(Event::Verified { delivery, finding });
             }
-            Note::Transactor(Answer::Transacted { transaction, result }) => {
+            Note::Transactor(Answer::Transacted {
+                transaction,
+                result,
+            }) => {
                 fail_point!(ResultArrived);
                 self.transacted(transaction, result);
             }
-            Note::Transactor(Answer::Stored { transaction, offsets }) => {
-                self.due.push_back(Event::Stored { transaction, offsets });
+            Note::Transactor(Answer::Stored {
+                transaction,
+                offsets,
+            }) => {
+                self.due.push_back(Event::Stored {
+                    transaction,
+                    offsets,
+                });
             }
             Note::Transactor(Answer::NotYet { transaction: _ }) => self.goes_on(),
             Note::Transactor(Answer::ReadBack { transaction, marks }) => {
@@ -290,7 +307,9 @@ impl Worker {
                 return Err(WorkerError::TransactorEnded { detail });
             }
             Note::Looked(found) => self.looked(found)?,
-            Note::Allotted(limits, spread) => self.due.extend([Event::Spread(spread), Event::Limits(limits)]),
+            Note::Allotted(limits, spread) => self
+                .due
+                .extend([Event::Spread(spread), Event::Limits(limits)]),
             Note::Schemas => self.reading.schemas_came(),
             Note::Drain => self.drain()?,
         }
@@ -316,16 +335,29 @@ impl Worker {
             Met::Records { epoch, records } => {
                 let LaneId { partition, lane } = id;
                 self.account.fetched(lane, &records);
-                self.due.push_back(Event::Fetched { partition, epoch, lane, records });
+                self.due.push_back(Event::Fetched {
+                    partition,
+                    epoch,
+                    lane,
+                    records,
+                });
             }
             Met::Nothing => {}
-            Met::OutOfRange { epoch, topic, next } => self.lookup.lost_position(id, topic, next, epoch),
+            Met::OutOfRange { epoch, topic, next } => {
+                self.lookup.lost_position(id, topic, next, epoch)
+            }
         }
     }
 
     fn looked(&mut self, found: Found) -> Result<(), WorkerError> {
         match found {
-            Found::Task { partition, epoch, found, losses, remade } => {
+            Found::Task {
+                partition,
+                epoch,
+                found,
+                losses,
+                remade,
+            } => {
                 if self.epochs.is_current(partition, epoch) {
                     self.account.has_partitions(partition);
                     self.account.usable(partition);
@@ -334,17 +366,28 @@ impl Worker {
                     {
                         self.account.telemetry().emit(IdsRepeat { partition });
                     }
-                    remade.into_iter().for_each(|(id, left)| self.account.remade(id, left));
-                    losses.into_iter().for_each(|loss| self.account.records_lost(loss));
+                    remade
+                        .into_iter()
+                        .for_each(|(id, left)| self.account.remade(id, left));
+                    losses
+                        .into_iter()
+                        .for_each(|loss| self.account.records_lost(loss));
                     if self.settings.transactor.pipeline.policy.order.is_guarded() {
                         self.account.versions(partition, &found);
                     }
-                    self.due.push_back(Event::Restored { partition, epoch, found });
+                    self.due.push_back(Event::Restored {
+                        partition,
+                        epoch,
+                        found,
+                    });
                 }
             }
             Found::Position { epoch, loss } => {
                 // Asked again while the answer was under way, it is answered again: the lane has gone on by then.
-                let stands = self.reading.position(loss.id).is_some_and(|(_, next)| next == loss.from);
+                let stands = self
+                    .reading
+                    .position(loss.id)
+                    .is_some_and(|(_, next)| next == loss.from);
                 // Beginning the source anew would answer what the group asks back, before that is given: asked again, it is
                 // answered again.
                 let free = self.revoked.is_none() || loss.id.lane != Lane::Source;
@@ -361,16 +404,42 @@ impl Worker {
                     });
                 }
             }
-            Found::End { id: LaneId { partition, lane }, epoch, end } => {
-                self.due.push_back(Event::End { partition, epoch, lane, end });
+            Found::End {
+                id: LaneId { partition, lane },
+                epoch,
+                end,
+            } => {
+                self.due.push_back(Event::End {
+                    partition,
+                    epoch,
+                    lane,
+                    end,
+                });
             }
-            Found::Entries { partition, epoch, entries } => {
-                self.due.push_back(Event::Recalled { partition, epoch, entries });
+            Found::Entries {
+                partition,
+                epoch,
+                entries,
+            } => {
+                self.due.push_back(Event::Recalled {
+                    partition,
+                    epoch,
+                    entries,
+                });
             }
             Found::Read(event) => self.due.push_back(event),
-            Found::Swept { partition, epoch, found } => {
-                let found = found.inspect_err(|detail| self.account.sweep_failed(partition, detail));
-                self.due.push_back(Event::Swept { partition, epoch, found: found.unwrap_or_default() });
+            Found::Swept {
+                partition,
+                epoch,
+                found,
+            } => {
+                let found =
+                    found.inspect_err(|detail| self.account.sweep_failed(partition, detail));
+                self.due.push_back(Event::Swept {
+                    partition,
+                    epoch,
+                    found: found.unwrap_or_default(),
+                });
             }
             Found::TooFewPartitions { partition, detail } => {
                 self.account.too_few_partitions(partition, &detail);
@@ -380,9 +449,9 @@ impl Worker {
                 self.account.behind_end(id, next, end);
                 self.misplaced.insert(id);
             }
-            Found::Source { partitions } => {
-                self.allotment.count(&self.settings.transactor.pipeline.name, partitions)
-            }
+            Found::Source { partitions } => self
+                .allotment
+                .count(&self.settings.transactor.pipeline.name, partitions),
             Found::Vanished { lane } => self.vanished(lane),
             Found::Back { lane } => self.back(lane),
             Found::Remade { lane } => self.misplace(lane),
@@ -399,24 +468,36 @@ impl Worker {
     }
 
     fn transacted(&mut self, transaction: TransactionId, result: TransactionResult) {
-        if let Some(UnderWay { records, since, .. }) =
-            self.under_way.take_if(|under_way| under_way.id == transaction)
+        if let Some(UnderWay { records, since, .. }) = self
+            .under_way
+            .take_if(|under_way| under_way.id == transaction)
         {
-            self.account.transacted(&result, records, self.clock.mono().since(since));
+            self.account
+                .transacted(&result, records, self.clock.mono().since(since));
         }
         match result {
             // Its marks are read next.
             TransactionResult::Unknown => self.goes_on(),
             TransactionResult::Committed => self.ended(Ended::Answered),
-            TransactionResult::Aborted(_) | TransactionResult::Fenced { .. } => self.ended(Ended::GivenUp),
+            TransactionResult::Aborted(_) | TransactionResult::Fenced { .. } => {
+                self.ended(Ended::GivenUp)
+            }
         }
-        self.due.push_back(Event::Transacted { transaction, result });
+        self.due.push_back(Event::Transacted {
+            transaction,
+            result,
+        });
     }
 
     /// Everything is committed and nothing runs: ends what uses the group's membership, then gives that up.
     fn leave(self) -> Result<(), WorkerError> {
         let Self {
-            deliveries, lookup, archivist, transactor, reading: Reading { source, tiers, .. }, ..
+            deliveries,
+            lookup,
+            archivist,
+            transactor,
+            reading: Reading { source, tiers, .. },
+            ..
         } = self;
         drop(deliveries);
         // First, since it may take longest: the calls of the others run out meanwhile.

@@ -152,7 +152,11 @@ impl BlockedClock {
     pub(super) fn pass(&mut self, now: Monotonic) -> impl Iterator<Item = (BlockedBy, Duration)> {
         let passed = now.since(self.at);
         self.at = self.at.max(now);
-        let by_tasks = self.tasks.iter().filter(|(_, tasks)| !tasks.is_empty()).map(|((_, by), _)| *by);
+        let by_tasks = self
+            .tasks
+            .iter()
+            .filter(|(_, tasks)| !tasks.is_empty())
+            .map(|((_, by), _)| *by);
         let all: BTreeSet<BlockedBy> = by_tasks.chain(self.whole.iter().copied()).collect();
         all.into_iter().map(move |by| (by, passed))
     }
@@ -178,7 +182,10 @@ impl BlockedClock {
 
     /// Whether to warn of it now: once a minute.
     pub(super) fn may_repeat(&mut self, task: Partition, what: Repeated, now: Monotonic) -> bool {
-        let tells = self.told.get(&(task, what)).is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
+        let tells = self
+            .told
+            .get(&(task, what))
+            .is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
         self.told.extend(tells.then_some(((task, what), now)));
         tells
     }
@@ -210,16 +217,26 @@ mod tests {
     }
 
     fn passed(clock: &mut BlockedClock, seconds: u64) -> Vec<(BlockedBy, u64)> {
-        clock.pass(at(seconds)).map(|(by, time)| (by, time.as_secs())).collect()
+        clock
+            .pass(at(seconds))
+            .map(|(by, time)| (by, time.as_secs()))
+            .collect()
     }
 
     #[test]
     fn time_counts_once_per_cause_while_any_task_is_blocked() {
         let mut clock = BlockedClock::default();
         assert_eq!(passed(&mut clock, 10), []);
-        clock.block(Part::Records, BlockedBy::Tier, &[Partition(1), Partition(2)]);
+        clock.block(
+            Part::Records,
+            BlockedBy::Tier,
+            &[Partition(1), Partition(2)],
+        );
         clock.block_whole(BlockedBy::Broker);
-        assert_eq!(passed(&mut clock, 13), [(BlockedBy::Tier, 3), (BlockedBy::Broker, 3)]);
+        assert_eq!(
+            passed(&mut clock, 13),
+            [(BlockedBy::Tier, 3), (BlockedBy::Broker, 3)]
+        );
         clock.unblock(Part::Records, BlockedBy::Tier, &[Partition(1)]);
         clock.unblock_whole(BlockedBy::Broker);
         assert_eq!(passed(&mut clock, 14), [(BlockedBy::Tier, 1)]);
@@ -242,7 +259,10 @@ mod tests {
         let mut clock = BlockedClock::default();
         clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
         clock.block(Part::Requests, BlockedBy::Audit, &[Partition(1)]);
-        assert_eq!(passed(&mut clock, 3), [(BlockedBy::DeadLetter, 3), (BlockedBy::Audit, 3)]);
+        assert_eq!(
+            passed(&mut clock, 3),
+            [(BlockedBy::DeadLetter, 3), (BlockedBy::Audit, 3)]
+        );
         clock.block(Part::Requests, BlockedBy::Cases, &[Partition(1)]);
         clock.unblock(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
         assert_eq!(passed(&mut clock, 5), [(BlockedBy::Cases, 2)]);

@@ -51,7 +51,10 @@ pub(super) fn redact_url(url: &str) -> String {
     let url = url.split(['?', '#']).next().unwrap_or_default();
     let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
     let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
-    format!("{scheme}://{}{path}", authority.rsplit('@').next().unwrap_or_default())
+    format!(
+        "{scheme}://{}{path}",
+        authority.rsplit('@').next().unwrap_or_default()
+    )
 }
 
 #[cfg(test)]
@@ -60,13 +63,22 @@ mod tests {
 
     #[test]
     fn a_redacted_url_has_no_credentials_and_no_query() {
-        assert_eq!(redact_url("https://ada:p@ss@host:8080/a@b?key=x@y#z"), "https://host:8080/a@b");
+        assert_eq!(
+            redact_url("https://ada:p@ss@host:8080/a@b?key=x@y#z"),
+            "https://host:8080/a@b"
+        );
         assert_eq!(redact_url("http://host?next=/a"), "http://host");
     }
 
     #[test]
     fn the_status_is_named_once() {
-        assert_eq!(describe("permanent", "http-404", Some(404)), "http-404 (permanent)");
-        assert_eq!(describe("permanent", "no-rate", Some(422)), "no-rate (permanent, HTTP 422)");
+        assert_eq!(
+            describe("permanent", "http-404", Some(404)),
+            "http-404 (permanent)"
+        );
+        assert_eq!(
+            describe("permanent", "no-rate", Some(422)),
+            "no-rate (permanent, HTTP 422)"
+        );
     }
 }

@@ -38,13 +38,27 @@ impl Happening for ClientSampled {
     fn tell(self, t: &Telemetry) {
         let (families, worker) = (&t.metrics.families().client, t.worker.to_string());
         let labels = [t.pipeline.as_str(), &worker, self.client];
-        families.records.with_label_values(&labels).set(self.records);
+        families
+            .records
+            .with_label_values(&labels)
+            .set(self.records);
         families.bytes.with_label_values(&labels).set(self.bytes);
-        families.requests.with_label_values(&labels).set(self.requests);
-        for RoundTrips { broker, count, took } in &self.round_trips {
+        families
+            .requests
+            .with_label_values(&labels)
+            .set(self.requests);
+        for RoundTrips {
+            broker,
+            count,
+            took,
+        } in &self.round_trips
+        {
             let labels = [t.pipeline.as_str(), self.client, broker];
             families.responses.with_label_values(&labels).inc_by(*count);
-            families.rtt.with_label_values(&labels).inc_by(took.as_secs_f64());
+            families
+                .rtt
+                .with_label_values(&labels)
+                .inc_by(took.as_secs_f64());
         }
     }
 }
@@ -62,15 +76,33 @@ pub(super) struct ClientFamilies {
 impl ClientFamilies {
     pub(super) fn new(registry: &Registry) -> Self {
         let queue = |name: &str, help: &str| {
-            register(registry, IntGaugeVec::new(Opts::new(name, help), &["pipeline", "worker", "client"]))
+            register(
+                registry,
+                IntGaugeVec::new(Opts::new(name, help), &["pipeline", "worker", "client"]),
+            )
         };
         let by_broker = ["pipeline", "client", "broker"];
-        let responses = Opts::new("client_responses_total", "Requests that a broker has answered.");
-        let rtt = Opts::new("client_rtt_seconds_total", "The round trips of answered requests, added up.");
+        let responses = Opts::new(
+            "client_responses_total",
+            "Requests that a broker has answered.",
+        );
+        let rtt = Opts::new(
+            "client_rtt_seconds_total",
+            "The round trips of answered requests, added up.",
+        );
         Self {
-            records: queue("client_queued_records", "Records fetched ahead, or not yet delivered."),
-            bytes: queue("client_queued_bytes", "Bytes of values fetched ahead, or not yet delivered."),
-            requests: queue("client_queued_requests", "Requests not yet sent, or not yet answered."),
+            records: queue(
+                "client_queued_records",
+                "Records fetched ahead, or not yet delivered.",
+            ),
+            bytes: queue(
+                "client_queued_bytes",
+                "Bytes of values fetched ahead, or not yet delivered.",
+            ),
+            requests: queue(
+                "client_queued_requests",
+                "Requests not yet sent, or not yet answered.",
+            ),
             responses: register(registry, IntCounterVec::new(responses, &by_broker)),
             rtt: register(registry, CounterVec::new(rtt, &by_broker)),
         }

@@ -42,8 +42,8 @@ pub use task::{
 pub use transaction::{ProducerRemade, RemakeCause, TransactionEnded, TransactionLate};
 pub(crate) use worker::PartitionsUnassigned;
 pub use worker::{
-    AccessRefused, BrokerFound, BrokerLost, FatalError, MemberNameGiven, MemberNameTaken, TimePassed,
-    WorkerStarted, WorkerStopped,
+    AccessRefused, BrokerFound, BrokerLost, FatalError, MemberNameGiven, MemberNameTaken,
+    TimePassed, WorkerStarted, WorkerStopped,
 };
 
 /// Something that is logged and counted by [`Telemetry::emit`].

@@ -72,17 +72,24 @@ impl FailureLog {
     pub(crate) fn record(&mut self, counts: &CallCounts, now: Monotonic) -> Vec<Entry> {
         if self.incident.is_none() && !counts.failed.is_empty() {
             let relapse = self.recovered.filter(|(at, _)| now.since(*at) < MAX_QUIET);
-            let quiet = relapse.map_or(MIN_QUIET, |(_, quiet)| (quiet * QUIET_FACTOR).min(MAX_QUIET));
+            let quiet = relapse.map_or(MIN_QUIET, |(_, quiet)| {
+                (quiet * QUIET_FACTOR).min(MAX_QUIET)
+            });
             self.incident = Some(Incident::new(now, quiet));
         }
-        let Some(incident) = &mut self.incident else { return Vec::new() };
+        let Some(incident) = &mut self.incident else {
+            return Vec::new();
+        };
         let mut entries = incident.add(counts, now);
         if now.since(incident.period_began) >= SUMMARY_INTERVAL {
             entries.extend(incident.summarise(now));
         }
         if incident.succeeded_since && now.since(incident.last_failure) >= incident.quiet {
             let lasted = incident.last_failure.since(incident.began);
-            entries.push(Entry::Recovered { failed: incident.failed, lasted });
+            entries.push(Entry::Recovered {
+                failed: incident.failed,
+                lasted,
+            });
             self.recovered = Some((now, incident.quiet));
             self.incident = None;
         }
@@ -149,18 +156,33 @@ mod tests {
 
     fn counts(succeeded: u64, failed: &[(u16, u64)]) -> CallCounts {
         let entry = |&(status, count): &(u16, u64)| {
-            let kind =
-                FailureKind { class: Class::Transient, reason: Reason::Http(status), status: Some(status) };
-            (kind, Failures { count, detail: String::new() })
+            let kind = FailureKind {
+                class: Class::Transient,
+                reason: Reason::Http(status),
+                status: Some(status),
+            };
+            (
+                kind,
+                Failures {
+                    count,
+                    detail: String::new(),
+                },
+            )
         };
-        CallCounts { succeeded, failed: failed.iter().map(entry).collect() }
+        CallCounts {
+            succeeded,
+            failed: failed.iter().map(entry).collect(),
+        }
     }
 
     /// Samples once a second, and returns each entry as text behind its second.
     fn logged(seconds: u64, at: impl Fn(u64) -> CallCounts) -> Vec<String> {
         let (mut log, mut lines) = (FailureLog::default(), Vec::new());
         for second in 0..seconds {
-            let entries = log.record(&at(second), Monotonic::from_start(Duration::from_secs(second)));
+            let entries = log.record(
+                &at(second),
+                Monotonic::from_start(Duration::from_secs(second)),
+            );
             lines.extend(entries.into_iter().map(|entry| match entry {
                 Entry::First(kind, _) => format!("{second} first {}", kind.reason),
                 Entry::Summary { tally, .. } => {
@@ -196,17 +218,36 @@ mod tests {
             3_600 => counts(1, &[]),
             _ => counts(0, &[]),
         });
-        assert_eq!(lines, ["0 first http-422", "30 summary 2000/0", "3600 recovered 2000"]);
+        assert_eq!(
+            lines,
+            [
+                "0 first http-422",
+                "30 summary 2000/0",
+                "3600 recovered 2000"
+            ]
+        );
     }
 
     #[test]
     fn sporadic_failures_become_one_incident() {
         for every in [1, 15, 45, 200] {
-            let failures = |second: u64| if second.is_multiple_of(every) { &[(500, 1)][..] } else { &[] };
+            let failures = |second: u64| {
+                if second.is_multiple_of(every) {
+                    &[(500, 1)][..]
+                } else {
+                    &[]
+                }
+            };
             let lines = logged(3_600, |second| counts(30, failures(second)));
             let count = |word| lines.iter().filter(|line| line.contains(word)).count();
-            assert!(count("first") <= 4 && count("recovered") <= 3, "every {every} s: {lines:?}");
-            assert!((1..=120).contains(&count("summary")), "every {every} s: {lines:?}");
+            assert!(
+                count("first") <= 4 && count("recovered") <= 3,
+                "every {every} s: {lines:?}"
+            );
+            assert!(
+                (1..=120).contains(&count("summary")),
+                "every {every} s: {lines:?}"
+            );
         }
     }
 
@@ -217,13 +258,21 @@ mod tests {
             ..900 if second.is_multiple_of(100) => counts(30, &[(500, 1)]),
             _ => counts(30, &[]),
         });
-        assert!(lines.last().unwrap().starts_with("1009 recovered"), "{lines:?}");
+        assert!(
+            lines.last().unwrap().starts_with("1009 recovered"),
+            "{lines:?}"
+        );
     }
 
     #[test]
     fn the_number_of_logged_kinds_is_bounded_and_every_failure_is_counted() {
-        let lines = logged(31, |second| counts(0, &[(400 + u16::try_from(second).unwrap(), 1)]));
-        assert_eq!((lines.len(), lines.last().unwrap().as_str()), (MAX_KINDS + 1, "30 summary 31/0"));
+        let lines = logged(31, |second| {
+            counts(0, &[(400 + u16::try_from(second).unwrap(), 1)])
+        });
+        assert_eq!(
+            (lines.len(), lines.last().unwrap().as_str()),
+            (MAX_KINDS + 1, "30 summary 31/0")
+        );
     }
 
     #[test]
@@ -231,7 +280,13 @@ mod tests {
         let (mut log, now) = (FailureLog::default(), Monotonic::default());
         log.record(&counts(0, &[(500, 1)]), now);
         log.record(&counts(0, &[(500, 2)]), now);
-        assert!(matches!(log.flush(now), Some(Entry::Summary { tally: Tally { failed: 3, .. }, .. })));
+        assert!(matches!(
+            log.flush(now),
+            Some(Entry::Summary {
+                tally: Tally { failed: 3, .. },
+                ..
+            })
+        ));
         assert!(log.flush(now).is_none());
     }
 }

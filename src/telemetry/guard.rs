@@ -51,9 +51,10 @@ impl GuardSeries {
                 matches!(verdict.reason, Reason::VersionConflict | Reason::VersionGap)
                     .then_some(&self.quarantined)
             }
-            FateKind::Drop(Dropped::Withdrawn) | FateKind::Retry(_) | FateKind::Hop | FateKind::Obeyed => {
-                None
-            }
+            FateKind::Drop(Dropped::Withdrawn)
+            | FateKind::Retry(_)
+            | FateKind::Hop
+            | FateKind::Obeyed => None,
         };
         if let Some(series) = series {
             series.inc_by(fate.count);

@@ -20,20 +20,24 @@ use crate::topology::model::Topology;
 const MOST_NAMED_REASONS: usize = 100;
 
 /// From a call on the same machine to the longest time limit that is usual.
-const CALL_SECONDS: [f64; 13] =
-    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 30.0];
+const CALL_SECONDS: [f64; 13] = [
+    0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 30.0,
+];
 
 /// From one turn of the worker's loop to a night without workers.
-const LATENESS_SECONDS: [f64; 12] =
-    [0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0, 300.0, 3600.0, 36_000.0];
+const LATENESS_SECONDS: [f64; 12] = [
+    0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0, 300.0, 3600.0, 36_000.0,
+];
 
 /// From an idle broker beside us to the transaction timeout.
-const TRANSACTION_SECONDS: [f64; 12] =
-    [0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 10.0];
+const TRANSACTION_SECONDS: [f64; 12] = [
+    0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 10.0,
+];
 
 /// From one record to a full window of many tasks.
-const TRANSACTION_RECORDS: [f64; 12] =
-    [1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0, 5000.0, 10_000.0];
+const TRANSACTION_RECORDS: [f64; 12] = [
+    1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0, 5000.0, 10_000.0,
+];
 
 /// From an idle group to a pending transaction that must time out first.
 const RESTORE_SECONDS: [f64; 9] = [0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 60.0];
@@ -87,7 +91,10 @@ impl Metrics {
     /// The metrics of a process that was started with this topology.
     pub fn of(topology: &Topology) -> Self {
         let metrics = Self::new(&topology.app);
-        let options = Opts::new("topology_info", "Always 1; the SHA-256 of the topology file at the start.");
+        let options = Opts::new(
+            "topology_info",
+            "Always 1; the SHA-256 of the topology file at the start.",
+        );
         let info = register(&metrics.0.registry, IntGaugeVec::new(options, &["sha256"]));
         info.with_label_values(&[&topology.sha256]).set(1);
         metrics
@@ -99,16 +106,25 @@ impl Metrics {
         let families = Families::new(&registry);
         let build = register(
             &registry,
-            IntGaugeVec::new(Opts::new("build_info", "Always 1; the version of redrive."), &["version"]),
+            IntGaugeVec::new(
+                Opts::new("build_info", "Always 1; the version of redrive."),
+                &["version"],
+            ),
         );
         build.with_label_values(&[env!("CARGO_PKG_VERSION")]).set(1);
-        Self(Arc::new(Shared { registry, families, named_reasons: Mutex::default() }))
+        Self(Arc::new(Shared {
+            registry,
+            families,
+            named_reasons: Mutex::default(),
+        }))
     }
 
     /// All metrics in Prometheus' text format, version 0.0.4.
     pub fn text(&self) -> String {
         // Metrics that are registered can be written: the encoder fails for families without a name or a series.
-        TextEncoder::new().encode_to_string(&self.0.registry.gather()).unwrap_or_default()
+        TextEncoder::new()
+            .encode_to_string(&self.0.registry.gather())
+            .unwrap_or_default()
     }
 
     pub(super) fn families(&self) -> &Families {
@@ -121,7 +137,11 @@ impl Metrics {
         let Reason::Named(_) = reason else {
             return word;
         };
-        let mut named = self.0.named_reasons.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut named = self
+            .0
+            .named_reasons
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         if named.contains(&word) || named.len() < MOST_NAMED_REASONS {
             named.insert(word.clone());
             return word;
@@ -136,13 +156,18 @@ fn registry(app: &str) -> Registry {
     Registry::new_custom(Some("redrive".to_owned()), Some(app)).expect("a legal prefix")
 }
 
-#[expect(clippy::expect_used, reason = "names and labels are written below, and a test makes them all")]
+#[expect(
+    clippy::expect_used,
+    reason = "names and labels are written below, and a test makes them all"
+)]
 pub(super) fn register<C: Collector + Clone + 'static>(
     registry: &Registry,
     family: prometheus::Result<C>,
 ) -> C {
     let family = family.expect("legal names");
-    registry.register(Box::new(family.clone())).expect("different names");
+    registry
+        .register(Box::new(family.clone()))
+        .expect("different names");
     family
 }
 
@@ -212,7 +237,11 @@ impl Families {
                 "Keys forgotten by `forget-after`, counted when their transaction is committed.",
                 &["pipeline"],
             ),
-            transactions: count("transactions_total", "Transactions by result.", &["pipeline", "result"]),
+            transactions: count(
+                "transactions_total",
+                "Transactions by result.",
+                &["pipeline", "result"],
+            ),
             transaction_seconds: spread(
                 "transaction_seconds",
                 "Time from begin to the result of a transaction.",
@@ -235,8 +264,16 @@ impl Families {
                 "Changes of the group that gave partitions to a worker of this process or took them, by kind.",
                 &["pipeline", "kind"],
             ),
-            tasks: gauge("tasks", "Tasks of this process by state.", &["pipeline", "state"]),
-            paused: gauge("paused_tasks", "Tasks that an operator has paused.", &["pipeline", "worker"]),
+            tasks: gauge(
+                "tasks",
+                "Tasks of this process by state.",
+                &["pipeline", "state"],
+            ),
+            paused: gauge(
+                "paused_tasks",
+                "Tasks that an operator has paused.",
+                &["pipeline", "worker"],
+            ),
             breaker: gauge(
                 "breaker_state",
                 "1 for the state of a worker's breaker: closed, closing, or why it is open; else 0.",
@@ -266,7 +303,10 @@ impl Families {
             skew: register(
                 registry,
                 GaugeVec::new(
-                    Opts::new("clock_skew_seconds", "How far this clock is ahead of a broker's."),
+                    Opts::new(
+                        "clock_skew_seconds",
+                        "How far this clock is ahead of a broker's.",
+                    ),
                     &[],
                 ),
             ),
@@ -312,20 +352,28 @@ mod tests {
     #[test]
     fn named_reasons_get_a_series_each_until_there_are_too_many() {
         let metrics = Metrics::new("shop");
-        let label =
-            |number: usize| metrics.reason_label(&Reason::Named(format!("r{number}").parse().unwrap()));
+        let label = |number: usize| {
+            metrics.reason_label(&Reason::Named(format!("r{number}").parse().unwrap()))
+        };
         for number in 0..MOST_NAMED_REASONS {
             assert_eq!(label(number), format!("r{number}"));
         }
         assert_eq!(label(MOST_NAMED_REASONS), "other");
         assert_eq!(label(0), "r0", "one that has a series keeps it");
-        assert_eq!(metrics.reason_label(&Reason::Http(418)), "http-418", "redrive's own are bounded anyway");
+        assert_eq!(
+            metrics.reason_label(&Reason::Http(418)),
+            "http-418",
+            "redrive's own are bounded anyway"
+        );
     }
 
     #[test]
     fn the_build_is_told_with_the_app() {
         let text = Metrics::new("shop").text();
-        let line = format!("redrive_build_info{{version=\"{}\",app=\"shop\"}} 1", env!("CARGO_PKG_VERSION"));
+        let line = format!(
+            "redrive_build_info{{version=\"{}\",app=\"shop\"}} 1",
+            env!("CARGO_PKG_VERSION")
+        );
         assert!(text.lines().any(|found| found == line), "{text}");
     }
 }

@@ -45,7 +45,10 @@ pub struct Telemetry {
 impl Telemetry {
     /// For the worker of this number of a pipeline.
     pub fn new(metrics: &Metrics, pipeline: &Pipeline, worker: usize) -> Self {
-        let lanes = pipeline.policy.all_lanes().map(|lane| pipeline.lane_label(lane));
+        let lanes = pipeline
+            .policy
+            .all_lanes()
+            .map(|lane| pipeline.lane_label(lane));
         Self {
             metrics: metrics.clone(),
             pipeline: pipeline.name.clone(),
@@ -55,7 +58,9 @@ impl Telemetry {
                 HandlerSpec::Http(http) => Some(cause::redact_url(&http.url)),
                 HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. } => None,
             },
-            lanes: lanes.map(|label| LaneSeries::new(metrics, &pipeline.name, label)).collect(),
+            lanes: lanes
+                .map(|label| LaneSeries::new(metrics, &pipeline.name, label))
+                .collect(),
             series: WorkerSeries::new(metrics, &pipeline.name),
             guard: GuardSeries::new(metrics, pipeline),
             blocked: Mutex::new(BlockedClock::default()),
@@ -70,7 +75,11 @@ impl Telemetry {
 
     /// What a person types to accept that these records may be handled once more.
     pub fn resume_command(&self, ranges: &[OffsetRange]) -> String {
-        let ranges = ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>().join(" ");
+        let ranges = ranges
+            .iter()
+            .map(OffsetRange::to_string)
+            .collect::<Vec<_>>()
+            .join(" ");
         format!("redrive resume {} --accept-repeats {ranges}", self.pipeline)
     }
 
@@ -82,7 +91,13 @@ impl Telemetry {
     /// By lane: how many deliveries of this process had a due time, and their lateness in seconds together.
     pub(crate) fn lateness(&self) -> impl Iterator<Item = (&str, (u64, f64))> {
         self.lanes.iter().map(|lane| {
-            (lane.label.as_str(), (lane.lateness.get_sample_count(), lane.lateness.get_sample_sum()))
+            (
+                lane.label.as_str(),
+                (
+                    lane.lateness.get_sample_count(),
+                    lane.lateness.get_sample_sum(),
+                ),
+            )
         })
     }
 
@@ -113,8 +128,15 @@ impl Telemetry {
     fn count_lost(&self, lane: Lane, partition: Partition, count: u64) {
         let number = partition.to_string();
         let labels = [self.pipeline.as_str(), self.lane_label(lane), &number];
-        self.metrics.families().lost.with_label_values(&labels).inc_by(count);
-        self.lost.lock().unwrap_or_else(PoisonError::into_inner).insert((partition, lane));
+        self.metrics
+            .families()
+            .lost
+            .with_label_values(&labels)
+            .inc_by(count);
+        self.lost
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert((partition, lane));
     }
 
     /// Forgets the series of a partition that left, so that no number stands still here while it moves elsewhere.

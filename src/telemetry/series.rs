@@ -34,7 +34,11 @@ impl LaneSeries {
     pub(super) fn new(metrics: &Metrics, pipeline: &str, lane: &str) -> Self {
         let families = metrics.families();
         let fate = |fate| families.records.with_label_values(&[pipeline, lane, fate]);
-        let attempts = |class| families.attempts.with_label_values(&[pipeline, lane, class]);
+        let attempts = |class| {
+            families
+                .attempts
+                .with_label_values(&[pipeline, lane, class])
+        };
         Self {
             label: lane.to_owned(),
             emitted: fate("emit"),
@@ -94,13 +98,19 @@ impl WorkerSeries {
         let families = metrics.families();
         // There from the start with 0, so that the first of each is a rise that an alert sees.
         for cause in RemakeCause::ALL {
-            families.producer_reinits.with_label_values(&[pipeline, cause.as_str()]);
+            families
+                .producer_reinits
+                .with_label_values(&[pipeline, cause.as_str()]);
         }
         for result in ReplayResult::ALL {
-            families.replays.with_label_values(&[pipeline, result.as_str()]);
+            families
+                .replays
+                .with_label_values(&[pipeline, result.as_str()]);
         }
         for kind in Rebalance::ALL {
-            families.rebalances.with_label_values(&[pipeline, kind.as_str()]);
+            families
+                .rebalances
+                .with_label_values(&[pipeline, kind.as_str()]);
         }
         for id in [
             InvariantId::R1,
@@ -114,14 +124,17 @@ impl WorkerSeries {
             InvariantId::R9,
             InvariantId::R10,
         ] {
-            families.breaches.with_label_values(&[pipeline, &id.to_string()]);
+            families
+                .breaches
+                .with_label_values(&[pipeline, &id.to_string()]);
         }
         Self {
             executions: Executions::new(metrics, pipeline),
             transactions: Transactions::new(metrics, pipeline),
             tasks: TaskGauges::new(metrics, pipeline),
             restore: families.restore.with_label_values(&[pipeline]),
-            blocked: BlockedBy::ALL.map(|by| families.blocked.with_label_values(&[pipeline, by.as_str()])),
+            blocked: BlockedBy::ALL
+                .map(|by| families.blocked.with_label_values(&[pipeline, by.as_str()])),
         }
     }
 
@@ -144,7 +157,12 @@ pub(super) struct Executions {
 
 impl Executions {
     fn new(metrics: &Metrics, pipeline: &str) -> Self {
-        let result = |result| metrics.families().executions.with_label_values(&[pipeline, result]);
+        let result = |result| {
+            metrics
+                .families()
+                .executions
+                .with_label_values(&[pipeline, result])
+        };
         Self {
             done: result("done"),
             failed: result("failed"),
@@ -161,7 +179,9 @@ impl Executions {
             Outcome::Done(_) => &self.done,
             Outcome::Failed(failure) => match failure.cause {
                 Cause::Named { .. } => &self.failed,
-                Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Undecodable(_) => &self.not_sent,
+                Cause::NotSent | Cause::NoToken | Cause::NoSchema | Cause::Undecodable(_) => {
+                    &self.not_sent
+                }
                 Cause::TimedOut => &self.timed_out,
                 Cause::Cut => &self.cut,
                 Cause::Status { .. } => &self.status,
@@ -203,8 +223,12 @@ pub(super) struct TaskGauges([(IntGauge, AtomicI64); TaskState::ALL.len()]);
 
 impl TaskGauges {
     fn new(metrics: &Metrics, pipeline: &str) -> Self {
-        let gauge =
-            |state: TaskState| metrics.families().tasks.with_label_values(&[pipeline, state.as_str()]);
+        let gauge = |state: TaskState| {
+            metrics
+                .families()
+                .tasks
+                .with_label_values(&[pipeline, state.as_str()])
+        };
         Self(TaskState::ALL.map(|state| (gauge(state), AtomicI64::new(0))))
     }
 

@@ -39,7 +39,11 @@ impl Topology {
     ///
     /// # Errors
     /// The problems that the text alone shows, sorted by place. What compiles is valid as a whole.
-    pub fn compile(text: &str, file: &str, environment: &dyn Environment) -> Result<Self, Diagnostics> {
+    pub fn compile(
+        text: &str,
+        file: &str,
+        environment: &dyn Environment,
+    ) -> Result<Self, Diagnostics> {
         Self::compile_as(text, file, environment, None)
     }
 
@@ -49,14 +53,18 @@ impl Topology {
         environment: &dyn Environment,
         edition: Option<Edition>,
     ) -> Result<Self, Diagnostics> {
-        text_file::check_size(text.len(), LARGEST_FILE).map_err(|error| unreadable(file, &error))?;
+        text_file::check_size(text.len(), LARGEST_FILE)
+            .map_err(|error| unreadable(file, &error))?;
         toml_size::check(text).map_err(|error| unreadable(file, &error))?;
         let mut reading = Reading::new(text, file, environment);
         let topology = match DeTable::parse(text) {
             // What a broken file means is anybody's guess: more problems would be made up.
             Err(first) => {
                 if text.len() <= RECOVERED_UP_TO {
-                    for error in DeTable::parse_recoverable(text).1.iter().take_while(|_| !reading.is_full())
+                    for error in DeTable::parse_recoverable(text)
+                        .1
+                        .iter()
+                        .take_while(|_| !reading.is_full())
                     {
                         reading.report_syntax(error);
                     }
@@ -87,32 +95,59 @@ impl Topology {
         edition: Option<Edition>,
     ) -> Result<Self, Diagnostics> {
         let name = file.display().to_string();
-        let text = environment.file_within(file, LARGEST_FILE).map_err(|error| unreadable(&name, &error))?;
+        let text = environment
+            .file_within(file, LARGEST_FILE)
+            .map_err(|error| unreadable(&name, &error))?;
         Self::compile_as(&text, &name, environment, edition)
     }
 }
 
 fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
     let message = format!("file `{file}` cannot be read: {why}");
-    Diagnostics::new(file, vec![Diagnostic::of_file(Code::FileUnreadable, file, message)])
+    Diagnostics::new(
+        file,
+        vec![Diagnostic::of_file(Code::FileUnreadable, file, message)],
+    )
 }
 
 fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topology> {
     top.check(reading, keys::TOP);
-    let app = top.required(reading, "app", "app = \"…\"").and_then(|field| {
-        let told = field.told(reading)?;
-        check_part(reading, &told.at, "an app", &told.text)?;
-        Ok((topics::of_app(reading, &told.text, &told.at)?, told.text))
-    });
-    let (log_level, tracing) = (telemetry::log_level(reading, top), telemetry::tracing(reading, top));
+    let app = top
+        .required(reading, "app", "app = \"…\"")
+        .and_then(|field| {
+            let told = field.told(reading)?;
+            check_part(reading, &told.at, "an app", &told.text)?;
+            Ok((topics::of_app(reading, &told.text, &told.at)?, told.text))
+        });
+    let (log_level, tracing) = (
+        telemetry::log_level(reading, top),
+        telemetry::tracing(reading, top),
+    );
     let kafka = kafka::read(reading, top);
     let http = http::read(reading, top);
     let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
-    let named = app.as_ref().map(|(shared, app)| (shared, app.as_str())).map_err(|reported| *reported);
+    let named = app
+        .as_ref()
+        .map(|(shared, app)| (shared, app.as_str()))
+        .map_err(|reported| *reported);
     let schema_registry = registry::read(reading, top);
-    let has_registry = if matches!(schema_registry, Ok(None)) { HasRegistry::No } else { HasRegistry::Yes };
+    let has_registry = if matches!(schema_registry, Ok(None)) {
+        HasRegistry::No
+    } else {
+        HasRegistry::Yes
+    };
     let pipelines = pipelines(reading, top, named, protocol, has_registry);
-    let ((AppTopics { audit, bulletins, jobs }, app), pipelines) = (app?, pipelines?);
+    let (
+        (
+            AppTopics {
+                audit,
+                bulletins,
+                jobs,
+            },
+            app,
+        ),
+        pipelines,
+    ) = (app?, pipelines?);
     let fixed = Fixed::of(text, reading.environment);
     let (pipelines, settings) = pipelines
         .into_iter()
@@ -152,12 +187,15 @@ fn pipelines(
     let fields = section.fields();
     if fields.is_empty() {
         let message = "no pipeline";
-        let hint = "add a table `[pipeline.NAME]` with `source`, `start`, a handler and `retry.tiers`";
+        let hint =
+            "add a table `[pipeline.NAME]` with `source`, `start`, a handler and `retry.tiers`";
         return Err(reading.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
     }
     if let Some(field) = fields.get(MOST_PIPELINES) {
-        let message =
-            format!("the topology has {} pipelines, more than the limit of {MOST_PIPELINES}", fields.len());
+        let message = format!(
+            "the topology has {} pipelines, more than the limit of {MOST_PIPELINES}",
+            fields.len()
+        );
         return Err(reading.report_with_hint(
             Code::OutOfRange,
             &field.key_at,
@@ -173,10 +211,14 @@ fn pipelines(
             pipeline::read(reading, field, &defaults, name, protocol, registry)
         })
         .collect();
-    let complete: Read<()> =
-        drafts.iter().try_for_each(|draft| draft.as_ref().map(|_| ()).map_err(|reported| *reported));
+    let complete: Read<()> = drafts
+        .iter()
+        .try_for_each(|draft| draft.as_ref().map(|_| ()).map_err(|reported| *reported));
     let drafts: Vec<_> = drafts.into_iter().flatten().collect();
     neighbour::check(reading, &drafts, app.ok().map(|(shared, _)| shared));
     complete?;
-    drafts.into_iter().map(|draft| Ok((draft.pipeline?, draft.settings))).collect()
+    drafts
+        .into_iter()
+        .map(|draft| Ok((draft.pipeline?, draft.settings)))
+        .collect()
 }

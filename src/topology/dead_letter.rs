@@ -16,9 +16,15 @@ use crate::topology::value::or;
 
 /// Reads the table.
 pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
-    let (section, usual) =
-        (pipeline.section(reading, "dead-letter", keys::DEAD_LETTER), DeadLetterPolicy::default());
-    let text = |name| or(section.field(name), None, |field| field.string(reading).map(Some));
+    let (section, usual) = (
+        pipeline.section(reading, "dead-letter", keys::DEAD_LETTER),
+        DeadLetterPolicy::default(),
+    );
+    let text = |name| {
+        or(section.field(name), None, |field| {
+            field.string(reading).map(Some)
+        })
+    };
     DeadLetterPolicy {
         retention: or(section.field("retention"), usual.retention, |field| {
             field.duration(reading, &(Duration::from_secs(60)..=CENTURY))
@@ -43,28 +49,42 @@ const PREFIXES: [&str; 5] = ["header.", "header:", "headers.", "value.", "value:
 /// An entry is a JSON pointer, a JSONPath, or the name of a header or field.
 fn mask(reading: &Reading<'_>, items: &[Field<'_>]) -> Mask {
     let mut mask = Mask::default();
-    for (item, told) in items.iter().filter_map(|item| Some((item, item.told(reading).ok()?))) {
+    for (item, told) in items
+        .iter()
+        .filter_map(|item| Some((item, item.told(reading).ok()?)))
+    {
         if told.text.starts_with('/') {
             mask.pointers.extend(any_pointer(reading, item, &told));
         } else if let Some(path) = told.text.strip_prefix("$..").and_then(json_path_steps) {
             mask.headers.push(HeaderName::new(&path.join(".")));
-        } else if let Some(path) = told.text.strip_prefix('$').filter(|path| path.starts_with(['.', '['])) {
+        } else if let Some(path) = told
+            .text
+            .strip_prefix('$')
+            .filter(|path| path.starts_with(['.', '[']))
+        {
             let escaped = |step: &str| format!("/{}", step.replace('~', "~0").replace('/', "~1"));
-            let pointer =
-                json_path_steps(path).map(|steps| steps.into_iter().map(escaped).collect::<String>());
+            let pointer = json_path_steps(path)
+                .map(|steps| steps.into_iter().map(escaped).collect::<String>());
             match pointer.and_then(|pointer| pointer.parse().ok()) {
                 Some(pointer) => mask.pointers.push(pointer),
                 None => {
                     let message = format!("`{}`: the JSONPath {told} is not supported", item.path);
-                    let hint =
-                        "write a name like `card`, or a path like `/items/*/card` or `$.items[*].card`";
-                    let _reported = reading.report_with_hint(Code::BadPointer, &told.at, message, hint);
+                    let hint = "write a name like `card`, or a path like `/items/*/card` or `$.items[*].card`";
+                    let _reported =
+                        reading.report_with_hint(Code::BadPointer, &told.at, message, hint);
                 }
             }
         } else {
             mask.headers.extend(header(reading, &told, None));
-            let unprefixed = PREFIXES.iter().find_map(|prefix| told.text.strip_prefix(prefix)).map(str::trim);
-            mask.headers.extend(unprefixed.filter(|name| !name.is_empty()).map(HeaderName::new));
+            let unprefixed = PREFIXES
+                .iter()
+                .find_map(|prefix| told.text.strip_prefix(prefix))
+                .map(str::trim);
+            mask.headers.extend(
+                unprefixed
+                    .filter(|name| !name.is_empty())
+                    .map(HeaderName::new),
+            );
         }
     }
     mask
@@ -76,10 +96,19 @@ fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
     while !path.is_empty() {
         let (step, rest) = if let Some(bracketed) = path.strip_prefix('[') {
             let (inside, rest) = bracketed.split_once(']')?;
-            let unquoted =
-                |quote| inside.strip_prefix(quote)?.strip_suffix(quote).filter(|name| !name.contains(quote));
+            let unquoted = |quote| {
+                inside
+                    .strip_prefix(quote)?
+                    .strip_suffix(quote)
+                    .filter(|name| !name.contains(quote))
+            };
             let is_index = inside == "*" || inside.parse::<usize>().is_ok();
-            (unquoted('\'').or(unquoted('"')).or(is_index.then_some(inside))?, rest)
+            (
+                unquoted('\'')
+                    .or(unquoted('"'))
+                    .or(is_index.then_some(inside))?,
+                rest,
+            )
         } else {
             let dotted = path.strip_prefix('.').unwrap_or(path);
             dotted.split_at(dotted.find(['.', '[']).unwrap_or(dotted.len()))
@@ -96,9 +125,22 @@ mod tests {
 
     #[test]
     fn a_json_path_is_split_into_steps_unless_it_selects_by_a_condition() {
-        assert_eq!(json_path_steps(".items[*].card"), Some(vec!["items", "*", "card"]));
-        assert_eq!(json_path_steps("['a.b'][0][\"c\"]"), Some(vec!["a.b", "0", "c"]));
-        for path in [".items[?(@.card)]", ".items[0:2]", ".a..b", ".a.", "['a','b']", "[0"] {
+        assert_eq!(
+            json_path_steps(".items[*].card"),
+            Some(vec!["items", "*", "card"])
+        );
+        assert_eq!(
+            json_path_steps("['a.b'][0][\"c\"]"),
+            Some(vec!["a.b", "0", "c"])
+        );
+        for path in [
+            ".items[?(@.card)]",
+            ".items[0:2]",
+            ".a..b",
+            ".a.",
+            "['a','b']",
+            "[0",
+        ] {
             assert_eq!(json_path_steps(path), None, "{path}");
         }
     }

@@ -56,19 +56,36 @@ pub(crate) struct Found {
 impl Diagnostic {
     /// A problem with the file as a whole.
     pub(crate) fn of_file(code: Code, file: &str, message: String) -> Self {
-        Self { code, file: file.to_owned(), line: 1, column: 1, message, hint: None, excerpt: None }
+        Self {
+            code,
+            file: file.to_owned(),
+            line: 1,
+            column: 1,
+            message,
+            hint: None,
+            excerpt: None,
+        }
     }
 
     /// A problem at its place in `text`; characters in the `hidden` ranges are not shown.
     pub(crate) fn placed(found: Found, file: &str, text: &str, hidden: &[Range<usize>]) -> Self {
         let start = floor(text, found.start);
         let head = text.get(..start).unwrap_or_default();
-        let line_start = head.rfind('\n').map_or(0, |newline| newline.saturating_add(1));
+        let line_start = head
+            .rfind('\n')
+            .map_or(0, |newline| newline.saturating_add(1));
         let rest = text.get(line_start..).unwrap_or_default();
         let line = rest.split('\n').next().unwrap_or_default();
         let line = line.strip_suffix('\r').unwrap_or(line);
-        let column = head.get(line_start..).unwrap_or_default().chars().count().min(line.chars().count());
-        let skipped = column.saturating_sub(LEAD).min(line.chars().count().saturating_sub(WIDEST_EXCERPT));
+        let column = head
+            .get(line_start..)
+            .unwrap_or_default()
+            .chars()
+            .count()
+            .min(line.chars().count());
+        let skipped = column
+            .saturating_sub(LEAD)
+            .min(line.chars().count().saturating_sub(WIDEST_EXCERPT));
         let mut shown = String::from(if skipped > 0 { "…" } else { "" });
         let (mut before, mut marked) = (shown.chars().count(), 0usize);
         let mut characters = line.char_indices().skip(skipped);
@@ -93,7 +110,11 @@ impl Diagnostic {
             column: column.saturating_add(1),
             message: found.message,
             hint: found.hint,
-            excerpt: Some(Excerpt { line: shown, before, marked: marked.max(1) }),
+            excerpt: Some(Excerpt {
+                line: shown,
+                before,
+                marked: marked.max(1),
+            }),
         }
     }
 }
@@ -106,30 +127,45 @@ pub(crate) fn shortened(message: &str) -> String {
         return characters.collect();
     }
     let half = LONGEST_MESSAGE / 2;
-    characters.clone().take(half).chain(['…']).chain(characters.skip(half + excess)).collect()
+    characters
+        .clone()
+        .take(half)
+        .chain(['…'])
+        .chain(characters.skip(half + excess))
+        .collect()
 }
 
 /// A hint for a syntax error in `span`, where that has a character that a web page or a word processor leaves behind.
 pub(crate) fn pasted_character(text: &str, span: &Range<usize>) -> Option<&'static str> {
     let rest = text.get(span.start..)?.char_indices();
     // An error without a width points at the character that follows it.
-    rest.take_while(|(offset, _)| *offset < span.len().max(1)).find_map(|(_, character)| match character {
-        '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' | '\u{feff}' => {
-            Some("a no-break or other Unicode space stands here; replace it with an ordinary space")
-        }
-        '‘' | '’' | '“' | '”' | '„' => Some("replace the typographic quotes with `\"`"),
-        _ => None,
-    })
+    rest.take_while(|(offset, _)| *offset < span.len().max(1))
+        .find_map(|(_, character)| match character {
+            '\u{a0}' | '\u{2000}'..='\u{200b}' | '\u{202f}' | '\u{3000}' | '\u{feff}' => Some(
+                "a no-break or other Unicode space stands here; replace it with an ordinary space",
+            ),
+            '‘' | '’' | '“' | '”' | '„' => {
+                Some("replace the typographic quotes with `\"`")
+            }
+            _ => None,
+        })
 }
 
 fn printable(character: char) -> char {
-    if character.is_control() { char::REPLACEMENT_CHARACTER } else { character }
+    if character.is_control() {
+        char::REPLACEMENT_CHARACTER
+    } else {
+        character
+    }
 }
 
 /// The last border of a character at or before `at`.
 fn floor(text: &str, at: usize) -> usize {
     let at = at.min(text.len());
-    (0..=at).rev().find(|index| text.is_char_boundary(*index)).unwrap_or(0)
+    (0..=at)
+        .rev()
+        .find(|index| text.is_char_boundary(*index))
+        .unwrap_or(0)
 }
 
 impl fmt::Display for Diagnostic {
@@ -140,11 +176,19 @@ impl fmt::Display for Diagnostic {
         write!(f, "{gutter}--> {}:{}:{}", self.file, self.line, self.column)?;
         if let Some(excerpt) = &self.excerpt {
             // Tabs are repeated, so that the caret stands under its value however wide they are shown.
-            let pad: String =
-                excerpt.line.chars().take(excerpt.before).map(|c| if c == '\t' { c } else { ' ' }).collect();
+            let pad: String = excerpt
+                .line
+                .chars()
+                .take(excerpt.before)
+                .map(|c| if c == '\t' { c } else { ' ' })
+                .collect();
             let carets = "^".repeat(excerpt.marked);
             let space = if excerpt.line.is_empty() { "" } else { " " };
-            write!(f, "\n{gutter} |\n{number} |{space}{}\n{gutter} | {pad}{carets}", excerpt.line)?;
+            write!(
+                f,
+                "\n{gutter} |\n{number} |{space}{}\n{gutter} | {pad}{carets}",
+                excerpt.line
+            )?;
         }
         if let Some(hint) = &self.hint {
             write!(f, "\n{gutter} = hint: {hint}")?;
@@ -165,7 +209,11 @@ impl Diagnostics {
     pub(crate) fn new(file: &str, mut list: Vec<Diagnostic>) -> Self {
         let is_truncated = list.len() > MOST_SHOWN;
         list.truncate(MOST_SHOWN);
-        Self { file: file.to_owned(), list, is_truncated }
+        Self {
+            file: file.to_owned(),
+            list,
+            is_truncated,
+        }
     }
 
     /// Whether the file has more problems than these.
@@ -194,9 +242,17 @@ impl fmt::Display for Diagnostics {
             writeln!(f, "{diagnostic}\n")?;
         }
         if self.is_truncated {
-            return write!(f, "`{}` has more than {MOST_SHOWN} problems; the rest are not shown", self.file);
+            return write!(
+                f,
+                "`{}` has more than {MOST_SHOWN} problems; the rest are not shown",
+                self.file
+            );
         }
-        let problems = if self.list.len() == 1 { "problem" } else { "problems" };
+        let problems = if self.list.len() == 1 {
+            "problem"
+        } else {
+            "problems"
+        };
         write!(f, "`{}` has {} {problems}", self.file, self.list.len())
     }
 }
@@ -210,9 +266,17 @@ mod tests {
     fn shown(text: &str, value: &str, hidden: &str) -> String {
         let place = |part: &str| text.find(part).map(|start| start..start + part.len());
         let at = place(value).unwrap();
-        let hidden: Vec<_> = place(hidden).filter(|_| !hidden.is_empty()).into_iter().collect();
-        let found =
-            Found { start: at.start, end: at.end, code: Code::BadName, message: "m".into(), hint: None };
+        let hidden: Vec<_> = place(hidden)
+            .filter(|_| !hidden.is_empty())
+            .into_iter()
+            .collect();
+        let found = Found {
+            start: at.start,
+            end: at.end,
+            code: Code::BadName,
+            message: "m".into(),
+            hint: None,
+        };
         Diagnostic::placed(found, "f", text, &hidden).to_string()
     }
 
@@ -235,8 +299,14 @@ mod tests {
     #[test]
     fn a_secret_on_the_same_line_is_not_shown() {
         let text = shown("h = { token = \"pässword\", x = 1 }", "x", "\"pässword\"");
-        assert!(text.contains("h = { token = \"********\", x = 1 }"), "{text}");
-        assert!(text.ends_with(&format!("\n  | {}^", " ".repeat(26))), "{text}");
+        assert!(
+            text.contains("h = { token = \"********\", x = 1 }"),
+            "{text}"
+        );
+        assert!(
+            text.ends_with(&format!("\n  | {}^", " ".repeat(26))),
+            "{text}"
+        );
     }
 
     #[test]

@@ -6,10 +6,18 @@ use std::time::Duration;
 use jiff::{Span, SpanRelativeTo};
 
 /// The units of the canonical form, in milliseconds.
-const UNITS: [(&str, u64); 5] = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000), ("ms", 1)];
+const UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
 /// Units of which jiff takes no fraction, in hours.
-const LONG_UNITS: [(&[&str], u32); 2] =
-    [(&["d", "day", "days"], 24), (&["w", "wk", "wks", "week", "weeks"], 7 * 24)];
+const LONG_UNITS: [(&[&str], u32); 2] = [
+    (&["d", "day", "days"], 24),
+    (&["w", "wk", "wks", "week", "weeks"], 7 * 24),
+];
 
 /// Why a text with a comma between digits is no number.
 pub(super) const COMMA: &str =
@@ -42,7 +50,9 @@ impl Flaw {
             Self::Malformed => "expected numbers with the units w, d, h, m, s or ms, largest first",
             Self::NoUnit => "it has no unit; add one, such as `ms` or `s`",
             Self::Comma => COMMA,
-            Self::Colon => "with colons it may be hours, minutes or a time of day; use units, like `1h30m`",
+            Self::Colon => {
+                "with colons it may be hours, minutes or a time of day; use units, like `1h30m`"
+            }
             Self::CapitalM => "`M` may be minutes or months; write `m` for minutes",
             Self::Calendar => "months and years have no fixed length; use days, like `30d`",
             Self::Negative => "it is negative",
@@ -56,7 +66,9 @@ impl Flaw {
 /// # Errors
 /// Where the text is no duration, is ambiguous, or is not a whole number of milliseconds below 2^64.
 pub fn parse(text: &str) -> Result<Duration, BadDuration> {
-    read(text).map_err(|_| BadDuration { text: text.to_owned() })
+    read(text).map_err(|_| BadDuration {
+        text: text.to_owned(),
+    })
 }
 
 /// As [`parse`], for a caller that must not repeat the text.
@@ -72,22 +84,39 @@ pub(crate) fn read(text: &str) -> Result<Duration, Flaw> {
         return Err(Flaw::NoUnit);
     }
     if text.contains(':') {
-        return Err(if text.starts_with(is_decimal) { Flaw::Colon } else { Flaw::Malformed });
+        return Err(if text.starts_with(is_decimal) {
+            Flaw::Colon
+        } else {
+            Flaw::Malformed
+        });
     }
-    if !text.starts_with(['P', 'p']) && text.split(|c: char| !c.is_alphabetic()).any(|unit| unit == "M") {
+    if !text.starts_with(['P', 'p'])
+        && text
+            .split(|c: char| !c.is_alphabetic())
+            .any(|unit| unit == "M")
+    {
         return Err(Flaw::CapitalM);
     }
     let text = text.to_ascii_lowercase();
     let (number, unit) = text.split_at(text.find(|c| !is_decimal(c)).unwrap_or(text.len()));
-    let duration = match LONG_UNITS.iter().find(|(names, _)| names.contains(&unit.trim_start())) {
+    let duration = match LONG_UNITS
+        .iter()
+        .find(|(names, _)| names.contains(&unit.trim_start()))
+    {
         Some((_, hours)) => span(&format!("{number}h"))?.saturating_mul(*hours),
         None => span(&text)?,
     };
-    if duration.subsec_nanos().is_multiple_of(1_000_000) { Ok(duration) } else { Err(Flaw::TooFine) }
+    if duration.subsec_nanos().is_multiple_of(1_000_000) {
+        Ok(duration)
+    } else {
+        Err(Flaw::TooFine)
+    }
 }
 
 pub(super) fn has_comma_between_digits(text: &str) -> bool {
-    text.as_bytes().windows(3).any(|three| matches!(three, [b'0'..=b'9', b',', b'0'..=b'9']))
+    text.as_bytes()
+        .windows(3)
+        .any(|three| matches!(three, [b'0'..=b'9', b',', b'0'..=b'9']))
 }
 
 pub(super) const fn is_decimal(character: char) -> bool {
@@ -96,9 +125,14 @@ pub(super) const fn is_decimal(character: char) -> bool {
 
 /// One whole number and one unit. This reaches further than jiff's 20,000 years.
 fn canonical(text: &str) -> Option<Duration> {
-    let (number, unit) = text.split_at_checked(text.bytes().take_while(u8::is_ascii_digit).count())?;
+    let (number, unit) =
+        text.split_at_checked(text.bytes().take_while(u8::is_ascii_digit).count())?;
     let (_, millis) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
-    number.parse::<u64>().ok()?.checked_mul(millis).map(Duration::from_millis)
+    number
+        .parse::<u64>()
+        .ok()?
+        .checked_mul(millis)
+        .map(Duration::from_millis)
 }
 
 fn span(text: &str) -> Result<Duration, Flaw> {
@@ -106,7 +140,9 @@ fn span(text: &str) -> Result<Duration, Flaw> {
     if span.get_years() != 0 || span.get_months() != 0 {
         return Err(Flaw::Calendar);
     }
-    let signed = span.to_duration(SpanRelativeTo::days_are_24_hours()).map_err(|_| Flaw::Malformed)?;
+    let signed = span
+        .to_duration(SpanRelativeTo::days_are_24_hours())
+        .map_err(|_| Flaw::Malformed)?;
     Duration::try_from(signed).map_err(|_| Flaw::Negative)
 }
 
@@ -119,15 +155,29 @@ mod tests {
 
     #[test]
     fn every_unit_is_read() {
-        let read =
-            ["250ms", "5s", "1m", "2h", "14d", "0s", "007s"].map(|text| parse(text).unwrap().as_millis());
-        assert_eq!(read, [250, 5_000, 60_000, 7_200_000, 1_209_600_000, 0, 7_000]);
+        let read = ["250ms", "5s", "1m", "2h", "14d", "0s", "007s"]
+            .map(|text| parse(text).unwrap().as_millis());
+        assert_eq!(
+            read,
+            [250, 5_000, 60_000, 7_200_000, 1_209_600_000, 0, 7_000]
+        );
     }
 
     #[test]
     fn every_unambiguous_form_has_one_canonical_form() {
         for (canonical, forms) in [
-            ("90m", &["1h30m", "1h 30m", "1.5h", "1 hour, 30 minutes", "PT1H30M", "pt90m", "5400s"][..]),
+            (
+                "90m",
+                &[
+                    "1h30m",
+                    "1h 30m",
+                    "1.5h",
+                    "1 hour, 30 minutes",
+                    "PT1H30M",
+                    "pt90m",
+                    "5400s",
+                ][..],
+            ),
             ("1500ms", &["1.5s", "1s 500ms", "PT1.5S", "1500MS"]),
             ("5s", &["5 s", " 5s\n", "5sec", "5 seconds", "5S", "PT5S"]),
             ("1m", &["1min", "1 MIN", "60s"]),
@@ -136,7 +186,11 @@ mod tests {
             ("604805s", &["7d 5s"]),
         ] {
             for form in forms {
-                assert_eq!(parse(form).map(in_words).as_deref(), Ok(canonical), "{form}");
+                assert_eq!(
+                    parse(form).map(in_words).as_deref(),
+                    Ok(canonical),
+                    "{form}"
+                );
             }
         }
     }
@@ -144,7 +198,10 @@ mod tests {
     #[test]
     fn a_refusal_names_its_cause() {
         for (flaw, texts) in [
-            (Flaw::Malformed, &["", "s", "soon", "30m1h", "٣s", "213503982335d"][..]),
+            (
+                Flaw::Malformed,
+                &["", "s", "soon", "30m1h", "٣s", "213503982335d"][..],
+            ),
             (Flaw::NoUnit, &["5", "1.5"]),
             (Flaw::Comma, &["1,500s", "PT1,5S"]),
             (Flaw::Colon, &["1:30", "10:00:00"]),
@@ -155,7 +212,10 @@ mod tests {
         ] {
             for text in texts {
                 assert_eq!(read(text), Err(flaw), "{text}");
-                assert!(parse(text).unwrap_err().to_string().ends_with(flaw.cause()), "{text}");
+                assert!(
+                    parse(text).unwrap_err().to_string().ends_with(flaw.cause()),
+                    "{text}"
+                );
             }
         }
     }

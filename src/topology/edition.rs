@@ -57,9 +57,15 @@ impl Edition {
 
 /// Reads the top-level key `edition`.
 pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Edition {
-    let Some(field) = top.field("edition") else { return Edition::One };
+    let Some(field) = top.field("edition") else {
+        return Edition::One;
+    };
     // Cargo spells its editions as strings, and users copy that.
-    let number = field.value.as_integer().map(|number| number.as_str()).or(field.value.as_str());
+    let number = field
+        .value
+        .as_integer()
+        .map(|number| number.as_str())
+        .or(field.value.as_str());
     match number {
         Some("1") => Edition::One,
         Some("2") => Edition::Two,

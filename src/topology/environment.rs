@@ -42,11 +42,18 @@ pub struct Unreadable {
 pub struct Process;
 
 impl Environment for Process {
-    #[expect(clippy::disallowed_methods, reason = "this is where the topology reads the environment")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this is where the topology reads the environment"
+    )]
     fn variable(&self, name: &str) -> Result<String, Unreadable> {
         std::env::var(name).map_err(|error| match error {
-            std::env::VarError::NotPresent => Unreadable { why: "it is not set".to_owned() },
-            std::env::VarError::NotUnicode(_) => Unreadable { why: "it is not UTF-8".to_owned() },
+            std::env::VarError::NotPresent => Unreadable {
+                why: "it is not set".to_owned(),
+            },
+            std::env::VarError::NotUnicode(_) => Unreadable {
+                why: "it is not UTF-8".to_owned(),
+            },
         })
     }
 
@@ -60,5 +67,7 @@ impl Environment for Process {
 }
 
 fn unreadable(error: TextError) -> Unreadable {
-    Unreadable { why: error.to_string() }
+    Unreadable {
+        why: error.to_string(),
+    }
 }

@@ -31,7 +31,11 @@ impl Fixed {
     /// Of a text that compiles.
     pub(super) fn of(text: &str, environment: &dyn Environment) -> Self {
         let mut fixed = Self::default();
-        fixed.add(&[], &Value::Table(text.parse::<Table>().unwrap_or_default()), environment);
+        fixed.add(
+            &[],
+            &Value::Table(text.parse::<Table>().unwrap_or_default()),
+            environment,
+        );
         fixed
     }
 
@@ -39,21 +43,34 @@ impl Fixed {
         match (path, value) {
             (["log"], _) => {}
             (["defaults", "limits"] | ["pipeline", _, "limits"], _) => {
-                if let Some(counts) = value.get("breaker").and_then(|breaker| breaker.get("counts")) {
-                    self.note(&[path, &["breaker", "counts"]].concat(), &counts.to_string());
+                if let Some(counts) = value
+                    .get("breaker")
+                    .and_then(|breaker| breaker.get("counts"))
+                {
+                    self.note(
+                        &[path, &["breaker", "counts"]].concat(),
+                        &counts.to_string(),
+                    );
                 }
             }
             (_, Value::Table(table)) => {
-                table.iter().for_each(|(key, value)| self.add(&[path, &[key]].concat(), value, environment));
+                table.iter().for_each(|(key, value)| {
+                    self.add(&[path, &[key]].concat(), value, environment)
+                });
             }
             // The handler reads its token again by itself.
             ([.., "http", "token", "file"], _) => self.note(path, &value.to_string()),
             ([.., "file" | "ca-file" | "ca_file"], Value::String(file)) => {
-                self.note(path, &format!("{value} {:?}", environment.file(Path::new(file))));
+                self.note(
+                    path,
+                    &format!("{value} {:?}", environment.file(Path::new(file))),
+                );
             }
             (_, Value::Array(items)) => {
                 self.note(path, &value.to_string());
-                items.iter().for_each(|item| self.add(path, item, environment));
+                items
+                    .iter()
+                    .for_each(|item| self.add(path, item, environment));
             }
             _ => self.note(path, &value.to_string()),
         }
@@ -61,8 +78,15 @@ impl Fixed {
 
     /// The items of an array are noted under one path.
     fn note(&mut self, path: &[&str], value: &str) {
-        let empty = Text { plain: String::new(), shown: Shown::Masked };
-        self.0.entry(path.join(".")).or_insert(empty).plain.push_str(value);
+        let empty = Text {
+            plain: String::new(),
+            shown: Shown::Masked,
+        };
+        self.0
+            .entry(path.join("."))
+            .or_insert(empty)
+            .plain
+            .push_str(value);
     }
 }
 
@@ -85,7 +109,9 @@ retry = { tiers = ["5s"], deadline = "1h" }
 
     impl Environment for Files {
         fn variable(&self, _: &str) -> Result<String, Unreadable> {
-            Err(Unreadable { why: "it is not set".to_owned() })
+            Err(Unreadable {
+                why: "it is not set".to_owned(),
+            })
         }
 
         fn file(&self, _: &Path) -> Result<String, Unreadable> {
@@ -97,7 +123,10 @@ retry = { tiers = ["5s"], deadline = "1h" }
         let old = Topology::compile(FILE, "f", &Files("sesame")).unwrap();
         let new = Topology::compile(text, "f", &Files(secret)).unwrap();
         assert!(!format!("{new:?}").contains(secret));
-        old.needs_restart_for(&new).into_iter().map(str::to_owned).collect()
+        old.needs_restart_for(&new)
+            .into_iter()
+            .map(str::to_owned)
+            .collect()
     }
 
     #[test]
@@ -110,18 +139,25 @@ retry = { tiers = ["5s"], deadline = "1h" }
     #[test]
     fn keys_that_are_added_dropped_or_changed_are_named() {
         let text = FILE.replace("\"5s\"], deadline = \"1h\"", "'6s']") + "output = 'out'";
-        let keys = ["output", "retry.deadline", "retry.tiers"].map(|key| format!("pipeline.limits.{key}"));
+        let keys =
+            ["output", "retry.deadline", "retry.tiers"].map(|key| format!("pipeline.limits.{key}"));
         assert_eq!(named(&text, "sesame"), keys);
     }
 
     #[test]
     fn what_the_breaker_counts_needs_a_restart() {
         let text = format!("{FILE}limits.breaker = {{ counts = 'outages', min = 5 }}");
-        assert_eq!(named(&text, "sesame"), ["pipeline.limits.limits.breaker.counts"]);
+        assert_eq!(
+            named(&text, "sesame"),
+            ["pipeline.limits.limits.breaker.counts"]
+        );
     }
 
     #[test]
     fn a_new_password_in_its_file_needs_a_restart_and_a_new_token_does_not() {
-        assert_eq!(named(FILE, "swordfish"), ["kafka.properties.sasl.password.file"]);
+        assert_eq!(
+            named(FILE, "swordfish"),
+            ["kafka.properties.sasl.password.file"]
+        );
     }
 }

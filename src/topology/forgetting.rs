@@ -19,18 +19,29 @@ pub(crate) struct ForgetAfter {
 impl ForgetAfter {
     /// `None` where keys are remembered for ever; `"never"` takes back what `defaults` say.
     pub(super) fn read(reading: &Reading<'_>, order: &Section<'_>) -> Option<Self> {
-        let field = order.field("forget-after").filter(|field| !field.is_word("never"))?;
-        let time = field.duration(reading, &(Duration::from_secs(1)..=CENTURY)).ok()?;
-        Some(Self { time, path: field.path.to_string(), at: field.at })
+        let field = order
+            .field("forget-after")
+            .filter(|field| !field.is_word("never"))?;
+        let time = field
+            .duration(reading, &(Duration::from_secs(1)..=CENTURY))
+            .ok()?;
+        Some(Self {
+            time,
+            path: field.path.to_string(),
+            at: field.at,
+        })
     }
 
     /// Tells a time within which a retry, or the replay of a dead letter, may still come.
     pub(super) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
-        let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else { return };
+        let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else {
+            return;
+        };
         let deadline = pipeline.policy.deadline;
         let sum = deadline.saturating_add(retention);
         if self.time <= sum {
-            let [time, deadline, retention, sum] = [self.time, deadline, retention, sum].map(in_words);
+            let [time, deadline, retention, sum] =
+                [self.time, deadline, retention, sum].map(in_words);
             let message = format!(
                 "`{}`: `{time}` does not exceed `retry.deadline`, `{deadline}`, plus `dead-letter.retention`, `{retention}`",
                 self.path

@@ -20,15 +20,28 @@ const HOUR: Duration = Duration::from_secs(3_600);
 pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<HandlerSpec> {
     let section = pipeline.section(reading, "handler", keys::HANDLER);
     section.whole?;
-    let chosen: Vec<_> =
-        section.chosen().into_iter().filter(|field| keys::HANDLER.names.contains(&field.name)).collect();
+    let chosen: Vec<_> = section
+        .chosen()
+        .into_iter()
+        .filter(|field| keys::HANDLER.names.contains(&field.name))
+        .collect();
     let [kind] = chosen.as_slice() else {
-        let names: Vec<_> = chosen.iter().map(|field| format!("`{}`", field.name)).collect();
-        let place = chosen.iter().max_by_key(|field| field.key_at.start).map(|field| field.key_at.clone());
+        let names: Vec<_> = chosen
+            .iter()
+            .map(|field| format!("`{}`", field.name))
+            .collect();
+        let place = chosen
+            .iter()
+            .max_by_key(|field| field.key_at.start)
+            .map(|field| field.key_at.clone());
         return Err(match place {
             Some(at) => {
-                let message =
-                    format!("`{}` has {} handlers: {}", pipeline.path, names.len(), names.join(", "));
+                let message = format!(
+                    "`{}` has {} handlers: {}",
+                    pipeline.path,
+                    names.len(),
+                    names.join(", ")
+                );
                 reading.report_with_hint(Code::TwoHandlers, &at, message, "keep one")
             }
             None => reading.report_with_hint(
@@ -64,7 +77,9 @@ pub(crate) fn concurrency(handler: &HandlerSpec) -> Option<usize> {
 
 fn rust(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HandlerSpec> {
     let section = handler.section(reading, "rust", keys::HANDLER_RUST);
-    let told = section.required(reading, "name", "name = \"…\"").and_then(|field| field.told(reading))?;
+    let told = section
+        .required(reading, "name", "name = \"…\"")
+        .and_then(|field| field.told(reading))?;
     if told.text.is_empty() {
         return Err(reading.report(Code::BadName, &told.at, "a handler's name is never empty"));
     }
@@ -73,24 +88,39 @@ fn rust(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HandlerSpec> {
 
 fn passthrough(reading: &Reading<'_>, handler: &Section<'_>) -> Read<Passthrough> {
     let section = handler.section(reading, "passthrough", keys::HANDLER_PASSTHROUGH);
-    let rules = or(section.field("fail"), Vec::new(), |field| field.items(reading));
+    let rules = or(section.field("fail"), Vec::new(), |field| {
+        field.items(reading)
+    });
     let rules: Vec<Read<FailRule>> = rules.iter().map(|rule| fail_rule(reading, rule)).collect();
-    Ok(Passthrough { fail: rules.into_iter().collect::<Read<_>>()? })
+    Ok(Passthrough {
+        fail: rules.into_iter().collect::<Read<_>>()?,
+    })
 }
 
 fn fail_rule(reading: &Reading<'_>, rule: &Field<'_>) -> Read<FailRule> {
     let section = rule.section(reading, keys::FAIL)?;
-    let key_prefix = or(section.field("key-prefix"), String::new(), |field| field.string(reading));
-    let attempts =
-        or(section.field("attempts"), None, |field| field.number(reading, &(1..=1_000_000)).map(Some));
+    let key_prefix = or(section.field("key-prefix"), String::new(), |field| {
+        field.string(reading)
+    });
+    let attempts = or(section.field("attempts"), None, |field| {
+        field.number(reading, &(1..=1_000_000)).map(Some)
+    });
     let class = or(section.field("class"), Class::Transient, |field| {
         field.word(reading, &Class::ALL.map(|class| (class.as_str(), class)))
     });
-    let after =
-        or(section.field("after"), Duration::ZERO, |field| field.duration(reading, &(Duration::ZERO..=HOUR)));
-    let reason =
-        section.required(reading, "reason", "reason = \"flaky\"").and_then(|field| reason(reading, &field));
-    Ok(FailRule { key_prefix: key_prefix.into_bytes(), attempts, class, reason: reason?, after })
+    let after = or(section.field("after"), Duration::ZERO, |field| {
+        field.duration(reading, &(Duration::ZERO..=HOUR))
+    });
+    let reason = section
+        .required(reading, "reason", "reason = \"flaky\"")
+        .and_then(|field| reason(reading, &field));
+    Ok(FailRule {
+        key_prefix: key_prefix.into_bytes(),
+        attempts,
+        class,
+        reason: reason?,
+        after,
+    })
 }
 
 /// A reason of the user's own.

@@ -28,8 +28,9 @@ impl Count {
     /// Reads it where the guard counts.
     pub(super) fn read(reading: &Reading<'_>, section: &Section<'_>) -> Self {
         let required = section.required(reading, "gap-timeout", "gap-timeout = \"10m\"");
-        let gap_timeout =
-            or(required.ok(), MILLISECOND, |field| field.duration(reading, &(MILLISECOND..=YEAR)));
+        let gap_timeout = or(required.ok(), MILLISECOND, |field| {
+            field.duration(reading, &(MILLISECOND..=YEAR))
+        });
         let first = or(section.field("first"), First::Any, |field| {
             if field.is_word("any") {
                 return Ok(First::Any);
@@ -51,42 +52,79 @@ pub(super) fn read(
     section: &Section<'_>,
     guard: &Guard,
 ) -> (WhileRetrying, HeldBounds) {
-    let on_exhausted = or(section.field("on-exhausted"), OnExhausted::default(), |field| {
-        field.word(reading, &[("continue", OnExhausted::Continue), ("follow", OnExhausted::Follow)])
-    });
+    let on_exhausted = or(
+        section.field("on-exhausted"),
+        OnExhausted::default(),
+        |field| {
+            field.word(
+                reading,
+                &[
+                    ("continue", OnExhausted::Continue),
+                    ("follow", OnExhausted::Follow),
+                ],
+            )
+        },
+    );
     let parks = or(section.field("while-retrying"), false, |field| {
         field.word(reading, &[("overtake", false), ("park", true)])
     });
-    let per_key = or(section.field("held-per-key"), HeldBounds::default().per_key, |field| {
-        field.number(reading, &(1..=MOST_PER_KEY))
-    });
-    let bytes = or(section.field("held-bytes"), HeldBounds::default().bytes, |field| {
-        let size = field.size(reading, &(LEAST_BYTES..=MOST_BYTES))?;
-        Ok(usize::try_from(size).unwrap_or(usize::MAX))
-    });
+    let per_key = or(
+        section.field("held-per-key"),
+        HeldBounds::default().per_key,
+        |field| field.number(reading, &(1..=MOST_PER_KEY)),
+    );
+    let bytes = or(
+        section.field("held-bytes"),
+        HeldBounds::default().bytes,
+        |field| {
+            let size = field.size(reading, &(LEAST_BYTES..=MOST_BYTES))?;
+            Ok(usize::try_from(size).unwrap_or(usize::MAX))
+        },
+    );
     let counts = matches!(guard, Guard::Contiguous(_));
     if counts
         && parks
         && let Some(field) = section.field("while-retrying")
     {
-        let message = format!("`{}`: `park` holds by arrival what `contiguous` holds by version", field.path);
-        let hint = "take `while-retrying` out: nothing of a key overtakes where versions are contiguous";
+        let message = format!(
+            "`{}`: `park` holds by arrival what `contiguous` holds by version",
+            field.path
+        );
+        let hint =
+            "take `while-retrying` out: nothing of a key overtakes where versions are contiguous";
         reading.report_with_hint(Code::ParkWithContiguous, &field.at, message, hint);
     }
-    let idle = [("on-exhausted", parks), ("held-per-key", parks || counts), ("held-bytes", parks || counts)];
-    let idle = idle.into_iter().filter(|(_, holds)| !holds).filter_map(|(name, _)| section.own_field(name));
+    let idle = [
+        ("on-exhausted", parks),
+        ("held-per-key", parks || counts),
+        ("held-bytes", parks || counts),
+    ];
+    let idle = idle
+        .into_iter()
+        .filter(|(_, holds)| !holds)
+        .filter_map(|(name, _)| section.own_field(name));
     for field in idle {
         let message = format!("`{}` says nothing where no records are held", field.path);
         let hint = "add `while-retrying = \"park\"`, or take this out";
         reading.report_with_hint(Code::NeedsHolding, &field.key_at, message, hint);
     }
     if !counts {
-        for field in ["gap-timeout", "first"].into_iter().filter_map(|name| section.own_field(name)) {
-            let message = format!("`{}` says nothing where versions are not counted", field.path);
+        for field in ["gap-timeout", "first"]
+            .into_iter()
+            .filter_map(|name| section.own_field(name))
+        {
+            let message = format!(
+                "`{}` says nothing where versions are not counted",
+                field.path
+            );
             let hint = "add `guard = \"contiguous\"`, or take this out";
             reading.report_with_hint(Code::NeedsContiguous, &field.key_at, message, hint);
         }
     }
-    let retrying = if parks && !counts { WhileRetrying::Park(on_exhausted) } else { WhileRetrying::Overtake };
+    let retrying = if parks && !counts {
+        WhileRetrying::Park(on_exhausted)
+    } else {
+        WhileRetrying::Overtake
+    };
     (retrying, HeldBounds::new(per_key, bytes))
 }

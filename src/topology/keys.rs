@@ -4,7 +4,10 @@
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Keys {
     /// How the document names the table.
-    #[cfg_attr(not(test), expect(dead_code, reason = "the test of the document goes by it"))]
+    #[cfg_attr(
+        not(test),
+        expect(dead_code, reason = "the test of the document goes by it")
+    )]
     pub(crate) table: &'static str,
     /// Its keys.
     pub(crate) names: &'static [&'static str],
@@ -12,11 +15,26 @@ pub(crate) struct Keys {
 
 pub(crate) const TOP: Keys = Keys {
     table: "top level",
-    names: &["edition", "app", "kafka", "http", "log", "tracing", "schema-registry", "defaults", "pipeline"],
+    names: &[
+        "edition",
+        "app",
+        "kafka",
+        "http",
+        "log",
+        "tracing",
+        "schema-registry",
+        "defaults",
+        "pipeline",
+    ],
 };
-pub(crate) const KAFKA: Keys = Keys { table: "kafka", names: &["bootstrap", "protocol", "properties"] };
-pub(crate) const HTTP: Keys =
-    Keys { table: "http", names: &["listen", "admin-listen", "tokens-file", "compat"] };
+pub(crate) const KAFKA: Keys = Keys {
+    table: "kafka",
+    names: &["bootstrap", "protocol", "properties"],
+};
+pub(crate) const HTTP: Keys = Keys {
+    table: "http",
+    names: &["listen", "admin-listen", "tokens-file", "compat"],
+};
 pub(crate) const DEFAULTS: Keys = Keys {
     table: "defaults",
     names: &[
@@ -61,11 +79,22 @@ pub(crate) const PIPELINE: Keys = Keys {
         "workers",
     ],
 };
-pub(crate) const START: Keys = Keys { table: "pipeline.NAME", names: &["group"] };
-pub(crate) const SCHEMA_ID: Keys = Keys { table: "pipeline.NAME", names: &["id"] };
-pub(crate) const DUE: Keys = Keys { table: "pipeline.NAME", names: &["header"] };
-pub(crate) const HANDLER: Keys =
-    Keys { table: "pipeline.NAME.handler", names: &["http", "passthrough", "rust"] };
+pub(crate) const START: Keys = Keys {
+    table: "pipeline.NAME",
+    names: &["group"],
+};
+pub(crate) const SCHEMA_ID: Keys = Keys {
+    table: "pipeline.NAME",
+    names: &["id"],
+};
+pub(crate) const DUE: Keys = Keys {
+    table: "pipeline.NAME",
+    names: &["header"],
+};
+pub(crate) const HANDLER: Keys = Keys {
+    table: "pipeline.NAME.handler",
+    names: &["http", "passthrough", "rust"],
+};
 pub(crate) const HANDLER_HTTP: Keys = Keys {
     table: "pipeline.NAME.handler.http",
     names: &[
@@ -90,19 +119,35 @@ pub(crate) const HANDLER_HTTP: Keys = Keys {
 };
 pub(crate) const VERIFY: Keys = Keys {
     table: "pipeline.NAME.handler.http.verify",
-    names: &["url", "method", "timeout", "applied", "not-applied", "pending"],
+    names: &[
+        "url",
+        "method",
+        "timeout",
+        "applied",
+        "not-applied",
+        "pending",
+    ],
 };
-pub(crate) const HANDLER_PASSTHROUGH: Keys =
-    Keys { table: "pipeline.NAME.handler.passthrough", names: &["fail", "body"] };
+pub(crate) const HANDLER_PASSTHROUGH: Keys = Keys {
+    table: "pipeline.NAME.handler.passthrough",
+    names: &["fail", "body"],
+};
 pub(crate) const FAIL: Keys = Keys {
     table: "pipeline.NAME.handler.passthrough",
     names: &["key-prefix", "attempts", "class", "reason", "after"],
 };
-pub(crate) const HANDLER_RUST: Keys = Keys { table: "pipeline.NAME.handler.rust", names: &["name", "body"] };
-pub(crate) const IDENTITY: Keys =
-    Keys { table: "pipeline.NAME.identity", names: &["event-id", "operation-id", "default-id"] };
-pub(crate) const IDENTITY_SOURCE: Keys =
-    Keys { table: "pipeline.NAME.identity", names: &["header", "json", "avro"] };
+pub(crate) const HANDLER_RUST: Keys = Keys {
+    table: "pipeline.NAME.handler.rust",
+    names: &["name", "body"],
+};
+pub(crate) const IDENTITY: Keys = Keys {
+    table: "pipeline.NAME.identity",
+    names: &["event-id", "operation-id", "default-id"],
+};
+pub(crate) const IDENTITY_SOURCE: Keys = Keys {
+    table: "pipeline.NAME.identity",
+    names: &["header", "json", "avro"],
+};
 pub(crate) const ORDER: Keys = Keys {
     table: "pipeline.NAME.order",
     names: &[
@@ -122,9 +167,14 @@ pub(crate) const ORDER: Keys = Keys {
         "forget-after",
     ],
 };
-pub(crate) const ORDER_KEY: Keys = Keys { table: "pipeline.NAME.order", names: &["json", "avro"] };
-pub(crate) const VERSION_SOURCE: Keys =
-    Keys { table: "pipeline.NAME.order", names: &["header", "json", "avro"] };
+pub(crate) const ORDER_KEY: Keys = Keys {
+    table: "pipeline.NAME.order",
+    names: &["json", "avro"],
+};
+pub(crate) const VERSION_SOURCE: Keys = Keys {
+    table: "pipeline.NAME.order",
+    names: &["header", "json", "avro"],
+};
 pub(crate) const RETRY: Keys = Keys {
     table: "pipeline.NAME.retry",
     names: &[
@@ -137,27 +187,43 @@ pub(crate) const RETRY: Keys = Keys {
         "crash-limit",
     ],
 };
-pub(crate) const IN_PLACE: Keys =
-    Keys { table: "pipeline.NAME.retry.in-place", names: &["executions", "base", "cap", "budget"] };
+pub(crate) const IN_PLACE: Keys = Keys {
+    table: "pipeline.NAME.retry.in-place",
+    names: &["executions", "base", "cap", "budget"],
+};
 pub(crate) const FAILURE: Keys = Keys {
     table: "pipeline.NAME.failure",
-    names: &["status", "code", "stage", "sent", "header", "class", "reason", "tiers"],
+    names: &[
+        "status", "code", "stage", "sent", "header", "class", "reason", "tiers",
+    ],
 };
 pub(crate) const LIMITS: Keys = Keys {
     table: "pipeline.NAME.limits",
     names: &["rate", "group", "site-share", "shares", "breaker", "flood"],
 };
-pub(crate) const SHARES: Keys = Keys { table: "pipeline.NAME.limits", names: &["new", "retry", "replay"] };
+pub(crate) const SHARES: Keys = Keys {
+    table: "pipeline.NAME.limits",
+    names: &["new", "retry", "replay"],
+};
 pub(crate) const BREAKER: Keys = Keys {
     table: "pipeline.NAME.limits.breaker",
     names: &["failing", "over", "min", "probe-every", "counts"],
 };
 pub(crate) const DEAD_LETTER: Keys = Keys {
     table: "pipeline.NAME.dead-letter",
-    names: &["retention", "owner", "runbook", "mask", "allow-edit", "max-replays"],
+    names: &[
+        "retention",
+        "owner",
+        "runbook",
+        "mask",
+        "allow-edit",
+        "max-replays",
+    ],
 };
-pub(crate) const TOPICS: Keys =
-    Keys { table: "pipeline.NAME.topics", names: &["replication", "min-isr", "tier-retention", "names"] };
+pub(crate) const TOPICS: Keys = Keys {
+    table: "pipeline.NAME.topics",
+    names: &["replication", "min-isr", "tier-retention", "names"],
+};
 pub(crate) const WORKERS: Keys = Keys {
     table: "pipeline.NAME.workers",
     names: &[
@@ -173,13 +239,31 @@ pub(crate) const WORKERS: Keys = Keys {
 };
 pub(crate) const REGISTRY: Keys = Keys {
     table: "schema-registry",
-    names: &["urls", "auth", "ca-file", "timeout", "unknown-schema-after", "auto-register"],
+    names: &[
+        "urls",
+        "auth",
+        "ca-file",
+        "timeout",
+        "unknown-schema-after",
+        "auto-register",
+    ],
 };
-pub(crate) const AUTH: Keys = Keys { table: "schema-registry", names: &["user", "password", "token"] };
-pub(crate) const LOG: Keys = Keys { table: "log", names: &["level"] };
-pub(crate) const TRACING: Keys =
-    Keys { table: "tracing", names: &["endpoint", "headers", "ca-file", "sample", "parent-based"] };
-pub(crate) const TEXT: Keys = Keys { table: "strings", names: &["env", "default", "file"] };
+pub(crate) const AUTH: Keys = Keys {
+    table: "schema-registry",
+    names: &["user", "password", "token"],
+};
+pub(crate) const LOG: Keys = Keys {
+    table: "log",
+    names: &["level"],
+};
+pub(crate) const TRACING: Keys = Keys {
+    table: "tracing",
+    names: &["endpoint", "headers", "ca-file", "sample", "parent-based"],
+};
+pub(crate) const TEXT: Keys = Keys {
+    table: "strings",
+    names: &["env", "default", "file"],
+};
 
 #[cfg(test)]
 mod tests {
@@ -224,11 +308,15 @@ mod tests {
         let document = include_str!("../../docs/topology.md");
         for Keys { table, names } in ALL.into_iter().chain([TEXT]) {
             let section = document.split("\n### ").find(|section| {
-                section.starts_with(&format!("`{table}`\n")) || section.starts_with(&format!("{table}\n"))
+                section.starts_with(&format!("`{table}`\n"))
+                    || section.starts_with(&format!("{table}\n"))
             });
             let section = section.unwrap_or_else(|| panic!("no section `{table}`"));
             for name in names {
-                assert!(section.contains(&format!("`{name}`")), "`{name}` is missing in section `{table}`");
+                assert!(
+                    section.contains(&format!("`{name}`")),
+                    "`{name}` is missing in section `{table}`"
+                );
             }
         }
     }

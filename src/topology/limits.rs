@@ -27,21 +27,34 @@ pub(crate) struct Member {
 }
 
 /// Reads the table.
-pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> (Limits, BreakerCounts, Option<Member>) {
+pub(crate) fn read(
+    reading: &Reading<'_>,
+    pipeline: &Section<'_>,
+) -> (Limits, BreakerCounts, Option<Member>) {
     let section = pipeline.section(reading, "limits", keys::LIMITS);
-    let [rate, flood] = ["rate", "flood"]
-        .map(|name| or(section.unless_off(name), None, |field| rate(reading, &field).map(Some)));
+    let [rate, flood] = ["rate", "flood"].map(|name| {
+        or(section.unless_off(name), None, |field| {
+            rate(reading, &field).map(Some)
+        })
+    });
     // Any other spelling of `off` is the name of a group.
-    let group_field = section.field("group").filter(|field| field.value.as_str() != Some("off"));
+    let group_field = section
+        .field("group")
+        .filter(|field| field.value.as_str() != Some("off"));
     let group = or(group_field.clone(), None, |field| {
         let name = field.string(reading)?;
         check_part(reading, &field.at, "a group", &name).map(|()| Some(name))
     });
-    let site_share =
-        section.field("site-share").map_or(Ok(Fraction::default()), |field| fraction(reading, &field));
+    let site_share = section
+        .field("site-share")
+        .map_or(Ok(Fraction::default()), |field| fraction(reading, &field));
     if let (Some(field), None) = (group_field, section.unless_off("rate")) {
-        let message = format!("`{}` is in a group, and has no `rate` to share", pipeline.path);
-        let hint = "give every pipeline of the group the rate of all together, like `rate = \"900/s\"`";
+        let message = format!(
+            "`{}` is in a group, and has no `rate` to share",
+            pipeline.path
+        );
+        let hint =
+            "give every pipeline of the group the rate of all together, like `rate = \"900/s\"`";
         reading.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
     }
     if let (Some(field), None) = (section.own_field("site-share"), section.field("rate")) {
@@ -55,28 +68,53 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> (Limits, Br
     }
     let weights = section.section(reading, "shares", keys::SHARES);
     let shares = Shares(ByShare::from_fn(|share| {
-        or(weights.field(share.as_str()), *Shares::default().0.of(share), |field| {
-            field.number(reading, &(1..=10_000))
-        })
+        or(
+            weights.field(share.as_str()),
+            *Shares::default().0.of(share),
+            |field| field.number(reading, &(1..=10_000)),
+        )
     }));
     let defaults = reading.edition.defaults();
     let table = match section.field("breaker") {
-        None => defaults.breaker.then(|| section.open_section(reading, "breaker")),
+        None => defaults
+            .breaker
+            .then(|| section.open_section(reading, "breaker")),
         Some(_) => section.section_unless_off(reading, "breaker", keys::BREAKER),
     };
     let breaker = table.as_ref().and_then(|table| breaker(reading, table));
-    let counts = or(table.and_then(|table| table.field("counts")), defaults.breaker_counts, |field| {
-        field.word(reading, &[("failures", BreakerCounts::Failures), ("outages", BreakerCounts::Outages)])
-    });
-    let member = group.clone().zip(rate).zip(site_share.ok()).map(|((group, rate), site_share)| Member {
-        pipeline: pipeline.path.clone(),
-        group,
-        rate,
-        site_share,
-        at: section.key_at.clone(),
-    });
+    let counts = or(
+        table.and_then(|table| table.field("counts")),
+        defaults.breaker_counts,
+        |field| {
+            field.word(
+                reading,
+                &[
+                    ("failures", BreakerCounts::Failures),
+                    ("outages", BreakerCounts::Outages),
+                ],
+            )
+        },
+    );
+    let member = group
+        .clone()
+        .zip(rate)
+        .zip(site_share.ok())
+        .map(|((group, rate), site_share)| Member {
+            pipeline: pipeline.path.clone(),
+            group,
+            rate,
+            site_share,
+            at: section.key_at.clone(),
+        });
     (
-        Limits { rate, group, site_share: site_share.unwrap_or_default(), shares, breaker, flood },
+        Limits {
+            rate,
+            group,
+            site_share: site_share.unwrap_or_default(),
+            shares,
+            breaker,
+            flood,
+        },
         counts,
         member,
     )
@@ -85,7 +123,9 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> (Limits, Br
 /// Tells each pipeline that disagrees with the first of its group.
 pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
     for member in members {
-        let Some(first) = members.iter().find(|first| first.group == member.group) else { continue };
+        let Some(first) = members.iter().find(|first| first.group == member.group) else {
+            continue;
+        };
         let differs = |key: &str, here: String, there: String| {
             let message = format!(
                 "group `{}` has `{key}` `{here}` in `{}` and `{there}` in `{}`",
@@ -110,12 +150,18 @@ pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
 
 fn breaker(reading: &Reading<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
     let time = |name, seconds| {
-        or(section.field(name), Duration::from_secs(seconds), |field| field.duration(reading, &TIMES))
+        or(section.field(name), Duration::from_secs(seconds), |field| {
+            field.duration(reading, &TIMES)
+        })
     };
     Some(BreakerPolicy {
-        failing: or(section.field("failing"), Fraction::new(0.5)?, |field| fraction(reading, &field)),
+        failing: or(section.field("failing"), Fraction::new(0.5)?, |field| {
+            fraction(reading, &field)
+        }),
         over: time("over", 30),
-        min: or(section.field("min"), 20, |field| field.number(reading, &(1..=1_000_000))),
+        min: or(section.field("min"), 20, |field| {
+            field.number(reading, &(1..=1_000_000))
+        }),
         probe_every: time("probe-every", 5),
     })
 }
@@ -126,7 +172,10 @@ fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
     }
     let told = field.told(reading)?;
     let within = |rate: Rate| {
-        TIMES.contains(&rate.per).then_some(rate).ok_or("the period for a whole count is longer than 1d")
+        TIMES
+            .contains(&rate.per)
+            .then_some(rate)
+            .ok_or("the period for a whole count is longer than 1d")
     };
     rate::parse(&told.text).and_then(within).map_err(|cause| {
         let message = format!("`{}`: {told} is not a rate: {cause}", field.path);
@@ -149,19 +198,28 @@ pub(super) fn part<T>(
     let (text, shown) = match field.value {
         DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
         DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),
-        DeValue::String(_) | DeValue::Table(_) => {
-            field.told(reading).map(|told| (told.text.trim().to_owned(), told.to_string()))?
-        }
+        DeValue::String(_) | DeValue::Table(_) => field
+            .told(reading)
+            .map(|told| (told.text.trim().to_owned(), told.to_string()))?,
         DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) => {
             return Err(field.wrong_type(reading, "a part like `0.5` or `\"50%\"`"));
         }
     };
     // By its exponent, so that `33.3%` is the very number that `0.333` is.
-    let number = text
-        .strip_suffix('%')
-        .map_or_else(|| text.parse(), |percent| format!("{}e-2", percent.trim_end()).parse());
+    let number = text.strip_suffix('%').map_or_else(
+        || text.parse(),
+        |percent| format!("{}e-2", percent.trim_end()).parse(),
+    );
     number.ok().and_then(checked).ok_or_else(|| {
-        let message = format!("`{}`: {shown} is not a part above 0 and up to 1", field.path);
-        reading.report_with_hint(Code::OutOfRange, &field.at, message, "like `0.5` or `\"50%\"`")
+        let message = format!(
+            "`{}`: {shown} is not a part above 0 and up to 1",
+            field.path
+        );
+        reading.report_with_hint(
+            Code::OutOfRange,
+            &field.at,
+            message,
+            "like `0.5` or `\"50%\"`",
+        )
     })
 }

@@ -260,8 +260,14 @@ impl HandlerSpec {
 }
 
 /// Headers of a call that say what the record is, in lower case; so does every `redrive-*`. Nothing else may set them.
-pub const IDENTITY_HEADERS: [&str; 6] =
-    ["ce-specversion", "ce-id", "ce-source", "ce-type", "ce-time", "idempotency-key"];
+pub const IDENTITY_HEADERS: [&str; 6] = [
+    "ce-specversion",
+    "ce-id",
+    "ce-source",
+    "ce-type",
+    "ce-time",
+    "idempotency-key",
+];
 
 /// Headers that frame a call (RFC 9110, section 7.6.1), in lower case. From a record they would let its writer smuggle a
 /// second one.
@@ -375,7 +381,9 @@ impl Pipeline {
 
     /// Whether it may ask a registry for anything.
     pub const fn uses_schemas(&self) -> bool {
-        self.decode.has_schema() || self.payload.decode_key.has_schema() || self.payload.encode.is_some()
+        self.decode.has_schema()
+            || self.payload.decode_key.has_schema()
+            || self.payload.encode.is_some()
     }
 
     /// The word of a lane of this pipeline: `source`, `control`, `retry.5s`.
@@ -395,7 +403,9 @@ impl Pipeline {
             Lane::Source | Lane::Held => &self.source,
             Lane::Control => &self.control.name,
             Lane::Replay => &self.replay.name,
-            Lane::Tier(tier) => self.tier(tier).map_or(&self.source, |tier| &tier.topic.name),
+            Lane::Tier(tier) => self
+                .tier(tier)
+                .map_or(&self.source, |tier| &tier.topic.name),
         }
     }
 
@@ -403,7 +413,10 @@ impl Pipeline {
     #[must_use]
     pub fn draining(mut self, tiers: Vec<Tier>) -> Self {
         let ladder = self.tiers.iter();
-        self.policy.tiers = ladder.chain(&tiers).map(|tier| tier.topic.name.clone()).collect();
+        self.policy.tiers = ladder
+            .chain(&tiers)
+            .map(|tier| tier.topic.name.clone())
+            .collect();
         self.policy.draining = tiers.iter().map(|tier| tier.delay).collect();
         self.drained = tiers;
         self

@@ -23,21 +23,37 @@ pub(crate) enum Moment {
 pub(crate) fn parse(text: &str) -> Result<Moment, &'static str> {
     let text = text.trim();
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
-    let millis =
-        text.strip_suffix(" ms since 1970").or((is_number && text.len() == TIMESTAMP_DIGITS).then_some(text));
-    let millis = millis.and_then(|millis| millis.parse().ok()).map(Timestamp::from_millis);
+    let millis = text
+        .strip_suffix(" ms since 1970")
+        .or((is_number && text.len() == TIMESTAMP_DIGITS).then_some(text));
+    let millis = millis
+        .and_then(|millis| millis.parse().ok())
+        .map(Timestamp::from_millis);
     if let Some(time) = millis.or_else(|| Timestamp::from_rfc3339(text.as_bytes())) {
         return Ok(Moment::Exact(time));
     }
     if is_number {
-        return Err("a number has no unit; only a timestamp in milliseconds (13 digits) needs none");
+        return Err(
+            "a number has no unit; only a timestamp in milliseconds (13 digits) needs none",
+        );
     }
-    let text = text.to_ascii_uppercase().replace(" +", "+").replace(" -", "-");
-    let in_utc = ["UTC", "GMT", "Z"].into_iter().find_map(|zone| text.strip_suffix(zone));
+    let text = text
+        .to_ascii_uppercase()
+        .replace(" +", "+")
+        .replace(" -", "-");
+    let in_utc = ["UTC", "GMT", "Z"]
+        .into_iter()
+        .find_map(|zone| text.strip_suffix(zone));
     let local = in_utc.unwrap_or(&text).trim_end();
-    let dashed = if local.find('/') == Some(4) { local.replacen('/', "-", 2) } else { local.to_owned() };
+    let dashed = if local.find('/') == Some(4) {
+        local.replacen('/', "-", 2)
+    } else {
+        local.to_owned()
+    };
     let pieces = Pieces::parse(&dashed).map_err(|_| cause(local))?;
-    let offset = pieces.to_numeric_offset().map(|offset| i64::from(offset.seconds()));
+    let offset = pieces
+        .to_numeric_offset()
+        .map(|offset| i64::from(offset.seconds()));
     match (offset, in_utc) {
         (None, _) if pieces.time_zone_annotation().is_some() => return Err(NAMED_ZONE),
         (Some(seconds), Some(_)) if seconds != 0 => return Err("it has both an offset and UTC"),
@@ -49,9 +65,14 @@ pub(crate) fn parse(text: &str) -> Result<Moment, &'static str> {
         .duration_since(civil::datetime(1970, 1, 1, 0, 0, 0, 0));
     // jiff reads a leap second as the second before it, and `Timestamp::from_rfc3339` as the one after.
     let shift = i64::from(local.contains(":60")) - offset.unwrap_or(0);
-    let millis = i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).map_err(|_| MALFORMED)?;
+    let millis =
+        i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).map_err(|_| MALFORMED)?;
     let time = Timestamp::from_millis(millis + shift * 1_000);
-    Ok(if offset.is_some() || in_utc.is_some() { Moment::Exact(time) } else { Moment::AssumingUtc(time) })
+    Ok(if offset.is_some() || in_utc.is_some() {
+        Moment::Exact(time)
+    } else {
+        Moment::AssumingUtc(time)
+    })
 }
 
 /// As [`parse`]; also a duration before `now`, as `2h` or `2h ago`.
@@ -61,7 +82,10 @@ pub(crate) fn parse(text: &str) -> Result<Moment, &'static str> {
 )]
 pub(crate) fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
     let text = text.trim();
-    match (duration::read(text.strip_suffix(" ago").unwrap_or(text)), parse(text)) {
+    match (
+        duration::read(text.strip_suffix(" ago").unwrap_or(text)),
+        parse(text),
+    ) {
         (Ok(ago), _) => Ok(now.minus(ago)),
         (Err(_), Ok(Moment::Exact(time) | Moment::AssumingUtc(time))) => Ok(time),
         (Err(Flaw::Malformed | Flaw::NoUnit | Flaw::Colon), Err(cause)) => Err(cause),
@@ -73,7 +97,11 @@ pub(crate) fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'st
 fn cause(text: &str) -> &'static str {
     let (date, time) = text.split_once([' ', 'T']).unwrap_or((text, ""));
     let numbers: Vec<&str> = date.split(['/', '.', '-']).collect();
-    let zone = time.rsplit(|c: char| c.is_ascii_digit()).next().unwrap_or_default().trim();
+    let zone = time
+        .rsplit(|c: char| c.is_ascii_digit())
+        .next()
+        .unwrap_or_default()
+        .trim();
     match numbers.as_slice() {
         [first, _, _] if first.len() <= 2 && first.parse::<u8>().is_ok() => {
             "it may begin with the day or with the month; write YYYY-MM-DD"
@@ -110,7 +138,11 @@ mod tests {
             ("1798293806000 ms since 1970", AT),
             ("1969-12-31 23:59:59.9995 UTC", -1),
         ] {
-            assert_eq!(parse(text), Ok(Moment::Exact(Timestamp::from_millis(millis))), "{text}");
+            assert_eq!(
+                parse(text),
+                Ok(Moment::Exact(Timestamp::from_millis(millis))),
+                "{text}"
+            );
         }
     }
 
@@ -122,7 +154,11 @@ mod tests {
             ("2026-12-26 10:00", MIDNIGHT + 36_000_000),
             ("2026-12-26T14:03:26", AT),
         ] {
-            assert_eq!(parse(text), Ok(Moment::AssumingUtc(Timestamp::from_millis(millis))), "{text}");
+            assert_eq!(
+                parse(text),
+                Ok(Moment::AssumingUtc(Timestamp::from_millis(millis))),
+                "{text}"
+            );
         }
     }
 
@@ -130,7 +166,11 @@ mod tests {
     fn a_duration_is_so_long_ago() {
         let now = Timestamp::from_millis(AT);
         for text in ["90m", "1h30m", "1.5 hours ago", "2026-12-26 12:33:26"] {
-            assert_eq!(parse_or_ago(text, now), Ok(Timestamp::from_millis(AT - 5_400_000)), "{text}");
+            assert_eq!(
+                parse_or_ago(text, now),
+                Ok(Timestamp::from_millis(AT - 5_400_000)),
+                "{text}"
+            );
         }
     }
 

@@ -22,12 +22,24 @@ pub(crate) fn check_part(reading: &Reading<'_>, at: &Place, kind: &str, name: &s
 
 /// A topic that the user names.
 pub(crate) fn topic(reading: &Reading<'_>, told: &Told) -> Read<TopicName> {
-    check_topic(reading, &told.at, &told.text, "name a topic as it is called in Kafka")
+    check_topic(
+        reading,
+        &told.at,
+        &told.text,
+        "name a topic as it is called in Kafka",
+    )
 }
 
 /// A topic name by Kafka's rules.
-pub(crate) fn check_topic(reading: &Reading<'_>, at: &Place, name: &str, hint: &str) -> Read<TopicName> {
-    let Some(wrong) = flaw_of_topic(name) else { return Ok(TopicName::new(name)) };
+pub(crate) fn check_topic(
+    reading: &Reading<'_>,
+    at: &Place,
+    name: &str,
+    hint: &str,
+) -> Read<TopicName> {
+    let Some(wrong) = flaw_of_topic(name) else {
+        return Ok(TopicName::new(name));
+    };
     let message = format!("Kafka refuses the topic name `{name}`: {wrong}");
     Err(reading.report_with_hint(Code::BadTopicName, at, message, hint))
 }
@@ -38,21 +50,31 @@ pub(crate) fn flaw_of_topic(name: &str) -> Option<String> {
     if let Some(bad) = name.chars().find(|c| !legal(*c)) {
         Some(format!("{bad:?} is no letter, digit, `.`, `_` or `-`"))
     } else if name.len() > LONGEST_TOPIC {
-        Some(format!("it has {} characters, more than {LONGEST_TOPIC}", name.len()))
+        Some(format!(
+            "it has {} characters, more than {LONGEST_TOPIC}",
+            name.len()
+        ))
     } else {
         matches!(name, "" | "." | "..").then(|| "it has neither a letter nor a digit".to_owned())
     }
 }
 
 /// The name of a header of source records. Those of redrive's own are not believed, but for `trusted`.
-pub(crate) fn header(reading: &Reading<'_>, told: &Told, trusted: Option<&str>) -> Read<HeaderName> {
+pub(crate) fn header(
+    reading: &Reading<'_>,
+    told: &Told,
+    trusted: Option<&str>,
+) -> Read<HeaderName> {
     if told.text.is_empty() {
-        return Err(reading.report(Code::BadHeader, &told.at, "the name of a header is never empty"));
+        return Err(reading.report(
+            Code::BadHeader,
+            &told.at,
+            "the name of a header is never empty",
+        ));
     }
     if told.text.starts_with("redrive-") && trusted != Some(told.text.as_str()) {
         let message = format!("header {told} is redrive's own, and not trusted on a source");
-        let hint =
-            "`event-id = { header = \"redrive-event-id\" }` is the one way to trust an upstream redrive";
+        let hint = "`event-id = { header = \"redrive-event-id\" }` is the one way to trust an upstream redrive";
         return Err(reading.report_with_hint(Code::ReservedHeader, &told.at, message, hint));
     }
     Ok(HeaderName::new(&told.text))

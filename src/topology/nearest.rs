@@ -5,16 +5,24 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
     // A third of the letters may differ: `tier` finds `tiers`, `rate` does not find `base`.
     let length = word.chars().count();
     let near = (length / 3).clamp(1, 4);
-    let similar = known.into_iter().filter(|candidate| candidate.chars().count().abs_diff(length) <= near);
+    let similar = known
+        .into_iter()
+        .filter(|candidate| candidate.chars().count().abs_diff(length) <= near);
     let scored = similar.map(|candidate| (distance(word, candidate), candidate));
-    scored.filter(|(steps, _)| *steps <= near).min().map(|(_, candidate)| candidate)
+    scored
+        .filter(|(steps, _)| *steps <= near)
+        .min()
+        .map(|(_, candidate)| candidate)
 }
 
 /// How many letters must be put in, left out, changed or swapped with their neighbour to come from one word to the
 /// other, `-` and `_` being one (optimal string alignment).
 fn distance(from: &str, to: &str) -> usize {
-    let letters =
-        |word: &str| -> Vec<char> { word.chars().map(|c| if c == '_' { '-' } else { c }).collect() };
+    let letters = |word: &str| -> Vec<char> {
+        word.chars()
+            .map(|c| if c == '_' { '-' } else { c })
+            .collect()
+    };
     let (from, to) = (letters(from), letters(to));
     let at = |row: &[usize], index: usize| row.get(index).copied().unwrap_or(usize::MAX);
     let mut above: Vec<usize> = Vec::new();
@@ -47,8 +55,19 @@ mod tests {
     #[test]
     fn a_mistyped_word_finds_the_one_that_was_meant() {
         let known = ["tiers", "in-place", "deadline", "base"];
-        let found = ["tier", "in_place", "dedline", "rate", "x", ""].map(|word| nearest(word, known));
-        assert_eq!(found, [Some("tiers"), Some("in-place"), Some("deadline"), None, None, None]);
+        let found =
+            ["tier", "in_place", "dedline", "rate", "x", ""].map(|word| nearest(word, known));
+        assert_eq!(
+            found,
+            [
+                Some("tiers"),
+                Some("in-place"),
+                Some("deadline"),
+                None,
+                None,
+                None
+            ]
+        );
     }
 
     #[test]

@@ -25,13 +25,18 @@ enum Strategy {
     TopicRecord,
 }
 
-const STRATEGIES: [(&str, Strategy); 3] =
-    [("topic", Strategy::Topic), ("record", Strategy::Record), ("topic-record", Strategy::TopicRecord)];
+const STRATEGIES: [(&str, Strategy); 3] = [
+    ("topic", Strategy::Topic),
+    ("record", Strategy::Record),
+    ("topic-record", Strategy::TopicRecord),
+];
 
 /// What `decode` or `decode-key` of a pipeline says.
 pub(super) fn format(reading: &Reading<'_>, pipeline: &Section<'_>, key: &str) -> Read<Format> {
     let words = Format::ALL.map(|format| (format.as_str(), format));
-    pipeline.field(key).map_or(Ok(Format::Bytes), |field| field.word(reading, &words))
+    pipeline
+        .field(key)
+        .map_or(Ok(Format::Bytes), |field| field.word(reading, &words))
 }
 
 /// All but `decode`, which says `values`.
@@ -45,10 +50,13 @@ pub(super) fn read(
     let keys = format(reading, pipeline, "decode-key");
     let given = pipeline.field("decode-schemas");
     let schemas = given.iter().flat_map(|field| field.one_or_more(reading));
-    let schemas: Vec<_> =
-        schemas.map(|field| Ok(schema(reading, &field, &field.told(reading)?)?.0)).collect();
+    let schemas: Vec<_> = schemas
+        .map(|field| Ok(schema(reading, &field, &field.told(reading)?)?.0))
+        .collect();
     for (key, format) in [("decode", values), ("decode-key", keys)] {
-        let Some((field, format)) = pipeline.field(key).zip(format.ok()) else { continue };
+        let Some((field, format)) = pipeline.field(key).zip(format.ok()) else {
+            continue;
+        };
         if format.has_schema() && (format != Format::Avro || schemas.is_empty()) {
             need_registry(reading, &field, registry);
         }
@@ -58,7 +66,10 @@ pub(super) fn read(
     {
         without_effect(reading, field, "`decode = \"avro\"`");
     }
-    let (body, encode) = (body(reading, pipeline, values), encode(reading, pipeline, output, registry));
+    let (body, encode) = (
+        body(reading, pipeline, values),
+        encode(reading, pipeline, output, registry),
+    );
     Ok(Payload {
         decode_key: keys?,
         schemas: schemas.into_iter().collect::<Read<_>>()?,
@@ -86,16 +97,23 @@ pub(super) fn skips_validation(
 
 fn body(reading: &Reading<'_>, pipeline: &Section<'_>, values: Read<Format>) -> Body {
     let handler = pipeline.open_section(reading, "handler");
-    let kind = handler.chosen().into_iter().find(|kind| keys::HANDLER.names.contains(&kind.name));
-    or(kind.and_then(|kind| handler.open_section(reading, kind.name).field("body")), Body::Raw, |field| {
-        let body = field.word(reading, &[("raw", Body::Raw), ("json", Body::Json)])?;
-        if body == Body::Json && values == Ok(Format::Bytes) {
-            let message = format!("`{}` asks for JSON, and values are bytes here", field.path);
-            let hint = "say what they are with `decode`";
-            return Err(reading.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
-        }
-        Ok(body)
-    })
+    let kind = handler
+        .chosen()
+        .into_iter()
+        .find(|kind| keys::HANDLER.names.contains(&kind.name));
+    or(
+        kind.and_then(|kind| handler.open_section(reading, kind.name).field("body")),
+        Body::Raw,
+        |field| {
+            let body = field.word(reading, &[("raw", Body::Raw), ("json", Body::Json)])?;
+            if body == Body::Json && values == Ok(Format::Bytes) {
+                let message = format!("`{}` asks for JSON, and values are bytes here", field.path);
+                let hint = "say what they are with `decode`";
+                return Err(reading.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
+            }
+            Ok(body)
+        },
+    )
 }
 
 fn encode(
@@ -107,8 +125,9 @@ fn encode(
     let [which, subject, strategy] =
         ["encode-schema", "subject", "subject-strategy"].map(|key| pipeline.field(key));
     let word = pipeline.field("encode");
-    let encodes =
-        word.as_ref().map_or(Ok(false), |field| field.word(reading, &[("raw", false), ("avro", true)]))?;
+    let encodes = word.as_ref().map_or(Ok(false), |field| {
+        field.word(reading, &[("raw", false), ("avro", true)])
+    })?;
     let Some(field) = word.filter(|_| encodes) else {
         for field in [which, subject, strategy].iter().flatten() {
             without_effect(reading, field, "`encode = \"avro\"`");
@@ -122,23 +141,36 @@ fn encode(
     let given = match &which {
         Some(field) if field.value.is_table() && !field.is_reference() => {
             for field in [subject, strategy].iter().flatten() {
-                without_effect(reading, field, "a schema that is found by its subject, not by its id");
+                without_effect(
+                    reading,
+                    field,
+                    "a schema that is found by its subject, not by its id",
+                );
             }
             let id = field.section(reading, keys::SCHEMA_ID)?.required(
                 reading,
                 "id",
                 "encode-schema = { id = 7 }",
             )?;
-            return Ok(Some(OutputSchema::Id(id.number(reading, &(0..=i32::MAX.unsigned_abs().into()))?)));
+            return Ok(Some(OutputSchema::Id(
+                id.number(reading, &(0..=i32::MAX.unsigned_abs().into()))?,
+            )));
         }
         Some(field) => {
             let told = field.told(reading)?;
-            (!field.is_word("latest")).then(|| schema(reading, field, &told)).transpose()?
+            (!field.is_word("latest"))
+                .then(|| schema(reading, field, &told))
+                .transpose()?
         }
         None => None,
     };
     let record = given.as_ref().and_then(|(_, json)| full_name(json));
-    let subject = subject_of(reading, (subject, strategy), output.map_or("", TopicName::as_str), record)?;
+    let subject = subject_of(
+        reading,
+        (subject, strategy),
+        output.map_or("", TopicName::as_str),
+        record,
+    )?;
     Ok(Some(match given {
         Some((text, _)) => OutputSchema::Given { subject, text },
         None => OutputSchema::Latest { subject },
@@ -166,14 +198,18 @@ fn subject_of(
         }
         return Ok(name);
     }
-    let Some(field) = strategy else { return Ok(format!("{topic}-value")) };
+    let Some(field) = strategy else {
+        return Ok(format!("{topic}-value"));
+    };
     match (field.word(reading, &STRATEGIES)?, record) {
         (Strategy::Topic, _) => Ok(format!("{topic}-value")),
         (Strategy::Record, Some(record)) => Ok(record),
         (Strategy::TopicRecord, Some(record)) => Ok(format!("{topic}-{record}")),
         (Strategy::Record | Strategy::TopicRecord, None) => {
-            let message =
-                format!("`{}` goes by the name of a record, and no schema is given that has one", field.path);
+            let message = format!(
+                "`{}` goes by the name of a record, and no schema is given that has one",
+                field.path
+            );
             let hint = "add `encode-schema = { file = \"…\" }`, or name the `subject` instead";
             Err(reading.report_with_hint(Code::MissingKey, &field.at, message, hint))
         }
@@ -213,5 +249,10 @@ fn need_registry(reading: &Reading<'_>, field: &Field<'_>, registry: HasRegistry
 
 fn without_effect(reading: &Reading<'_>, field: &Field<'_>, needs: &str) {
     let message = format!("`{}` has no effect here", field.path);
-    reading.report_with_hint(Code::NoEffect, &field.key_at, message, format!("it goes with {needs}"));
+    reading.report_with_hint(
+        Code::NoEffect,
+        &field.key_at,
+        message,
+        format!("it goes with {needs}"),
+    );
 }

@@ -44,7 +44,11 @@ impl Draft {
     /// The topics of the user's that it writes, each with what it is to the pipeline.
     pub(crate) fn written(&self) -> impl Iterator<Item = (&'static str, &Named)> {
         let outputs = self.outputs.iter().map(|topic| ("output", topic));
-        outputs.chain(self.stale_output.iter().map(|topic| ("stale output", topic)))
+        outputs.chain(
+            self.stale_output
+                .iter()
+                .map(|topic| ("stale output", topic)),
+        )
     }
 }
 
@@ -57,7 +61,9 @@ pub(crate) fn read(
     protocol: Option<Protocol>,
     registry: HasRegistry,
 ) -> Read<Draft> {
-    let section = field.section(reading, keys::PIPELINE)?.with_defaults(defaults);
+    let section = field
+        .section(reading, keys::PIPELINE)?
+        .with_defaults(defaults);
     let name = field.name.to_owned();
     let named = check_part(reading, &field.key_at, "a pipeline", &name);
     let group = app.and_then(|app| named.map(|()| format!("{app}.{name}")));
@@ -66,31 +72,55 @@ pub(crate) fn read(
     let source = source.and_then(|field| named_topic(reading, &field));
     let start = section.required(reading, "start", "start = \"latest\"");
     let start = start.and_then(|field| read_start(reading, &field, group.as_deref().ok()));
-    let output = or(section.field("output"), None, |field| named_topic(reading, &field).map(Some));
+    let output = or(section.field("output"), None, |field| {
+        named_topic(reading, &field).map(Some)
+    });
     let handler = handler::read(reading, &section);
     let named_outputs = outputs(reading, &section, &handler);
     let decode = payload::format(reading, &section, "decode");
-    let payload =
-        payload::read(reading, &section, decode, output.as_ref().map(|output| &output.name), registry);
-    let (identity, default_id) = identity(reading, &section, decode, group.as_deref().unwrap_or_default());
+    let payload = payload::read(
+        reading,
+        &section,
+        decode,
+        output.as_ref().map(|output| &output.name),
+        registry,
+    );
+    let (identity, default_id) = identity(
+        reading,
+        &section,
+        decode,
+        group.as_deref().unwrap_or_default(),
+    );
     let order = Order::read(reading, &section, decode);
     let mut retry = Retry::read(reading, &section);
     retry.check_tiers_for(reading, &order.policy.guard);
-    if handler.as_ref().is_ok_and(|handler| handler.verify().is_some()) {
+    if handler
+        .as_ref()
+        .is_ok_and(|handler| handler.verify().is_some())
+    {
         retry.verify_unknown(reading);
     }
     let rules = Rules::read(reading, &section, &retry);
-    let transient = retry.transient_rule().filter(|_| !matches!(handler, Ok(HandlerSpec::Passthrough(_))));
-    let own_rules = rules.list.iter().map(|placed| (placed.rule.clone(), reading.line(&placed.at)));
+    let transient = retry
+        .transient_rule()
+        .filter(|_| !matches!(handler, Ok(HandlerSpec::Passthrough(_))));
+    let own_rules = rules
+        .list
+        .iter()
+        .map(|placed| (placed.rule.clone(), reading.line(&placed.at)));
     let (all_rules, rule_lines) = own_rules.chain(transient.map(|rule| (rule, 0))).unzip();
     let failure = FailurePolicy {
         rules: all_rules,
         expires_after: or(section.unless_off("expires-after"), None, |field| {
-            field.duration(reading, &(Duration::from_millis(1)..=CENTURY)).map(Some)
+            field
+                .duration(reading, &(Duration::from_millis(1)..=CENTURY))
+                .map(Some)
         }),
         crash_limit: retry.crash_limit,
     };
-    let due = or(section.unless_off("due"), None, |field| due(reading, &field, &retry).map(Some));
+    let due = or(section.unless_off("due"), None, |field| {
+        due(reading, &field, &retry).map(Some)
+    });
     let (limits, breaker_counts, member) = limits::read(reading, &section);
     let (workers, flow, static_membership) = workers::read(reading, &section, protocol);
     let (http, adaptive_concurrency) = match handler {
@@ -98,7 +128,11 @@ pub(crate) fn read(
         Ok(HandlerSpec::Passthrough(_) | HandlerSpec::Rust { .. }) | Err(_) => Default::default(),
     };
     let settings = PipelineSettings {
-        engine: Options { adaptive_concurrency, breaker_counts, default_id },
+        engine: Options {
+            adaptive_concurrency,
+            breaker_counts,
+            default_id,
+        },
         http,
         static_needs_name: static_membership == StaticMembership::IfNamed,
         skips_schema_validation: payload::skips_validation(reading, &section, decode, &payload),
@@ -117,9 +151,14 @@ pub(crate) fn read(
     let ladder = retry.ladder(reading, handler_timeout);
 
     let output_topic = output.as_ref().map(|output| output.name.clone());
-    let outputs: BTreeMap<String, TopicName> =
-        named_outputs.iter().map(|(name, topic)| (name.clone(), topic.name.clone())).collect();
-    let source_topic = source.as_ref().map(|source| source.name.clone()).map_err(|reported| *reported);
+    let outputs: BTreeMap<String, TopicName> = named_outputs
+        .iter()
+        .map(|(name, topic)| (name.clone(), topic.name.clone()))
+        .collect();
+    let source_topic = source
+        .as_ref()
+        .map(|source| source.name.clone())
+        .map_err(|reported| *reported);
     let pipeline = (|| {
         let (handler, source, topics) = (handler?, source_topic?, topics?);
         let policy = Policy {
@@ -129,10 +168,17 @@ pub(crate) fn read(
             replay: topics.replay.name.clone(),
             dead_letters,
             draining: Vec::new(),
-            tiers: topics.tiers.iter().map(|tier| tier.topic.name.clone()).collect(),
+            tiers: topics
+                .tiers
+                .iter()
+                .map(|tier| tier.topic.name.clone())
+                .collect(),
             outputs: Outputs {
                 main: output_topic.clone(),
-                named: outputs.iter().map(|(name, topic)| (name.clone(), topic.clone())).collect(),
+                named: outputs
+                    .iter()
+                    .map(|(name, topic)| (name.clone(), topic.clone()))
+                    .collect(),
             },
             identity,
             order: order.policy,
@@ -177,12 +223,29 @@ pub(crate) fn read(
     if let Ok(pipeline) = &pipeline {
         rules.check(reading, pipeline);
     }
-    let outputs = output.into_iter().chain(named_outputs.into_iter().map(|(_, topic)| topic)).collect();
-    Ok(Draft { name, source, outputs, stale_output: order.stale_output, own, member, pipeline, settings })
+    let outputs = output
+        .into_iter()
+        .chain(named_outputs.into_iter().map(|(_, topic)| topic))
+        .collect();
+    Ok(Draft {
+        name,
+        source,
+        outputs,
+        stale_output: order.stale_output,
+        own,
+        member,
+        pipeline,
+        settings,
+    })
 }
 
 fn due(reading: &Reading<'_>, field: &Field<'_>, retry: &Retry) -> Read<HeaderName> {
-    retry.need_tier(reading, Code::NeedsTiers, "due", "a record that is not due yet waits in the tiers");
+    retry.need_tier(
+        reading,
+        Code::NeedsTiers,
+        "due",
+        "a record that is not due yet waits in the tiers",
+    );
     let name = field.section(reading, keys::DUE)?.required(
         reading,
         "header",
@@ -202,16 +265,23 @@ fn outputs(
     handler: &Read<HandlerSpec>,
 ) -> Vec<(String, Named)> {
     let section = pipeline.open_section(reading, "outputs");
-    if let (true, Ok(HandlerSpec::Http(_) | HandlerSpec::Passthrough(_))) = (section.is_present(), handler) {
+    if let (true, Ok(HandlerSpec::Http(_) | HandlerSpec::Passthrough(_))) =
+        (section.is_present(), handler)
+    {
         let message = format!("`{}` is for handlers written in Rust", section.path);
         let hint = "other handlers have one output: `output = \"…\"`";
         reading.report_with_hint(Code::OutputsNeedRust, &section.key_at, message, hint);
     }
     let named = |field: Field<'_>| {
         let topic = named_topic(reading, &field)?;
-        check_part(reading, &field.key_at, "an output", field.name).map(|()| (field.name.to_owned(), topic))
+        check_part(reading, &field.key_at, "an output", field.name)
+            .map(|()| (field.name.to_owned(), topic))
     };
-    section.fields().into_iter().filter_map(|field| Read::ok(named(field))).collect()
+    section
+        .fields()
+        .into_iter()
+        .filter_map(|field| Read::ok(named(field)))
+        .collect()
 }
 
 fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>) -> Read<Start> {
@@ -219,7 +289,9 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
         DeValue::Datetime(moment) => moment_of(reading, field, &field.at, &moment.to_string()),
         DeValue::Table(_) if !field.is_reference() => {
             let section = field.section(reading, keys::START)?;
-            let told = section.required(reading, "group", "start = { group = \"…\" }")?.told(reading)?;
+            let told = section
+                .required(reading, "group", "start = { group = \"…\" }")?
+                .told(reading)?;
             check_group(reading, &told, own_group).map(|()| Start::Group(told.text))
         }
         DeValue::String(_)
@@ -237,8 +309,7 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
                 }
                 _ => {
                     let message = format!("`{}` does not know {told}", field.path);
-                    let hint =
-                        "`earliest`, `latest`, a time like `2024-05-01T00:00:00Z`, or `{ group = \"…\" }`";
+                    let hint = "`earliest`, `latest`, a time like `2024-05-01T00:00:00Z`, or `{ group = \"…\" }`";
                     Err(reading.report_with_hint(Code::UnknownWord, &told.at, message, hint))
                 }
             }
@@ -264,11 +335,16 @@ fn moment_of(reading: &Reading<'_>, field: &Field<'_>, at: &Place, text: &str) -
 
 fn check_group(reading: &Reading<'_>, told: &Told, own_group: Option<&str>) -> Read<()> {
     if told.text.is_empty() {
-        return Err(reading.report(Code::BadName, &told.at, "the name of a group is never empty"));
+        return Err(reading.report(
+            Code::BadName,
+            &told.at,
+            "the name of a group is never empty",
+        ));
     }
     if own_group == Some(told.text.as_str()) {
-        let message =
-            format!("group {told} is the pipeline's own: it would start where it has nothing committed");
+        let message = format!(
+            "group {told} is the pipeline's own: it would start where it has nothing committed"
+        );
         return Err(reading.report(Code::BadName, &told.at, message));
     }
     Ok(())
@@ -286,13 +362,24 @@ fn identity(
             source(reading, &field, keys::IDENTITY_SOURCE, values, trusted).map(Some)
         })
     };
-    let is_unique = or(section.field("default-id"), reading.edition.defaults().unique_ids, |field| {
-        field.word(reading, &[("origin", false), ("unique", true)])
-    });
+    let is_unique = or(
+        section.field("default-id"),
+        reading.edition.defaults().unique_ids,
+        |field| field.word(reading, &[("origin", false), ("unique", true)]),
+    );
     // The one way to trust a redrive that wrote the source.
     let policy = IdentityPolicy {
         event_id: read("event-id", Some("redrive-event-id")),
         operation_id: read("operation-id", None),
     };
-    (policy, if is_unique { DefaultId::Unique { scope: group.to_owned() } } else { DefaultId::Origin })
+    (
+        policy,
+        if is_unique {
+            DefaultId::Unique {
+                scope: group.to_owned(),
+            }
+        } else {
+            DefaultId::Origin
+        },
+    )
 }

@@ -10,16 +10,22 @@ pub(crate) fn parse(text: &str) -> Result<Rate, &'static str> {
     if has_comma_between_digits(text) {
         return Err(COMMA);
     }
-    let (count, per) =
-        text.split_once('/').or_else(|| text.split_once(" per ")).ok_or("it has no period, such as `/s`")?;
+    let (count, per) = text
+        .split_once('/')
+        .or_else(|| text.split_once(" per "))
+        .ok_or("it has no period, such as `/s`")?;
     let (count, periods) = fraction(count.trim()).ok_or(COUNT)?;
     let per = per.trim();
     let has_number = per.starts_with(is_decimal) || per.starts_with(['P', 'p']);
-    let per = duration::read(&format!("{}{per}", if has_number { "" } else { "1" })).map_err(Flaw::cause)?;
+    let per = duration::read(&format!("{}{per}", if has_number { "" } else { "1" }))
+        .map_err(Flaw::cause)?;
     if per.is_zero() {
         return Err("its period is zero");
     }
-    Ok(Rate { count, per: per.saturating_mul(periods) })
+    Ok(Rate {
+        count,
+        per: per.saturating_mul(periods),
+    })
 }
 
 /// A decimal number above 0 as numerator and denominator, in lowest terms.
@@ -28,7 +34,10 @@ fn fraction(text: &str) -> Option<(u32, u32)> {
     if !decimals.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let mut above = format!("{whole}{decimals}").parse::<u64>().ok().filter(|count| *count > 0)?;
+    let mut above = format!("{whole}{decimals}")
+        .parse::<u64>()
+        .ok()
+        .filter(|count| *count > 0)?;
     let mut below = 10u64.checked_pow(decimals.len().try_into().ok()?)?;
     for factor in [2, 5] {
         while above.is_multiple_of(factor) && below.is_multiple_of(factor) {
@@ -45,14 +54,28 @@ mod tests {
     #[test]
     fn every_unambiguous_form_is_read_and_prints_as_itself() {
         for (canonical, forms) in [
-            ("100/1s", &["100/s", "100/sec", "100 / second", "100 per second", "100.00/s", "100/PT1S"][..]),
+            (
+                "100/1s",
+                &[
+                    "100/s",
+                    "100/sec",
+                    "100 / second",
+                    "100 per second",
+                    "100.00/s",
+                    "100/PT1S",
+                ][..],
+            ),
             ("100/1m", &["100/m", "100/min", "+100/60s"]),
             ("100/90m", &["100/1h30m"]),
             ("5/2s", &["2.5/s", "2.50/s"]),
             ("1/2d", &["0.5/d"]),
         ] {
             for form in forms.iter().chain([&canonical]) {
-                assert_eq!(parse(form).map(|rate| rate.to_string()).as_deref(), Ok(canonical), "{form}");
+                assert_eq!(
+                    parse(form).map(|rate| rate.to_string()).as_deref(),
+                    Ok(canonical),
+                    "{form}"
+                );
             }
         }
     }

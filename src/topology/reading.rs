@@ -7,7 +7,9 @@ use std::cell::RefCell;
 use std::ops::Range;
 
 use crate::topology::code::Code;
-use crate::topology::diagnostic::{Diagnostic, Diagnostics, Found, MOST_SHOWN, pasted_character, shortened};
+use crate::topology::diagnostic::{
+    Diagnostic, Diagnostics, Found, MOST_SHOWN, pasted_character, shortened,
+};
 use crate::topology::environment::Environment;
 use crate::topology::model::Edition;
 use crate::topology::secret::holds_secret;
@@ -51,7 +53,13 @@ impl<'a> Reading<'a> {
 
     /// Tells a problem without a next step.
     pub(crate) fn report(&self, code: Code, at: &Place, message: impl Into<String>) -> Reported {
-        self.push(Found { start: at.start, end: at.end, code, message: message.into(), hint: None })
+        self.push(Found {
+            start: at.start,
+            end: at.end,
+            code,
+            message: message.into(),
+            hint: None,
+        })
     }
 
     /// Tells a problem and what to do.
@@ -63,13 +71,26 @@ impl<'a> Reading<'a> {
         hint: impl Into<String>,
     ) -> Reported {
         let hint = Some(hint.into());
-        self.push(Found { start: at.start, end: at.end, code, message: message.into(), hint })
+        self.push(Found {
+            start: at.start,
+            end: at.end,
+            code,
+            message: message.into(),
+            hint,
+        })
     }
 
     fn push(&self, found: Found) -> Reported {
         if !self.is_full() {
-            let (message, hint) = (shortened(&found.message), found.hint.as_deref().map(shortened));
-            self.found.borrow_mut().push(Found { message, hint, ..found });
+            let (message, hint) = (
+                shortened(&found.message),
+                found.hint.as_deref().map(shortened),
+            );
+            self.found.borrow_mut().push(Found {
+                message,
+                hint,
+                ..found
+            });
         }
         Reported(())
     }
@@ -81,12 +102,20 @@ impl<'a> Reading<'a> {
 
     /// Fails once it [is full](Self::is_full).
     pub(crate) fn has_room(&self) -> Read<()> {
-        if self.is_full() { Err(Reported(())) } else { Ok(()) }
+        if self.is_full() {
+            Err(Reported(()))
+        } else {
+            Ok(())
+        }
     }
 
     /// The line on which a place begins, from 1.
     pub(crate) fn line(&self, at: &Place) -> usize {
-        self.text.get(..at.start).unwrap_or_default().split('\n').count()
+        self.text
+            .get(..at.start)
+            .unwrap_or_default()
+            .split('\n')
+            .count()
     }
 
     /// What stands at this place is not shown in any diagnostic.
@@ -98,8 +127,16 @@ impl<'a> Reading<'a> {
     pub(crate) fn report_syntax(&self, error: &toml::de::Error) -> Reported {
         let at = error.span().unwrap_or(0..0);
         // What follows a secret's name is not shown: nobody knows where its value ends in a broken line.
-        let line_start = self.text.get(..at.start).and_then(|head| head.rfind('\n')).map_or(0, |at| at + 1);
-        let line = self.text.get(line_start..).and_then(|rest| rest.split('\n').next()).unwrap_or_default();
+        let line_start = self
+            .text
+            .get(..at.start)
+            .and_then(|head| head.rfind('\n'))
+            .map_or(0, |at| at + 1);
+        let line = self
+            .text
+            .get(line_start..)
+            .and_then(|rest| rest.split('\n').next())
+            .unwrap_or_default();
         if let Some((name, rest)) = line.split_once('=')
             && (holds_secret(name.trim().trim_matches(['"', '\''])) || name.contains("headers"))
         {
@@ -111,7 +148,13 @@ impl<'a> Reading<'a> {
             first.make_ascii_lowercase();
         }
         let hint = pasted_character(self.text, &at).map(str::to_owned);
-        self.push(Found { start: at.start, end: at.end, code: Code::Syntax, message, hint })
+        self.push(Found {
+            start: at.start,
+            end: at.end,
+            code: Code::Syntax,
+            message,
+            hint,
+        })
     }
 
     /// Ends the reading: the value, if no problem was told.

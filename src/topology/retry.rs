@@ -48,13 +48,19 @@ impl Retry {
             .and_then(|field| tiers(reading, &field));
         let (deadline, defaults) = (section.field("deadline"), reading.edition.defaults());
         Self {
-            in_place: in_place(reading, &section.section(reading, "in-place", keys::IN_PLACE)),
+            in_place: in_place(
+                reading,
+                &section.section(reading, "in-place", keys::IN_PLACE),
+            ),
             deadline_at: deadline.as_ref().map(|field| field.at.clone()),
             deadline: deadline.map_or(Ok(Duration::from_secs(86_400)), |field| {
                 field.duration(reading, &(MILLISECOND..=YEAR))
             }),
             unknown: or(section.field("unknown"), defaults.unknown, |field| {
-                let words = [("dead-letter", UnknownOutcome::DeadLetter), ("retry", UnknownOutcome::Retry)];
+                let words = [
+                    ("dead-letter", UnknownOutcome::DeadLetter),
+                    ("retry", UnknownOutcome::Retry),
+                ];
                 field.word(reading, &words)
             }),
             last_tier_repeats: or(section.field("last-tier-repeats"), 1, |field| {
@@ -94,16 +100,33 @@ impl Retry {
 
     /// The failure rule that `transient-statuses` stands for. It follows the user's own rules.
     pub(crate) fn transient_rule(&self) -> Option<Rule> {
-        let status: Vec<_> = self.transient_statuses.iter().map(|status| *status..=*status).collect();
-        let when = (!status.is_empty()).then(|| Condition { status, ..Condition::default() })?;
-        Some(Rule { when, class: Class::Transient, reason: None, tiers: None })
+        let status: Vec<_> = self
+            .transient_statuses
+            .iter()
+            .map(|status| *status..=*status)
+            .collect();
+        let when = (!status.is_empty()).then(|| Condition {
+            status,
+            ..Condition::default()
+        })?;
+        Some(Rule {
+            when,
+            class: Class::Transient,
+            reason: None,
+            tiers: None,
+        })
     }
 
     /// Tells a guard that counts versions and no tier in which a version that fails could wait.
     pub(crate) fn check_tiers_for(&self, reading: &Reading<'_>, guard: &Guard) {
         if matches!(guard, Guard::Contiguous(_)) {
             let waits = "a version for which there is no room to be held waits in the first tier";
-            self.need_tier(reading, Code::ContiguousNeedsTiers, "guard = \"contiguous\"", waits);
+            self.need_tier(
+                reading,
+                Code::ContiguousNeedsTiers,
+                "guard = \"contiguous\"",
+                waits,
+            );
         }
     }
 
@@ -128,7 +151,8 @@ impl Retry {
         );
         if let Some(at) = &self.unknown_at {
             let message = "`unknown` says nothing where the handler has `verify`";
-            let hint = "an unknown outcome is verified: take `unknown` out, or write `verify = \"off\"`";
+            let hint =
+                "an unknown outcome is verified: take `unknown` out, or write `verify = \"off\"`";
             reading.report_with_hint(Code::UnknownWithVerify, at, message, hint);
         }
     }
@@ -146,13 +170,17 @@ impl Retry {
             } else {
                 format!(" and one handler timeout, `{timeout}`")
             };
-            let message = format!("deadline `{deadline}` is shorter than the first tier, `{first}`{and}");
+            let message =
+                format!("deadline `{deadline}` is shorter than the first tier, `{first}`{and}");
             let at = self.deadline_at.as_ref().unwrap_or(at);
             let hint = "no record would ever wait: lengthen the deadline, or write `tiers = []`";
             return Err(reading.report_with_hint(Code::DeadlineTooShort, at, message, hint));
         }
         let delays = tiers.iter().map(|(delay, _)| *delay).collect();
-        Ok(Ladder { delays, last_tier_repeats: self.last_tier_repeats })
+        Ok(Ladder {
+            delays,
+            last_tier_repeats: self.last_tier_repeats,
+        })
     }
 }
 
@@ -160,12 +188,19 @@ impl Retry {
 pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
     let items = field.items(reading)?;
     if items.len() > MOST_TIERS {
-        let message = format!("`{}` has {} tiers, at most {MOST_TIERS}", field.path, items.len());
+        let message = format!(
+            "`{}` has {} tiers, at most {MOST_TIERS}",
+            field.path,
+            items.len()
+        );
         return Err(reading.report(Code::OutOfRange, &field.at, message));
     }
     let read: Vec<Read<(Duration, Place)>> = items
         .iter()
-        .map(|item| item.duration(reading, &(MILLISECOND..=YEAR)).map(|delay| (delay, item.at.clone())))
+        .map(|item| {
+            item.duration(reading, &(MILLISECOND..=YEAR))
+                .map(|delay| (delay, item.at.clone()))
+        })
         .collect();
     let mut rising: Read<()> = Ok(());
     let mut before: Vec<Duration> = Vec::new();
@@ -177,7 +212,12 @@ pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Durat
             rising = Err(reading.report_with_hint(Code::TierRepeated, at, message, hint));
         } else if let Some(longer) = before.last().filter(|last| *last > delay) {
             let message = format!("tier `{label}` stands behind `{}`", in_words(*longer));
-            rising = Err(reading.report_with_hint(Code::TierNotRising, at, message, "sort tiers by length"));
+            rising = Err(reading.report_with_hint(
+                Code::TierNotRising,
+                at,
+                message,
+                "sort tiers by length",
+            ));
         }
         before.push(*delay);
     }
@@ -187,7 +227,9 @@ pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Durat
 
 fn in_place(reading: &Reading<'_>, section: &Section<'_>) -> InPlace {
     let time = |name: &str, start: Duration| {
-        or(section.field(name), start, |field| field.duration(reading, &bounds()))
+        or(section.field(name), start, |field| {
+            field.duration(reading, &bounds())
+        })
     };
     let base = time("base", Duration::from_millis(100));
     let cap = time("cap", Duration::from_secs(2));
@@ -200,7 +242,9 @@ fn in_place(reading: &Reading<'_>, section: &Section<'_>) -> InPlace {
         reading.report_with_hint(Code::CapBelowBase, &at, message, hint);
     }
     InPlace {
-        executions: or(section.field("executions"), 1, |field| field.number(reading, &(1..=100))),
+        executions: or(section.field("executions"), 1, |field| {
+            field.number(reading, &(1..=100))
+        }),
         base,
         cap,
         budget: time("budget", Duration::from_secs(10)),

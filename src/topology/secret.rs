@@ -14,11 +14,25 @@ const SECRET: [&str; 9] = [
 ];
 
 /// Last words that say where or what a secret is, not the secret: `ssl.key.location`.
-const ABOUT: [&str; 10] =
-    ["location", "file", "path", "url", "uri", "id", "type", "name", "method", "algorithm"];
+const ABOUT: [&str; 10] = [
+    "location",
+    "file",
+    "path",
+    "url",
+    "uri",
+    "id",
+    "type",
+    "name",
+    "method",
+    "algorithm",
+];
 
 /// Client properties that hold secrets though their names do not say so.
-const UNNAMED: [&str; 3] = ["sasl.oauthbearer.config", "sasl.jaas.config", "basic.auth.user.info"];
+const UNNAMED: [&str; 3] = [
+    "sasl.oauthbearer.config",
+    "sasl.jaas.config",
+    "basic.auth.user.info",
+];
 
 /// Whether the value under this name is a secret.
 pub(crate) fn holds_secret(name: &str) -> bool {
@@ -27,8 +41,9 @@ pub(crate) fn holds_secret(name: &str) -> bool {
         return true;
     }
     let words: Vec<&str> = name.split(|c: char| !c.is_ascii_alphanumeric()).collect();
-    let says_secret =
-        |word: &&str| *word == "key" || *word == "keys" || SECRET.iter().any(|part| word.contains(part));
+    let says_secret = |word: &&str| {
+        *word == "key" || *word == "keys" || SECRET.iter().any(|part| word.contains(part))
+    };
     words.iter().any(says_secret) && words.last().is_some_and(|last| !ABOUT.contains(last))
 }
 

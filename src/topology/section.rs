@@ -50,13 +50,23 @@ pub(crate) struct Field<'a> {
 
 impl<'a> Layer<'a> {
     fn fields(&self) -> impl Iterator<Item = Field<'a>> {
-        self.table.iter().map(|(key, value)| self.field_of(key, value))
+        self.table
+            .iter()
+            .map(|(key, value)| self.field_of(key, value))
     }
 
-    fn field_of(&self, key: &'a Spanned<DeString<'a>>, value: &'a Spanned<DeValue<'a>>) -> Field<'a> {
+    fn field_of(
+        &self,
+        key: &'a Spanned<DeString<'a>>,
+        value: &'a Spanned<DeValue<'a>>,
+    ) -> Field<'a> {
         let name = key.get_ref().as_ref();
         Field {
-            path: if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) },
+            path: if self.path.is_empty() {
+                name.to_owned()
+            } else {
+                format!("{}.{name}", self.path)
+            },
             name,
             key_at: key.span(),
             value: value.get_ref(),
@@ -67,7 +77,10 @@ impl<'a> Layer<'a> {
 
     /// A key of the language, spelled with dashes or underscores.
     fn field(&self, name: &str) -> Option<Field<'a>> {
-        let (key, value) = self.table.iter().find(|(key, _)| spells(key.get_ref(), name))?;
+        let (key, value) = self
+            .table
+            .iter()
+            .find(|(key, _)| spells(key.get_ref(), name))?;
         Some(self.field_of(key, value))
     }
 
@@ -76,13 +89,26 @@ impl<'a> Layer<'a> {
         for field in self.fields().take_while(|_| !reading.is_full()) {
             if let Some(name) = known.names.iter().find(|name| spells(field.name, name)) {
                 if let Some(other) = seen.insert(name, field.name) {
-                    let message = format!("duplicate key: `{}` is the same as `{other}`", field.name);
-                    reading.report_with_hint(Code::Syntax, &field.key_at, message, "keep one of them");
+                    let message =
+                        format!("duplicate key: `{}` is the same as `{other}`", field.name);
+                    reading.report_with_hint(
+                        Code::Syntax,
+                        &field.key_at,
+                        message,
+                        "keep one of them",
+                    );
                 }
                 continue;
             }
-            let table = if self.path.is_empty() { String::new() } else { format!(" in `{}`", self.path) };
-            let hint = match nearest(&field.name.to_ascii_lowercase(), known.names.iter().copied()) {
+            let table = if self.path.is_empty() {
+                String::new()
+            } else {
+                format!(" in `{}`", self.path)
+            };
+            let hint = match nearest(
+                &field.name.to_ascii_lowercase(),
+                known.names.iter().copied(),
+            ) {
                 Some(meant) => format!("did you mean `{meant}`?"),
                 None => format!("known here: `{}`", known.names.join("`, `")),
             };
@@ -95,7 +121,10 @@ impl<'a> Layer<'a> {
 /// Whether `typed` is the key `name`, with underscores for any of its dashes.
 fn spells(typed: &str, name: &str) -> bool {
     typed.len() == name.len()
-        && typed.bytes().zip(name.bytes()).all(|pair| pair.0 == pair.1 || pair == (b'_', b'-'))
+        && typed
+            .bytes()
+            .zip(name.bytes())
+            .all(|pair| pair.0 == pair.1 || pair == (b'_', b'-'))
 }
 
 impl<'a> Section<'a> {
@@ -104,7 +133,11 @@ impl<'a> Section<'a> {
         Self {
             path: String::new(),
             key_at: 0..0,
-            own: Some(Layer { path: String::new(), table, environment }),
+            own: Some(Layer {
+                path: String::new(),
+                table,
+                environment,
+            }),
             defaults: None,
             whole: Ok(()),
         }
@@ -124,7 +157,10 @@ impl<'a> Section<'a> {
 
     /// A field, the pipeline's own before the one of `defaults`.
     pub(crate) fn field(&self, name: &str) -> Option<Field<'a>> {
-        [&self.own, &self.defaults].into_iter().flatten().find_map(|layer| layer.field(name))
+        [&self.own, &self.defaults]
+            .into_iter()
+            .flatten()
+            .find_map(|layer| layer.field(name))
     }
 
     /// A field that is the pipeline's own.
@@ -138,22 +174,43 @@ impl<'a> Section<'a> {
     }
 
     /// A table in this one that turns something on, where it is there and not `"off"`.
-    pub(crate) fn section_unless_off(&self, reading: &Reading<'_>, name: &str, known: Keys) -> Option<Self> {
+    pub(crate) fn section_unless_off(
+        &self,
+        reading: &Reading<'_>,
+        name: &str,
+        known: Keys,
+    ) -> Option<Self> {
         self.unless_off(name)?;
         let mut outer = self.clone();
-        outer.defaults.take_if(|layer| layer.field(name).is_some_and(|field| field.is_off()));
+        outer
+            .defaults
+            .take_if(|layer| layer.field(name).is_some_and(|field| field.is_off()));
         Some(outer.section(reading, name, known))
     }
 
     /// A field that must be there.
-    pub(crate) fn required(&self, reading: &Reading<'_>, name: &str, example: &str) -> Read<Field<'a>> {
+    pub(crate) fn required(
+        &self,
+        reading: &Reading<'_>,
+        name: &str,
+        example: &str,
+    ) -> Read<Field<'a>> {
         if let Some(field) = self.field(name) {
             return Ok(field);
         }
         self.whole?;
-        let table = if self.path.is_empty() { String::new() } else { format!(" in `{}`", self.path) };
+        let table = if self.path.is_empty() {
+            String::new()
+        } else {
+            format!(" in `{}`", self.path)
+        };
         let message = format!("missing key `{name}`{table}");
-        Err(reading.report_with_hint(Code::MissingKey, &self.key_at, message, format!("write `{example}`")))
+        Err(reading.report_with_hint(
+            Code::MissingKey,
+            &self.key_at,
+            message,
+            format!("write `{example}`"),
+        ))
     }
 
     /// All fields, in the order of the file.
@@ -177,7 +234,11 @@ impl<'a> Section<'a> {
             match field.table(reading) {
                 Ok(table) => {
                     key_at = field.key_at;
-                    Some(Layer { path: field.path, table, environment: field.environment })
+                    Some(Layer {
+                        path: field.path,
+                        table,
+                        environment: field.environment,
+                    })
                 }
                 Err(reported) => {
                     whole = Err(reported);
@@ -185,8 +246,18 @@ impl<'a> Section<'a> {
                 }
             }
         });
-        let path = if self.path.is_empty() { name.to_owned() } else { format!("{}.{name}", self.path) };
-        Self { path, key_at, own, defaults, whole }
+        let path = if self.path.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{}.{name}", self.path)
+        };
+        Self {
+            path,
+            key_at,
+            own,
+            defaults,
+            whole,
+        }
     }
 
     /// A table in this one, with known keys.
@@ -205,29 +276,48 @@ impl<'a> Section<'a> {
     /// The pipeline's own fields; those of `defaults` where it has none.
     pub(crate) fn chosen(&self) -> Vec<Field<'a>> {
         let own: Vec<_> = self.own.iter().flat_map(Layer::fields).collect();
-        if own.is_empty() { self.defaults.iter().flat_map(Layer::fields).collect() } else { own }
+        if own.is_empty() {
+            self.defaults.iter().flat_map(Layer::fields).collect()
+        } else {
+            own
+        }
     }
 }
 
 impl<'a> Field<'a> {
     /// The value as a table.
     pub(crate) fn table(&self, reading: &Reading<'_>) -> Read<&'a DeTable<'a>> {
-        self.value.as_table().ok_or_else(|| self.wrong_type(reading, "a table"))
+        self.value
+            .as_table()
+            .ok_or_else(|| self.wrong_type(reading, "a table"))
     }
 
     /// The value as a table with known keys and no start values.
     pub(crate) fn section(&self, reading: &Reading<'_>, known: Keys) -> Read<Section<'a>> {
         let table = self.table(reading)?;
-        let own = Some(Layer { path: self.path.clone(), table, environment: self.environment });
+        let own = Some(Layer {
+            path: self.path.clone(),
+            table,
+            environment: self.environment,
+        });
         let (path, key_at) = (self.path.clone(), self.key_at.clone());
-        let section = Section { path, key_at, own, defaults: None, whole: Ok(()) };
+        let section = Section {
+            path,
+            key_at,
+            own,
+            defaults: None,
+            whole: Ok(()),
+        };
         section.check(reading, known);
         Ok(section)
     }
 
     /// The items of a list.
     pub(crate) fn items(&self, reading: &Reading<'_>) -> Read<Vec<Field<'a>>> {
-        let items = self.value.as_array().ok_or_else(|| self.wrong_type(reading, "a list"))?;
+        let items = self
+            .value
+            .as_array()
+            .ok_or_else(|| self.wrong_type(reading, "a list"))?;
         let item = |(index, item): (usize, &'a Spanned<DeValue<'a>>)| Field {
             path: format!("{}[{index}]", self.path),
             name: self.name,
@@ -241,7 +331,11 @@ impl<'a> Field<'a> {
 
     /// The items of a list, or the value by itself.
     pub(crate) fn one_or_more(&self, reading: &Reading<'_>) -> Vec<Field<'a>> {
-        if self.value.is_array() { self.items(reading).unwrap_or_default() } else { vec![self.clone()] }
+        if self.value.is_array() {
+            self.items(reading).unwrap_or_default()
+        } else {
+            vec![self.clone()]
+        }
     }
 
     /// Whether the value is `"off"`.
@@ -264,6 +358,10 @@ impl<'a> Field<'a> {
             DeValue::Array(_) => "a list",
             DeValue::Table(_) => "a table",
         };
-        reading.report(Code::WrongType, &self.at, format!("`{}` takes {expected}, found {found}", self.path))
+        reading.report(
+            Code::WrongType,
+            &self.at,
+            format!("`{}` takes {expected}, found {found}", self.path),
+        )
     }
 }

@@ -25,11 +25,16 @@ pub(crate) enum TextError {
 /// The text of a file of at most `limit` bytes. A byte order mark is kept.
 pub(crate) fn read(path: &Path, limit: u64) -> Result<String, TextError> {
     let mut bytes = Vec::new();
-    File::open(path)?.take(limit.saturating_add(1)).read_to_end(&mut bytes)?;
+    File::open(path)?
+        .take(limit.saturating_add(1))
+        .read_to_end(&mut bytes)?;
     check_size(bytes.len(), limit)?;
     match Encoding::of(&bytes) {
         Encoding::Utf8 => String::from_utf8(bytes).map_err(|error| {
-            let before = error.as_bytes().iter().take(error.utf8_error().valid_up_to());
+            let before = error
+                .as_bytes()
+                .iter()
+                .take(error.utf8_error().valid_up_to());
             TextError::NotUtf8(before.filter(|byte| **byte == b'\n').count() + 1)
         }),
         utf16 @ (Encoding::Utf16Le | Encoding::Utf16Be) => utf16.decode(bytes),
@@ -58,8 +63,14 @@ pub(crate) fn check_size(bytes: usize, limit: u64) -> Result<(), TextError> {
 }
 
 /// The lines of a stream with their line ends, each of at most `limit` bytes. Stop at the first error.
-#[cfg_attr(not(any(test, feature = "runtime")), expect(dead_code, reason = "only imports read by line"))]
-pub(crate) fn lines(mut reader: impl BufRead, limit: u64) -> impl Iterator<Item = Result<String, TextError>> {
+#[cfg_attr(
+    not(any(test, feature = "runtime")),
+    expect(dead_code, reason = "only imports read by line")
+)]
+pub(crate) fn lines(
+    mut reader: impl BufRead,
+    limit: u64,
+) -> impl Iterator<Item = Result<String, TextError>> {
     const STEP: u64 = 1 << 20;
     let mut known = None;
     let mut next = move || {
@@ -83,7 +94,9 @@ pub(crate) fn lines(mut reader: impl BufRead, limit: u64) -> impl Iterator<Item 
             }
         }
         check_size(line.len(), limit)?;
-        (!line.is_empty()).then(|| encoding.decode(line).map(without_mark)).transpose()
+        (!line.is_empty())
+            .then(|| encoding.decode(line).map(without_mark))
+            .transpose()
     };
     std::iter::from_fn(move || next().transpose())
 }
@@ -119,7 +132,9 @@ impl Encoding {
             Self::Utf16Le => u16::from_le_bytes,
             Self::Utf16Be => u16::from_be_bytes,
         };
-        let (pairs, []) = bytes.as_chunks::<2>() else { return Err(TextError::Encoding) };
+        let (pairs, []) = bytes.as_chunks::<2>() else {
+            return Err(TextError::Encoding);
+        };
         char::decode_utf16(pairs.iter().copied().map(unit))
             .collect::<Result<_, _>>()
             .map_err(|_| TextError::Encoding)
@@ -136,15 +151,24 @@ mod tests {
     fn encodings(text: &str) -> Vec<Vec<u8>> {
         let all = |text: String| {
             let utf16 = |bytes: fn(u16) -> [u8; 2]| text.encode_utf16().flat_map(bytes).collect();
-            [utf16(u16::to_le_bytes), utf16(u16::to_be_bytes), text.clone().into_bytes()]
+            [
+                utf16(u16::to_le_bytes),
+                utf16(u16::to_be_bytes),
+                text.clone().into_bytes(),
+            ]
         };
-        [text.to_owned(), format!("\u{feff}{text}")].into_iter().flat_map(all).collect()
+        [text.to_owned(), format!("\u{feff}{text}")]
+            .into_iter()
+            .flat_map(all)
+            .collect()
     }
 
     fn of_file(bytes: &[u8], limit: u64) -> Result<String, String> {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, bytes).unwrap();
-        read(file.path(), limit).map(without_mark).map_err(|error| error.to_string())
+        read(file.path(), limit)
+            .map(without_mark)
+            .map_err(|error| error.to_string())
     }
 
     #[test]
@@ -153,7 +177,11 @@ mod tests {
             for bytes in encodings(&text) {
                 assert_eq!(of_file(&bytes, 100), Ok(text.clone()));
                 let read: Vec<_> = lines(bytes.as_slice(), 100).map(Result::unwrap).collect();
-                assert_eq!(read, text.split_inclusive('\n').collect::<Vec<_>>(), "{bytes:?}");
+                assert_eq!(
+                    read,
+                    text.split_inclusive('\n').collect::<Vec<_>>(),
+                    "{bytes:?}"
+                );
             }
         }
     }
@@ -161,8 +189,15 @@ mod tests {
     #[test]
     fn a_file_beyond_the_limit_or_in_another_encoding_is_refused() {
         assert!(of_file(&[b'a'; 1024], 1024).is_ok());
-        assert_eq!(of_file(&[b'a'; 1025], 1024).unwrap_err(), "it is larger than the limit of 1KiB");
-        assert!(of_file(b"a\n# caf\xe9", 100).unwrap_err().starts_with("line 2 is not UTF-8"));
+        assert_eq!(
+            of_file(&[b'a'; 1025], 1024).unwrap_err(),
+            "it is larger than the limit of 1KiB"
+        );
+        assert!(
+            of_file(b"a\n# caf\xe9", 100)
+                .unwrap_err()
+                .starts_with("line 2 is not UTF-8")
+        );
         assert!(of_file(b"\xff\xfea", 100).unwrap_err().contains("neither"));
     }
 
@@ -170,6 +205,9 @@ mod tests {
     fn an_endless_line_is_read_only_up_to_the_limit() {
         let endless = io::BufReader::new(b"short\n".chain(io::repeat(b'a')));
         let read: Vec<_> = lines(endless, 1024).take(2).collect();
-        assert!(matches!(read.as_slice(), [Ok(_), Err(TextError::TooLarge(1024))]), "{read:?}");
+        assert!(
+            matches!(read.as_slice(), [Ok(_), Err(TextError::TooLarge(1024))]),
+            "{read:?}"
+        );
     }
 }

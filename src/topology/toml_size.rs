@@ -23,6 +23,12 @@ pub(crate) struct TooManyItems;
 
 /// Each part of a dotted key counts as a key.
 pub(crate) fn check(text: &str) -> Result<(), TooManyItems> {
-    let mut items = Source::new(text).lex().filter(|token| ITEMS.contains(&token.kind()));
-    if items.nth(MOST_ITEMS).is_some() { Err(TooManyItems) } else { Ok(()) }
+    let mut items = Source::new(text)
+        .lex()
+        .filter(|token| ITEMS.contains(&token.kind()));
+    if items.nth(MOST_ITEMS).is_some() {
+        Err(TooManyItems)
+    } else {
+        Ok(())
+    }
 }

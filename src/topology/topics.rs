@@ -60,15 +60,26 @@ pub(crate) fn read(
 
     let settings = settings(reading, &section);
 
-    let tier_retention =
-        or(section.field("tier-retention"), DAY * 7, |field| field.duration(reading, &(MINUTE..=CENTURY)));
+    let tier_retention = or(section.field("tier-retention"), DAY * 7, |field| {
+        field.duration(reading, &(MINUTE..=CENTURY))
+    });
     let names = section.open_section(reading, "names");
     let (group, tiers) = (group?, tiers?);
-    let labels: Vec<String> = tiers.iter().map(|(delay, _)| format!("retry.{}", in_words(*delay))).collect();
-    let known: Vec<&str> =
-        labels.iter().map(String::as_str).chain(["dlq", "state", "control", "cases", "replay"]).collect();
+    let labels: Vec<String> = tiers
+        .iter()
+        .map(|(delay, _)| format!("retry.{}", in_words(*delay)))
+        .collect();
+    let known: Vec<&str> = labels
+        .iter()
+        .map(String::as_str)
+        .chain(["dlq", "state", "control", "cases", "replay"])
+        .collect();
     let mut retired = Vec::new();
-    for field in names.fields().iter().filter(|field| !known.contains(&field.name)) {
+    for field in names
+        .fields()
+        .iter()
+        .filter(|field| !known.contains(&field.name))
+    {
         match tier_delay(field.name) {
             Some(delay) => retired.push((field.name.to_owned(), delay)),
             None => unknown_name(reading, field, &pipeline.path, &known),
@@ -76,30 +87,50 @@ pub(crate) fn read(
     }
     let mut own = |word: &str, cleanup: Cleanup| {
         let (name, at, hint) = match names.field(word) {
-            Some(field) => {
-                (field.string(reading)?, field.at.clone(), "name a topic that Kafka takes".to_owned())
-            }
+            Some(field) => (
+                field.string(reading)?,
+                field.at.clone(),
+                "name a topic that Kafka takes".to_owned(),
+            ),
             None => {
-                let hint = format!("shorten the names of app and pipeline, or set `topics.names.\"{word}\"`");
+                let hint = format!(
+                    "shorten the names of app and pipeline, or set `topics.names.\"{word}\"`"
+                );
                 (format!("{group}.{word}"), pipeline.key_at.clone(), hint)
             }
         };
         let name = check_topic(reading, &at, &name, &hint)?;
-        named.push(Named { name: name.clone(), at });
+        named.push(Named {
+            name: name.clone(),
+            at,
+        });
         Ok(OwnTopic { name, cleanup })
     };
     let mut tier = |label: &String, delay: Duration| {
         let topic = own(label, Cleanup::Delete(delay.saturating_add(tier_retention)))?;
-        Ok(Tier { label: label.clone(), delay, topic })
+        Ok(Tier {
+            label: label.clone(),
+            delay,
+            topic,
+        })
     };
-    let topics: Vec<Read<Tier>> =
-        labels.iter().zip(tiers).map(|(label, (delay, _))| tier(label, *delay)).collect();
-    let retired: Vec<Read<Tier>> = retired.iter().map(|(label, delay)| tier(label, *delay)).collect();
+    let topics: Vec<Read<Tier>> = labels
+        .iter()
+        .zip(tiers)
+        .map(|(label, (delay, _))| tier(label, *delay))
+        .collect();
+    let retired: Vec<Read<Tier>> = retired
+        .iter()
+        .map(|(label, delay)| tier(label, *delay))
+        .collect();
     let dead_letter = own("dlq", Cleanup::Delete(dead_letters.retention));
     let replay = own("replay", Cleanup::Delete(CONTROL_RETENTION));
     let state = own("state", Cleanup::Compact);
     let control = own("control", Cleanup::Delete(CONTROL_RETENTION));
-    let cases = own("cases", Cleanup::CompactDelete(dead_letters.cases_retention()));
+    let cases = own(
+        "cases",
+        Cleanup::CompactDelete(dead_letters.cases_retention()),
+    );
     let tiers = topics.into_iter().collect::<Read<_>>()?;
     let retired = retired.into_iter().collect::<Read<_>>()?;
     Ok(Topics {
@@ -124,7 +155,12 @@ pub(crate) struct AppTopics {
 /// Those of an app whose name stands at `at`.
 pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTopics> {
     let own = |word: &str, cleanup| {
-        let name = check_topic(reading, at, &format!("{app}.{word}"), "shorten the name of the app")?;
+        let name = check_topic(
+            reading,
+            at,
+            &format!("{app}.{word}"),
+            "shorten the name of the app",
+        )?;
         Ok(OwnTopic { name, cleanup })
     };
     Ok(AppTopics {
@@ -137,7 +173,9 @@ pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTo
 /// The delay of a tier by its lane's word, spelled as redrive spells it.
 fn tier_delay(word: &str) -> Option<Duration> {
     let spelled = word.strip_prefix("retry.")?;
-    let delay = duration::parse(spelled).ok().filter(|delay| !delay.is_zero())?;
+    let delay = duration::parse(spelled)
+        .ok()
+        .filter(|delay| !delay.is_zero())?;
     (in_words(delay) == spelled).then_some(delay)
 }
 
@@ -149,14 +187,20 @@ impl Pipeline {
 }
 
 fn unknown_name(reading: &Reading<'_>, field: &Field<'_>, pipeline: &str, known: &[&str]) {
-    let canonical = field.name.strip_prefix("retry.").and_then(|delay| duration::parse(delay).ok());
+    let canonical = field
+        .name
+        .strip_prefix("retry.")
+        .and_then(|delay| duration::parse(delay).ok());
     let canonical = canonical.map(|delay| format!("retry.{}", in_words(delay)));
     let meant = canonical.as_deref().filter(|name| known.contains(name));
     let hint = match meant.or_else(|| nearest(field.name, known.iter().copied())) {
         Some(meant) => format!("did you mean `{meant}`?"),
         None => format!("known here: `{}`", known.join("`, `")),
     };
-    let message = format!("`{pipeline}` has no topic of its own called `{}`", field.name);
+    let message = format!(
+        "`{pipeline}` has no topic of its own called `{}`",
+        field.name
+    );
     reading.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
 }
 
@@ -173,13 +217,21 @@ fn settings(reading: &Reading<'_>, section: &Section<'_>) -> TopicSettings {
             field.word(reading, &[("broker", None)])
         })
     };
-    let settings = TopicSettings { replication: replicas("replication"), min_isr: replicas("min-isr") };
+    let settings = TopicSettings {
+        replication: replicas("replication"),
+        min_isr: replicas("min-isr"),
+    };
     if let (Some(replication), Some(min_isr)) = (settings.replication, settings.min_isr)
         && min_isr > replication
         && let Some(field) = section.field("min-isr")
     {
         let message = format!("`min-isr` {min_isr} is more than `replication` {replication}");
-        reading.report_with_hint(Code::MinIsr, &field.at, message, "nothing could ever be written");
+        reading.report_with_hint(
+            Code::MinIsr,
+            &field.at,
+            message,
+            "nothing could ever be written",
+        );
     }
     settings
 }

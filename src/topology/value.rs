@@ -57,14 +57,20 @@ impl fmt::Display for Told {
 impl<'a> Field<'a> {
     /// Whether the value is `{ env = … }` or `{ file = … }`.
     pub(crate) fn is_reference(&self) -> bool {
-        self.value
-            .as_table()
-            .is_some_and(|table| table.keys().any(|key| matches!(key.get_ref().as_ref(), "env" | "file")))
+        self.value.as_table().is_some_and(|table| {
+            table
+                .keys()
+                .any(|key| matches!(key.get_ref().as_ref(), "env" | "file"))
+        })
     }
 
     /// The path of `{ file = … }`.
     pub(crate) fn file(&self) -> Option<&'a str> {
-        let (_, path) = self.value.as_table()?.iter().find(|(key, _)| key.get_ref() == "file")?;
+        let (_, path) = self
+            .value
+            .as_table()?
+            .iter()
+            .find(|(key, _)| key.get_ref() == "file")?;
         path.get_ref().as_str()
     }
 
@@ -72,7 +78,11 @@ impl<'a> Field<'a> {
     pub(crate) fn told(&self, reading: &Reading<'_>) -> Read<Told> {
         const FORMS: &str = "a string, `{ env = \"X\" }` or `{ file = \"…\" }`";
         if let Some(text) = self.value.as_str() {
-            return Ok(Told { text: text.to_owned(), from: From::Literal, at: self.at.clone() });
+            return Ok(Told {
+                text: text.to_owned(),
+                from: From::Literal,
+                at: self.at.clone(),
+            });
         }
         if !self.is_reference() {
             return Err(self.wrong_type(reading, FORMS));
@@ -82,17 +92,26 @@ impl<'a> Field<'a> {
         let default = section
             .field("default")
             .map(|field| {
-                Ok((scalar(field.value).ok_or_else(|| field.wrong_type(reading, "a string"))?, field.at))
+                Ok((
+                    scalar(field.value).ok_or_else(|| field.wrong_type(reading, "a string"))?,
+                    field.at,
+                ))
             })
             .transpose()?;
         match (variable, file) {
             (Some(variable), None) => {
                 let name = variable.literal(reading)?;
                 match (reading.environment.variable(&name), default) {
-                    (Ok(text), _) => Ok(Told { text, from: From::Variable(name), at: self.at.clone() }),
-                    (Err(_), Some((text, at))) => {
-                        Ok(Told { text, from: From::Default(at), at: self.at.clone() })
-                    }
+                    (Ok(text), _) => Ok(Told {
+                        text,
+                        from: From::Variable(name),
+                        at: self.at.clone(),
+                    }),
+                    (Err(_), Some((text, at))) => Ok(Told {
+                        text,
+                        from: From::Default(at),
+                        at: self.at.clone(),
+                    }),
                     (Err(error), None) => Err(reading.report_with_hint(
                         Code::VariableUnset,
                         &variable.at,
@@ -111,7 +130,11 @@ impl<'a> Field<'a> {
                 }
                 let path = PathBuf::from(file.literal(reading)?);
                 let text = file.content(reading, &path)?;
-                Ok(Told { text, from: From::File(path), at: self.at.clone() })
+                Ok(Told {
+                    text,
+                    from: From::File(path),
+                    at: self.at.clone(),
+                })
             }
             (Some(_), Some(_)) => {
                 let message = format!("`{}` takes `env` or `file`, found both", self.path);
@@ -124,7 +147,11 @@ impl<'a> Field<'a> {
     /// The text of a scalar, or of a reference that can be followed, without white space around it. Reports nothing.
     fn peek(&self) -> Option<String> {
         let part = |name: &str| {
-            let (_, value) = self.value.as_table()?.iter().find(|(key, _)| key.get_ref() == name)?;
+            let (_, value) = self
+                .value
+                .as_table()?
+                .iter()
+                .find(|(key, _)| key.get_ref() == name)?;
             scalar(value.get_ref())
         };
         let text = match (
@@ -134,8 +161,12 @@ impl<'a> Field<'a> {
             self.value.as_table().map(|table| table.len()),
         ) {
             (Some(name), None, None, Some(1)) => self.environment.variable(&name).ok()?,
-            (Some(name), None, Some(default), Some(2)) => self.environment.variable(&name).unwrap_or(default),
-            (None, Some(path), None, Some(1)) => without_mark(self.environment.file(Path::new(&path)).ok()?),
+            (Some(name), None, Some(default), Some(2)) => {
+                self.environment.variable(&name).unwrap_or(default)
+            }
+            (None, Some(path), None, Some(1)) => {
+                without_mark(self.environment.file(Path::new(&path)).ok()?)
+            }
             _ => scalar(self.value)?,
         };
         Some(text.trim().to_owned())
@@ -155,15 +186,26 @@ impl<'a> Field<'a> {
 
     /// A string that stands in the file itself.
     fn literal(&self, reading: &Reading<'_>) -> Read<String> {
-        self.value.as_str().map(str::to_owned).ok_or_else(|| self.wrong_type(reading, "a string"))
+        self.value
+            .as_str()
+            .map(str::to_owned)
+            .ok_or_else(|| self.wrong_type(reading, "a string"))
     }
 
     /// The text of a file without the end of its last line, which editors add.
     pub(crate) fn content(&self, reading: &Reading<'_>, path: &Path) -> Read<String> {
-        let mut text = reading.environment.file(path).map(without_mark).map_err(|error| {
-            let message = format!("`{}`: file `{}` cannot be read: {error}", self.path, path.display());
-            reading.report(Code::FileUnreadable, &self.at, message)
-        })?;
+        let mut text = reading
+            .environment
+            .file(path)
+            .map(without_mark)
+            .map_err(|error| {
+                let message = format!(
+                    "`{}`: file `{}` cannot be read: {error}",
+                    self.path,
+                    path.display()
+                );
+                reading.report(Code::FileUnreadable, &self.at, message)
+            })?;
         if text.ends_with('\n') {
             text.pop();
             if text.ends_with('\r') {
@@ -187,7 +229,10 @@ impl<'a> Field<'a> {
         }
         let told = self.told(reading)?;
         if !secret {
-            return Ok(Text { plain: told.text, shown: Shown::Plain });
+            return Ok(Text {
+                plain: told.text,
+                shown: Shown::Plain,
+            });
         }
         let clear = match told.from {
             From::Literal => Some(told.at),
@@ -203,7 +248,10 @@ impl<'a> Field<'a> {
                 "take it from outside: `{ env = \"…\" }` or `{ file = \"/run/secrets/…\" }`",
             );
         }
-        Ok(Text { plain: told.text, shown: Shown::Masked })
+        Ok(Text {
+            plain: told.text,
+            shown: Shown::Masked,
+        })
     }
 
     /// A time within bounds.
@@ -223,7 +271,11 @@ impl<'a> Field<'a> {
             | DeValue::Table(_) => self.told(reading)?,
         };
         let time = duration::read(&told.text).map_err(|flaw| {
-            let message = format!("`{}`: {told} is not a duration: {}", self.path, flaw.cause());
+            let message = format!(
+                "`{}`: {told} is not a duration: {}",
+                self.path,
+                flaw.cause()
+            );
             let hint = "like `\"250ms\"`, `\"1.5s\"` or `\"1h30m\"`";
             reading.report_with_hint(Code::BadDuration, &told.at, message, hint)
         })?;
@@ -231,7 +283,10 @@ impl<'a> Field<'a> {
             return Ok(time);
         }
         let (least, most) = (in_words(*bounds.start()), in_words(*bounds.end()));
-        let message = format!("`{}`: {told} is out of range, from `{least}` to `{most}`", self.path);
+        let message = format!(
+            "`{}`: {told} is out of range, from `{least}` to `{most}`",
+            self.path
+        );
         Err(reading.report(Code::OutOfRange, &told.at, message))
     }
 
@@ -249,8 +304,14 @@ impl<'a> Field<'a> {
         if bounds.contains(&size) {
             return Ok(size);
         }
-        let (least, most) = (size::in_words(*bounds.start()), size::in_words(*bounds.end()));
-        let message = format!("`{}`: {told} is out of range, from `{least}` to `{most}`", self.path);
+        let (least, most) = (
+            size::in_words(*bounds.start()),
+            size::in_words(*bounds.end()),
+        );
+        let message = format!(
+            "`{}`: {told} is out of range, from `{least}` to `{most}`",
+            self.path
+        );
         Err(reading.report(Code::OutOfRange, &self.at, message))
     }
 
@@ -261,16 +322,24 @@ impl<'a> Field<'a> {
         bounds: &RangeInclusive<u64>,
     ) -> Read<T> {
         let (number, shown) = if let Some(integer) = self.value.as_integer() {
-            (u64::from_str_radix(integer.as_str(), integer.radix()).ok(), format!("`{integer}`"))
+            (
+                u64::from_str_radix(integer.as_str(), integer.radix()).ok(),
+                format!("`{integer}`"),
+            )
         } else {
-            let (number, told) = self.parsed(reading, "a whole number", |text| text.parse::<i128>().ok())?;
+            let (number, told) =
+                self.parsed(reading, "a whole number", |text| text.parse::<i128>().ok())?;
             (u64::try_from(number).ok(), told.to_string())
         };
-        let number =
-            number.filter(|number| bounds.contains(number)).and_then(|number| T::try_from(number).ok());
+        let number = number
+            .filter(|number| bounds.contains(number))
+            .and_then(|number| T::try_from(number).ok());
         number.ok_or_else(|| {
             let (least, most) = (bounds.start(), bounds.end());
-            let message = format!("`{}`: {shown} is out of range, from {least} to {most}", self.path);
+            let message = format!(
+                "`{}`: {shown} is out of range, from {least} to {most}",
+                self.path
+            );
             reading.report(Code::OutOfRange, &self.at, message)
         })
     }
@@ -357,9 +426,9 @@ fn boolean(text: &str) -> Option<bool> {
 fn scalar(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
-        DeValue::Integer(number) => {
-            i128::from_str_radix(number.as_str(), number.radix()).ok().map(|number| number.to_string())
-        }
+        DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
+            .ok()
+            .map(|number| number.to_string()),
         DeValue::Float(number) => Some(number.as_str().to_owned()),
         DeValue::Boolean(flag) => Some(flag.to_string()),
         DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
@@ -367,6 +436,14 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
 }
 
 /// The value of a field that is there and right, else the start value.
-pub(crate) fn or<'a, T>(field: Option<Field<'a>>, start: T, read: impl FnOnce(Field<'a>) -> Read<T>) -> T {
-    field.map_or(Ok(None), |field| read(field).map(Some)).ok().flatten().unwrap_or(start)
+pub(crate) fn or<'a, T>(
+    field: Option<Field<'a>>,
+    start: T,
+    read: impl FnOnce(Field<'a>) -> Read<T>,
+) -> T {
+    field
+        .map_or(Ok(None), |field| read(field).map(Some))
+        .ok()
+        .flatten()
+        .unwrap_or(start)
 }

@@ -44,7 +44,9 @@ impl Bare {
     pub(crate) fn start(self, stage: &Stage) -> Result<Process> {
         let probes = Probes::somewhere();
         let mut command = Command::new(std::env::current_exe().context("finding this program")?);
-        command.arg("--bare").arg(serde_json::to_string(&(probes.address(), self))?);
+        command
+            .arg("--bare")
+            .arg(serde_json::to_string(&(probes.address(), self))?);
         Process::start(command, probes, &stage.folder)
     }
 }
@@ -52,23 +54,38 @@ impl Bare {
 /// The process of a loop, until SIGTERM.
 pub(crate) fn run(order: &str) -> Result<()> {
     let (listen, bare): (String, Bare) = serde_json::from_str(order)?;
-    signal_hook::flag::register_conditional_shutdown(signal_hook::consts::SIGTERM, 0, Arc::new(true.into()))?;
+    signal_hook::flag::register_conditional_shutdown(
+        signal_hook::consts::SIGTERM,
+        0,
+        Arc::new(true.into()),
+    )?;
     let listener = TcpListener::bind(listen).context("listening")?;
     thread::spawn(move || tell_counts(&listener));
     match bare {
         Bare::Kafka(turns) => turns.run(),
-        Bare::Http { url, source, records } => http::run(&url, &source, records),
+        Bare::Http {
+            url,
+            source,
+            records,
+        } => http::run(&url, &source, records),
     }
 }
 
 /// Answers with the counts, under redrive's names.
 fn tell_counts(listener: &TcpListener) {
-    let counts =
-        [(process::EMITTED, &EMITTED), (process::RETRIED, &RETRIED), (process::TRANSACTIONS, &TRANSACTIONS)];
+    let counts = [
+        (process::EMITTED, &EMITTED),
+        (process::RETRIED, &RETRIED),
+        (process::TRANSACTIONS, &TRANSACTIONS),
+    ];
     for mut asker in listener.incoming().flatten() {
-        BufReader::new(&asker).lines().map_while(Result::ok).find(String::is_empty);
-        let lines = counts
-            .map(|((name, label), count)| format!("{name}{{{label}}} {}\n", count.load(Ordering::Relaxed)));
+        BufReader::new(&asker)
+            .lines()
+            .map_while(Result::ok)
+            .find(String::is_empty);
+        let lines = counts.map(|((name, label), count)| {
+            format!("{name}{{{label}}} {}\n", count.load(Ordering::Relaxed))
+        });
         let _ = asker.write_all(format!("HTTP/1.1 200 OK\r\n\r\n{}", lines.concat()).as_bytes());
     }
 }

@@ -40,8 +40,14 @@ pub(crate) fn of_handlers(stage: &Stage) -> Result<Table> {
     let mut table = Table::new("Capacity: a backlog for a handler with fixed workers, timeout 2 s");
     for (rate, workers) in HANDLERS {
         let pool = Pool::new(workers, Duration::from_secs(workers.into()) / rate)?;
-        let (capacity, driven) = (format!("capacity ({rate}/s)"), format!("{REDRIVE} ({rate}/s)"));
-        table.add(&capacity, Run::from([(RecordsPerSecond, stage.runtime.block_on(pool.capacity()))]));
+        let (capacity, driven) = (
+            format!("capacity ({rate}/s)"),
+            format!("{REDRIVE} ({rate}/s)"),
+        );
+        table.add(
+            &capacity,
+            Run::from([(RecordsPerSecond, stage.runtime.block_on(pool.capacity()))]),
+        );
         table.add(&driven, drive(stage, pool, rate * BACKLOG)?);
         table.ratio(&driven, &capacity, &[(RecordsPerSecond, AtLeast(0.9))]);
         table.want(&driven, &[(LateTimeouts, AtMost(0.0))]);
@@ -50,17 +56,34 @@ pub(crate) fn of_handlers(stage: &Stage) -> Result<Table> {
 }
 
 fn drive(stage: &Stage, pool: Pool, records: u32) -> Result<Run> {
-    let listener = stage.runtime.block_on(TcpListener::bind("127.0.0.1:0")).context("listening")?;
+    let listener = stage
+        .runtime
+        .block_on(TcpListener::bind("127.0.0.1:0"))
+        .context("listening")?;
     let url = Some(format!("http://{}/", listener.local_addr()?));
     let echo = post(async move |body: Bytes| {
         // A task of its own, so that the work continues when the client disconnects.
         let _ = tokio::spawn(pool.clone().work()).await;
         body
     });
-    let server = stage.runtime.spawn(axum::serve(listener, echo).into_future());
+    let server = stage
+        .runtime
+        .spawn(axum::serve(listener, echo).into_future());
 
-    let (source, output) = (stage.source(records, Guard::Without)?, stage.topic(PARTITIONS)?);
-    stage.declare(&source, &output, &Shape { url, timeout: Some("2s"), edition: 2, ..Shape::default() })?;
+    let (source, output) = (
+        stage.source(records, Guard::Without)?,
+        stage.topic(PARTITIONS)?,
+    );
+    stage.declare(
+        &source,
+        &output,
+        &Shape {
+            url,
+            timeout: Some("2s"),
+            edition: 2,
+            ..Shape::default()
+        },
+    )?;
     let mut process = stage.redrive(&output)?;
     let started = process.until(EMITTED, 1)?.at;
     let first = process.at(started + WARM_UP)?;
@@ -68,10 +91,17 @@ fn drive(stage: &Stage, pool: Pool, records: u32) -> Result<Run> {
     process.end()?;
     server.abort();
 
-    ensure!(last.sum(DEAD) == 0.0, "{} records became dead letters", last.sum(DEAD));
+    ensure!(
+        last.sum(DEAD) == 0.0,
+        "{} records became dead letters",
+        last.sum(DEAD)
+    );
     let during = |series| last.sum(series) - first.sum(series);
     let throughput = during(EMITTED) / (last.at - first.at).as_secs_f64();
-    Ok(Run::from([(RecordsPerSecond, throughput), (LateTimeouts, during(TIMED_OUT))]))
+    Ok(Run::from([
+        (RecordsPerSecond, throughput),
+        (LateTimeouts, during(TIMED_OUT)),
+    ]))
 }
 
 /// The handler's workers. Tokio's semaphore serves waiters in FIFO order.
@@ -84,7 +114,11 @@ struct Pool {
 
 impl Pool {
     fn new(workers: u32, time_per_call: Duration) -> Result<Self> {
-        Ok(Self { idle: Arc::new(Semaphore::new(workers.try_into()?)), workers, time_per_call })
+        Ok(Self {
+            idle: Arc::new(Semaphore::new(workers.try_into()?)),
+            workers,
+            time_per_call,
+        })
     }
 
     async fn work(self) {

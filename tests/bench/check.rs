@@ -11,15 +11,37 @@ use crate::stage::{PATIENCE, Stage, Topic};
 
 /// Checks the results of so many records; when each was written, by its number.
 pub(crate) fn results(stage: &Stage, output: &Topic<'_>, records: u32) -> Result<Vec<Option<i64>>> {
-    each_once(stage, &output.name, (records, load::ALL), &RESULT, |record| record.timestamp().to_millis())
+    each_once(
+        stage,
+        &output.name,
+        (records, load::ALL),
+        &RESULT,
+        |record| record.timestamp().to_millis(),
+    )
 }
 
 /// Checks the copies of the records that failed; the milliseconds from when each was due until its result was written.
-pub(crate) fn copies(stage: &Stage, tier: &str, failing: &str, results: &[Option<i64>]) -> Result<Vec<f64>> {
-    let dues = each_once(stage, tier, (u32::try_from(results.len())?, failing), &COPY, writes::due)?;
-    let late = dues.iter().zip(results).filter_map(|(due, written)| Some((*written)? - (*due)?));
+pub(crate) fn copies(
+    stage: &Stage,
+    tier: &str,
+    failing: &str,
+    results: &[Option<i64>],
+) -> Result<Vec<f64>> {
+    let dues = each_once(
+        stage,
+        tier,
+        (u32::try_from(results.len())?, failing),
+        &COPY,
+        writes::due,
+    )?;
+    let late = dues
+        .iter()
+        .zip(results)
+        .filter_map(|(due, written)| Some((*written)? - (*due)?));
     late.map(|late| {
-        u32::try_from(late).map(f64::from).with_context(|| format!("a record is `{}` ms early", -late))
+        u32::try_from(late)
+            .map(f64::from)
+            .with_context(|| format!("a record is `{}` ms early", -late))
     })
     .collect()
 }
@@ -38,27 +60,39 @@ fn each_once(
     // The marker of the last commit may be on its way when the end is first reached.
     while !open.is_empty() || count < wanted {
         let polled = reader.poll(PATIENCE / 4);
-        let record =
-            match polled.with_context(|| format!("`{topic}` holds `{count}` of `{wanted}` records"))? {
-                Err(KafkaError::PartitionEOF(ended)) => {
-                    open.retain(|partition| *partition != ended);
-                    continue;
-                }
-                record => record.with_context(|| format!("reading `{topic}`"))?,
-            };
+        let record = match polled
+            .with_context(|| format!("`{topic}` holds `{count}` of `{wanted}` records"))?
+        {
+            Err(KafkaError::PartitionEOF(ended)) => {
+                open.retain(|partition| *partition != ended);
+                continue;
+            }
+            record => record.with_context(|| format!("reading `{topic}`"))?,
+        };
         let place = || format!("`{topic}/{}/{}`", record.partition(), record.offset());
-        let number = record.key().filter(|key| key.starts_with(prefix.as_bytes())).and_then(load::number);
+        let number = record
+            .key()
+            .filter(|key| key.starts_with(prefix.as_bytes()))
+            .and_then(load::number);
         let known = number.and_then(|number| times.get_mut(number));
-        let known = known.with_context(|| format!("{} has a key that does not belong there", place()))?;
+        let known =
+            known.with_context(|| format!("{} has a key that does not belong there", place()))?;
         let time = time(&record).with_context(|| format!("{} has no time", place()))?;
         ensure!(known.replace(time).is_none(), "{} is a double", place());
         ensure!(
-            record.payload() == Some(VALUE) || record.payload() == record.key().map(load::avro).as_deref(),
+            record.payload() == Some(VALUE)
+                || record.payload() == record.key().map(load::avro).as_deref(),
             "{} has another value",
             place()
         );
-        let names = record.headers().into_iter().flat_map(Headers::iter).map(|header| header.key);
-        let alike = names.filter(|name| *name != VERSION).eq(headers.iter().copied());
+        let names = record
+            .headers()
+            .into_iter()
+            .flat_map(Headers::iter)
+            .map(|header| header.key);
+        let alike = names
+            .filter(|name| *name != VERSION)
+            .eq(headers.iter().copied());
         ensure!(alike, "{} has other headers than {headers:?}", place());
         count += 1;
     }

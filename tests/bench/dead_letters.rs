@@ -21,11 +21,18 @@ const SERVED: &str = "first page, running page";
 
 pub(crate) fn found(stage: &Stage) -> Result<Table> {
     let mut table = Table::new(format!("Dead letters: {} of 200 bytes", stage.records));
-    let (source, output) = (stage.source(stage.records, Guard::Without)?, stage.topic(PARTITIONS)?);
+    let (source, output) = (
+        stage.source(stage.records, Guard::Without)?,
+        stage.topic(PARTITIONS)?,
+    );
     stage.declare(
         &source,
         &output,
-        &Shape { failing: Some(load::ALL), tiers: Vec::new(), ..Shape::default() },
+        &Shape {
+            failing: Some(load::ALL),
+            tiers: Vec::new(),
+            ..Shape::default()
+        },
     )?;
     let mut process = stage.redrive(&output)?;
     process.until(DEAD, stage.records)?;
@@ -38,7 +45,10 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
         );
         table.add(GROUPS, run);
         let (run, printed) = timed(stage, &output, "ls")?;
-        ensure!(printed.lines().count() == 50, "a page has 50 rows: {printed}");
+        ensure!(
+            printed.lines().count() == 50,
+            "a page has 50 rows: {printed}"
+        );
         table.add(FIRST_PAGE, run);
     }
     let (probes, admin) = (Probes::somewhere(), Probes::somewhere());
@@ -47,8 +57,14 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
     let mut page = Process::start(command, probes, &stage.folder)?;
     let first_page = || {
         admin
-            .call("POST /dlq/work/ls", "Content-Type: application/json\r\n", "{}")
-            .filter(|said| said.status == 200 && said.text.matches("\"claim_version\"").count() == 50)
+            .call(
+                "POST /dlq/work/ls",
+                "Content-Type: application/json\r\n",
+                "{}",
+            )
+            .filter(|said| {
+                said.status == 200 && said.text.matches("\"claim_version\"").count() == 50
+            })
     };
     while first_page().is_none() {
         page.sample()?;
@@ -59,11 +75,17 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
         first_page().context("the page does not answer")?;
         table.add(
             SERVED,
-            Run::from([(Seconds, begun.elapsed().as_secs_f64()), (PeakRssMb, page.megabytes("VmHWM:")?)]),
+            Run::from([
+                (Seconds, begun.elapsed().as_secs_f64()),
+                (PeakRssMb, page.megabytes("VmHWM:")?),
+            ]),
         );
     }
     for (row, seconds) in [(GROUPS, 20.0), (FIRST_PAGE, 1.0), (SERVED, 0.2)] {
-        table.want(row, &[(Seconds, AtMost(seconds)), (PeakRssMb, AtMost(150.0))]);
+        table.want(
+            row,
+            &[(Seconds, AtMost(seconds)), (PeakRssMb, AtMost(150.0))],
+        );
     }
     Ok(table)
 }
@@ -71,8 +93,11 @@ pub(crate) fn found(stage: &Stage) -> Result<Table> {
 /// Runs one `redrive dlq` to its end; Linux tells of its memory only while it lives.
 fn timed(stage: &Stage, output: &Topic<'_>, what: &str) -> Result<(Run, String)> {
     let printed = stage.folder.join("printed");
-    let mut command: Command = stage.command(&["dlq", what, "--output", "json"], output, "127.0.0.1:0");
-    command.stdout(std::fs::File::create(&printed)?).stderr(Stdio::null());
+    let mut command: Command =
+        stage.command(&["dlq", what, "--output", "json"], output, "127.0.0.1:0");
+    command
+        .stdout(std::fs::File::create(&printed)?)
+        .stderr(Stdio::null());
     let (begun, mut child, mut peak) = (now(), command.spawn().context("running redrive")?, 0.0);
     let status = loop {
         peak = crate::process::megabytes(child.id(), "VmHWM:").unwrap_or(peak);

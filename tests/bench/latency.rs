@@ -27,7 +27,10 @@ const FIRST: u32 = 500;
 const APART: Duration = Duration::from_millis(1);
 
 pub(crate) fn at_rest(stage: &Stage) -> Result<Table> {
-    let mut table = Table::new(format!("W5: latency at 1000 records/s, {} records", stage.timed_records()));
+    let mut table = Table::new(format!(
+        "W5: latency at 1000 records/s, {} records",
+        stage.timed_records()
+    ));
     for _ in 0..stage.rounds {
         for (name, producers) in [(REDRIVE, None), (ONE, Some(1)), (TWO, Some(2))] {
             table.add(name, run(stage, producers).context(name)?);
@@ -40,7 +43,11 @@ pub(crate) fn at_rest(stage: &Stage) -> Result<Table> {
 }
 
 fn run(stage: &Stage, producers: Option<u32>) -> Result<Run> {
-    let (source, output, shape) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?, Shape::default());
+    let (source, output, shape) = (
+        stage.topic(PARTITIONS)?,
+        stage.topic(PARTITIONS)?,
+        Shape::default(),
+    );
     stage.declare(&source, &output, &shape)?;
     let mut process = match producers {
         Some(producers) => {
@@ -62,12 +69,21 @@ fn run(stage: &Stage, producers: Option<u32>) -> Result<Run> {
 }
 
 /// Milliseconds of each record, from when it was to be sent: a sender that is held up hides nothing.
-fn time(sender: &Sender, source: &str, reader: &BaseConsumer, numbers: Range<u32>) -> Result<Vec<f64>> {
+fn time(
+    sender: &Sender,
+    source: &str,
+    reader: &BaseConsumer,
+    numbers: Range<u32>,
+) -> Result<Vec<f64>> {
     let begun = now();
     let sent_at = |number: u32| -> Instant { begun + APART * number.saturating_sub(numbers.start) };
     let send = |number| {
         thread::sleep(sent_at(number) - now());
-        sender.send(BaseRecord::to(source).key(load::key(number).as_slice()).payload(VALUE))
+        sender.send(
+            BaseRecord::to(source)
+                .key(load::key(number).as_slice())
+                .payload(VALUE),
+        )
     };
     thread::scope(|scope| {
         let sending = scope.spawn(|| numbers.clone().try_for_each(send));
@@ -77,10 +93,15 @@ fn time(sender: &Sender, source: &str, reader: &BaseConsumer, numbers: Range<u32
                 Err(KafkaError::PartitionEOF(_)) => continue,
                 record => record.context("reading results")?,
             };
-            let number = record.key().and_then(load::number).context("a result has no number")?;
+            let number = record
+                .key()
+                .and_then(load::number)
+                .context("a result has no number")?;
             times.push(sent_at(u32::try_from(number)?).elapsed().as_secs_f64() * 1e3);
         }
-        sending.join().map_err(|_| anyhow!("the sender panicked"))??;
+        sending
+            .join()
+            .map_err(|_| anyhow!("the sender panicked"))??;
         Ok(times)
     })
 }

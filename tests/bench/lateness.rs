@@ -21,7 +21,9 @@ const WRITTEN_A_MILLISECOND: u32 = 10;
 
 pub(crate) fn of_waiting(stage: &Stage) -> Result<Table> {
     let (due, waiting) = (stage.timed_records(), stage.records / 10);
-    let mut table = Table::new(format!("Lateness: {due} records due at 1000/s, {waiting} more waiting"));
+    let mut table = Table::new(format!(
+        "Lateness: {due} records due at 1000/s, {waiting} more waiting"
+    ));
     let endpoint = Endpoint::start(stage)?;
     for _ in 0..stage.rounds {
         table.add(REDRIVE, run(stage, &endpoint, due, waiting)?);
@@ -32,17 +34,33 @@ pub(crate) fn of_waiting(stage: &Stage) -> Result<Table> {
 
 fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run> {
     let (source, output) = (stage.topic(PARTITIONS)?, stage.topic(PARTITIONS)?);
-    let shape = Shape { url: Some(endpoint.url.clone()), tiers: vec!["1h".to_owned()], ..Shape::default() };
+    let shape = Shape {
+        url: Some(endpoint.url.clone()),
+        tiers: vec!["1h".to_owned()],
+        ..Shape::default()
+    };
     stage.declare(&source, &output, &shape)?;
     let bulk = Sender::new(found::client(&stage.bootstrap).set("linger.ms", "50"))?;
     // Batches as small as those of a redrive that fails 1,000 a second: large ones would all be fetched before the first is due.
-    let (sender, tier) =
-        (Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?, output.tier("1h"));
-    let (begun, lead) = (wall_millis(), LEAD + i64::from(waiting / WRITTEN_A_MILLISECOND));
+    let (sender, tier) = (
+        Sender::new(found::client(&stage.bootstrap).set("batch.num.messages", "20"))?,
+        output.tier("1h"),
+    );
+    let (begun, lead) = (
+        wall_millis(),
+        LEAD + i64::from(waiting / WRITTEN_A_MILLISECOND),
+    );
     for (number, partition) in (0..due + waiting).zip((0..PARTITIONS).cycle()) {
-        let at = if number < due { begun - DELAY + lead + i64::from(number) } else { begun };
+        let at = if number < due {
+            begun - DELAY + lead + i64::from(number)
+        } else {
+            begun
+        };
         let headers = writes::of_copy((&source.name, partition, number.into()), at, at + DELAY);
-        let copy = BaseRecord::to(&tier).partition(partition).timestamp(at).headers(headers);
+        let copy = BaseRecord::to(&tier)
+            .partition(partition)
+            .timestamp(at)
+            .headers(headers);
         if number == due {
             sender.wait();
         }
@@ -57,7 +75,9 @@ fn run(stage: &Stage, endpoint: &Endpoint, due: u32, waiting: u32) -> Result<Run
         "records were due before redrive ran: that would count as its lateness"
     );
     let times = (0..due).map(|_| endpoint.lateness.recv_timeout(PATIENCE));
-    let times = times.collect::<Result<Vec<f64>, _>>().context("waiting for calls")?;
+    let times = times
+        .collect::<Result<Vec<f64>, _>>()
+        .context("waiting for calls")?;
     process.until(EMITTED, due)?;
     process.end()?;
     endpoint.had(due)?;

@@ -33,11 +33,25 @@ pub(crate) const SCHEMA: &str = r#"{"type":"record","name":"Order","fields":[
 
 /// The value of this key in Avro: 200 bytes too, with key and version behind all else.
 pub(crate) fn avro(key: &[u8]) -> Vec<u8> {
-    let items = [counted("A-12345678"), long(3), 12.5_f64.to_le_bytes().to_vec()].concat().repeat(5);
+    let items = [
+        counted("A-12345678"),
+        long(3),
+        12.5_f64.to_le_bytes().to_vec(),
+    ]
+    .concat()
+    .repeat(5);
     framed(
         1,
-        &[long(5), items, long(0), long(1), counted([b'n'; 67]), counted(key), long(1_700_000_000_000)]
-            .concat(),
+        &[
+            long(5),
+            items,
+            long(0),
+            long(1),
+            counted([b'n'; 67]),
+            counted(key),
+            long(1_700_000_000_000),
+        ]
+        .concat(),
     )
 }
 
@@ -48,13 +62,18 @@ pub(crate) fn key(number: u32) -> Vec<u8> {
 
 /// The number in a key.
 pub(crate) fn number(key: &[u8]) -> Option<usize> {
-    let digit = |sum: usize, digit: &u8| sum.checked_mul(10)?.checked_add(digit.checked_sub(b'0')?.into());
+    let digit = |sum: usize, digit: &u8| {
+        sum.checked_mul(10)?
+            .checked_add(digit.checked_sub(b'0')?.into())
+    };
     key.iter().rev().try_fold(0, digit)
 }
 
 /// How many of so many records have a key that begins like this.
 pub(crate) fn beginning_with(prefix: &str, records: u32) -> u32 {
-    prefix.bytes().fold(records, |records, _| records.div_ceil(10))
+    prefix
+        .bytes()
+        .fold(records, |records, _| records.div_ceil(10))
 }
 
 /// Whether records have a version, and a guard goes by it.
@@ -71,12 +90,19 @@ pub(crate) fn prepare(bootstrap: &str, topic: &str, records: u32, guard: Guard) 
     let sender = Sender::transactional(found::client(bootstrap).set("linger.ms", "100"), topic)?;
     sender.0.begin_transaction().context("beginning")?;
     for key in (0..records).map(key) {
-        let version = || OwnedHeaders::new().insert(Header { key: VERSION, value: Some("7") });
+        let version = || {
+            OwnedHeaders::new().insert(Header {
+                key: VERSION,
+                value: Some("7"),
+            })
+        };
         let headers = (guard != Guard::Without).then(version);
         let avro = (guard == Guard::InAvro).then(|| avro(&key));
         sender.send(BaseRecord {
             headers,
-            ..BaseRecord::to(topic).key(key.as_slice()).payload(avro.as_deref().unwrap_or(VALUE))
+            ..BaseRecord::to(topic)
+                .key(key.as_slice())
+                .payload(avro.as_deref().unwrap_or(VALUE))
         })?;
     }
     sender.wait();
@@ -88,24 +114,36 @@ pub(crate) struct Sender(pub(crate) ThreadedProducer<DefaultProducerContext>);
 
 impl Sender {
     pub(crate) fn new(config: &mut ClientConfig) -> Result<Self> {
-        config.set("enable.idempotence", "true").set("partitioner", "murmur2_random");
+        config
+            .set("enable.idempotence", "true")
+            .set("partitioner", "murmur2_random");
         config.create().context("creating a producer").map(Self)
     }
 
     pub(crate) fn transactional(config: &mut ClientConfig, id: &str) -> Result<Self> {
         let sender = Self::new(config.set("transactional.id", id))?;
-        sender.0.init_transactions(PATIENCE).context("initialising")?;
+        sender
+            .0
+            .init_transactions(PATIENCE)
+            .context("initialising")?;
         Ok(sender)
     }
 
     /// Has it find a topic now, and not up to a second behind its first record.
     pub(crate) fn find(&self, topic: &str) -> Result<()> {
-        self.0.client().fetch_metadata(Some(topic), PATIENCE).map(drop).context("asking for metadata")
+        self.0
+            .client()
+            .fetch_metadata(Some(topic), PATIENCE)
+            .map(drop)
+            .context("asking for metadata")
     }
 
     pub(crate) fn send(&self, mut record: BaseRecord<'_, [u8], [u8]>) -> Result<()> {
         while let Err((error, refused)) = self.0.send(record) {
-            ensure!(error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), "sending: {error}");
+            ensure!(
+                error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull),
+                "sending: {error}"
+            );
             self.wait();
             record = refused;
         }

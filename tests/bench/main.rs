@@ -24,7 +24,11 @@ mod broker;
 #[allow(dead_code, reason = "a benchmark reads what is committed only")]
 #[path = "../support/found.rs"]
 mod found;
-#[allow(dead_code, clippy::expect_used, reason = "a benchmark asks for metrics only")]
+#[allow(
+    dead_code,
+    clippy::expect_used,
+    reason = "a benchmark asks for metrics only"
+)]
 #[path = "../support/probe.rs"]
 mod probe;
 #[path = "../support/registry.rs"]
@@ -111,7 +115,11 @@ enum Output {
 
 fn main() -> ExitCode {
     let options = Options::parse();
-    match options.bare.as_deref().map_or_else(|| run(&options), bare::run) {
+    match options
+        .bare
+        .as_deref()
+        .map_or_else(|| run(&options), bare::run)
+    {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             eprintln!("bench: {error:#}");
@@ -121,7 +129,10 @@ fn main() -> ExitCode {
 }
 
 fn run(options: &Options) -> Result<()> {
-    let folder = tempfile::Builder::new().prefix("redrive-bench-").tempdir().context("making a folder")?;
+    let folder = tempfile::Builder::new()
+        .prefix("redrive-bench-")
+        .tempdir()
+        .context("making a folder")?;
     let broker;
     let bootstrap = match &options.bootstrap {
         Some(bootstrap) => bootstrap,
@@ -131,7 +142,11 @@ fn run(options: &Options) -> Result<()> {
         }
     };
     let stage = Stage::new(bootstrap, folder.path(), options)?;
-    let parts = if options.parts.is_empty() { Part::value_variants() } else { &options.parts };
+    let parts = if options.parts.is_empty() {
+        Part::value_variants()
+    } else {
+        &options.parts
+    };
     let mut tables = Vec::new();
     let mut tell = |table: Table| match options.output {
         Output::Text => println!("{table}"),
@@ -141,7 +156,11 @@ fn run(options: &Options) -> Result<()> {
     for part in parts {
         match part {
             Part::W1 => tell(throughput::none_fails(&stage)?),
-            Part::W2 => tell(throughput::retried(&stage, "W2: a tenth fail once", load::TENTH)?),
+            Part::W2 => tell(throughput::retried(
+                &stage,
+                "W2: a tenth fail once",
+                load::TENTH,
+            )?),
             Part::W3 => tell(throughput::retried(&stage, "W3: all fail once", load::ALL)?),
             Part::W4 => tell(throughput::over_http(&stage)?),
             Part::W5 => tell(latency::at_rest(&stage)?),
@@ -158,8 +177,13 @@ fn run(options: &Options) -> Result<()> {
         tell(scale::along(&stage, &axes)?);
     }
     if options.output == Output::Json {
-        let Options { records, rounds, .. } = options;
-        println!("{:#}", serde_json::json!({ "records": records, "rounds": rounds, "tables": tables }));
+        let Options {
+            records, rounds, ..
+        } = options;
+        println!(
+            "{:#}",
+            serde_json::json!({ "records": records, "rounds": rounds, "tables": tables })
+        );
     }
     Ok(())
 }

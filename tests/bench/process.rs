@@ -40,8 +40,13 @@ pub(crate) struct Sample {
 
 impl Sample {
     pub(crate) fn sum(&self, (name, label): Series) -> f64 {
-        let lines = self.metrics.lines().filter(|line| line.starts_with(name) && line.contains(label));
-        lines.filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok()).sum()
+        let lines = self
+            .metrics
+            .lines()
+            .filter(|line| line.starts_with(name) && line.contains(label));
+        lines
+            .filter_map(|line| line.rsplit(' ').next()?.parse::<f64>().ok())
+            .sum()
     }
 
     fn fates(&self) -> f64 {
@@ -53,28 +58,57 @@ impl Process {
     pub(crate) fn start(mut command: Command, probes: Probes, folder: &Path) -> Result<Self> {
         let log = folder.join("log");
         let told = File::create(&log).context("opening a log")?;
-        let child = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(told).spawn();
-        Ok(Self { child: child.with_context(|| format!("starting {command:?}"))?, probes, log })
+        let child = command
+            .stdin(Stdio::null())
+            .stdout(Stdio::null())
+            .stderr(told)
+            .spawn();
+        Ok(Self {
+            child: child.with_context(|| format!("starting {command:?}"))?,
+            probes,
+            log,
+        })
     }
 
     /// Fails where it ended by itself.
     pub(crate) fn sample(&mut self) -> Result<Sample> {
         if let Some(status) = self.child.try_wait().context("looking at a process")? {
-            bail!("the process ended by itself ({status})\n{}", self.last_words());
+            bail!(
+                "the process ended by itself ({status})\n{}",
+                self.last_words()
+            );
         }
-        let metrics = self.probes.ask("/metrics/process").map(|said| said.text).unwrap_or_default();
+        let metrics = self
+            .probes
+            .ask("/metrics/process")
+            .map(|said| said.text)
+            .unwrap_or_default();
         let stat = read(self.child.id(), "stat")?;
         // The name stands in brackets and may hold anything. Times are in hundredths of a second.
-        let fields = stat.rsplit(')').next().unwrap_or_default().split_whitespace();
-        let ticks: f64 = fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum();
-        Ok(Sample { at: now(), cpu: ticks / 100.0, metrics })
+        let fields = stat
+            .rsplit(')')
+            .next()
+            .unwrap_or_default()
+            .split_whitespace();
+        let ticks: f64 = fields
+            .skip(11)
+            .take(2)
+            .filter_map(|ticks| ticks.parse::<f64>().ok())
+            .sum();
+        Ok(Sample {
+            at: now(),
+            cpu: ticks / 100.0,
+            metrics,
+        })
     }
 
     /// Waits until a count is reached.
     pub(crate) fn until(&mut self, series: Series, count: impl Into<f64>) -> Result<Sample> {
         let count = count.into();
         let reached = self.watch(|sample| sample.sum(series) >= count);
-        reached.map(|(_, after)| after).with_context(|| format!("waiting for `{count}` of {series:?}"))
+        reached
+            .map(|(_, after)| after)
+            .with_context(|| format!("waiting for `{count}` of {series:?}"))
     }
 
     /// Takes a sample at this moment.
@@ -98,12 +132,18 @@ impl Process {
             [EMITTED, TRANSACTIONS].map(|series| last.sum(series) - first.sum(series));
         let mut run = Run::from([
             (Figure::RecordsPerSecond, records / seconds),
-            (Figure::CpuSecondsPerMillion, (last.cpu - first.cpu) * 1e6 / records),
+            (
+                Figure::CpuSecondsPerMillion,
+                (last.cpu - first.cpu) * 1e6 / records,
+            ),
             (Figure::PeakRssMb, self.megabytes("VmHWM:")?),
         ]);
         if transactions > 0.0 {
             run.insert(Figure::TransactionsPerSecond, transactions / seconds);
-            run.insert(Figure::RecordsPerTransaction, (last.fates() - first.fates()) / transactions);
+            run.insert(
+                Figure::RecordsPerTransaction,
+                (last.fates() - first.fates()) / transactions,
+            );
         }
         Ok(run)
     }
@@ -115,24 +155,43 @@ impl Process {
 
     /// Sends SIGTERM and waits.
     pub(crate) fn end(mut self) -> Result<()> {
-        let sent =
-            Command::new("sh").args(["-c", "kill -TERM \"$0\"", &self.child.id().to_string()]).status();
-        ensure!(sent.context("sending SIGTERM")?.success(), "the process is gone");
+        let sent = Command::new("sh")
+            .args(["-c", "kill -TERM \"$0\"", &self.child.id().to_string()])
+            .status();
+        ensure!(
+            sent.context("sending SIGTERM")?.success(),
+            "the process is gone"
+        );
         let told = now();
         let status = loop {
             if let Some(status) = self.child.try_wait().context("waiting for a process")? {
                 break status;
             }
-            ensure!(told.elapsed() < PATIENCE, "the process does not stop\n{}", self.last_words());
+            ensure!(
+                told.elapsed() < PATIENCE,
+                "the process does not stop\n{}",
+                self.last_words()
+            );
             thread::sleep(LOOK);
         };
-        ensure!(status.success(), "the process stopped with {status}\n{}", self.last_words());
+        ensure!(
+            status.success(),
+            "the process stopped with {status}\n{}",
+            self.last_words()
+        );
         Ok(())
     }
 
     /// The looks just before and after something came to hold.
     fn watch(&mut self, holds: impl Fn(&Sample) -> bool) -> Result<(Sample, Sample)> {
-        let (mut before, mut moved) = (Sample { at: now(), cpu: 0.0, metrics: String::new() }, now());
+        let (mut before, mut moved) = (
+            Sample {
+                at: now(),
+                cpu: 0.0,
+                metrics: String::new(),
+            },
+            now(),
+        );
         loop {
             let after = self.sample()?;
             if holds(&after) {
@@ -154,7 +213,10 @@ impl Process {
 
     fn last_words(&self) -> String {
         let log = fs::read_to_string(&self.log).unwrap_or_default();
-        log.lines().skip(log.lines().count().saturating_sub(15)).collect::<Vec<_>>().join("\n")
+        log.lines()
+            .skip(log.lines().count().saturating_sub(15))
+            .collect::<Vec<_>>()
+            .join("\n")
     }
 }
 
@@ -170,7 +232,8 @@ pub(crate) fn megabytes(id: u32, name: &str) -> Result<f64> {
     let status = read(id, "status")?;
     let line = status.lines().find_map(|line| line.strip_prefix(name));
     let kib = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<f64>().ok());
-    kib.map(|kib| kib * 1024.0 / 1e6).with_context(|| format!("Linux tells no {name}"))
+    kib.map(|kib| kib * 1024.0 / 1e6)
+        .with_context(|| format!("Linux tells no {name}"))
 }
 
 fn read(id: u32, file: &str) -> Result<String> {

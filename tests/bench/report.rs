@@ -51,9 +51,19 @@ pub(crate) type Run = BTreeMap<Figure, f64>;
 pub(crate) fn percentiles(mut times: Vec<f64>) -> Run {
     times.sort_unstable_by(f64::total_cmp);
     let at = |(figure, percent): (Figure, usize)| {
-        Some((figure, *times.get((times.len() * percent).div_ceil(100).checked_sub(1)?)?))
+        Some((
+            figure,
+            *times.get((times.len() * percent).div_ceil(100).checked_sub(1)?)?,
+        ))
     };
-    [(Figure::P50Ms, 50), (Figure::P99Ms, 99), (Figure::MaxMs, 100)].into_iter().filter_map(at).collect()
+    [
+        (Figure::P50Ms, 50),
+        (Figure::P99Ms, 99),
+        (Figure::MaxMs, 100),
+    ]
+    .into_iter()
+    .filter_map(at)
+    .collect()
 }
 
 /// What a figure should be.
@@ -91,7 +101,11 @@ impl Table {
     pub(crate) fn new(title: impl Into<String>) -> Self {
         let title = title.into();
         eprintln!("bench: {title}");
-        Self { title, rows: Vec::new(), goals: Vec::new() }
+        Self {
+            title,
+            rows: Vec::new(),
+            goals: Vec::new(),
+        }
     }
 
     /// The next round of a row.
@@ -103,7 +117,11 @@ impl Table {
         eprintln!("bench:   {name}: {}", told.collect::<Vec<_>>().join(", "));
         match self.rows.iter_mut().find(|row| row.name == name) {
             Some(row) => row.runs.push(run),
-            None => self.rows.push(Row { name: name.to_owned(), runs: vec![run], decimals: None }),
+            None => self.rows.push(Row {
+                name: name.to_owned(),
+                runs: vec![run],
+                decimals: None,
+            }),
         }
     }
 
@@ -120,42 +138,74 @@ impl Table {
     /// Holds the medians of a row against goals. What was not measured meets none.
     pub(crate) fn want(&mut self, row: &str, goals: &[(Figure, Wanted)]) {
         for (figure, wanted) in goals.iter().copied() {
-            let found = medians(self.runs(row)).get(&figure).copied().unwrap_or(f64::NAN);
+            let found = medians(self.runs(row))
+                .get(&figure)
+                .copied()
+                .unwrap_or(f64::NAN);
             let met = match wanted {
                 Wanted::AtLeast(least) => found >= least,
                 Wanted::AtMost(most) => found <= most,
             };
-            self.goals.push(Goal { row: row.to_owned(), figure, wanted, found, met });
+            self.goals.push(Goal {
+                row: row.to_owned(),
+                figure,
+                wanted,
+                found,
+                met,
+            });
         }
     }
 
     pub(crate) fn to_json(&self) -> Value {
-        let row =
-            |Row { name, runs, .. }: &Row| json!({ "name": name, "median": medians(runs), "runs": runs });
+        let row = |Row { name, runs, .. }: &Row| json!({ "name": name, "median": medians(runs), "runs": runs });
         json!({ "title": self.title, "rows": self.rows.iter().map(row).collect::<Value>(), "goals": self.goals })
     }
 
     fn derive(&mut self, words: [&str; 3], by: fn(f64, f64) -> f64, goals: &[(Figure, Wanted)]) {
         let ([one, _, other], name) = (words, words.join(" "));
         let round = |(one, other): (&Run, &Run)| {
-            let both = one.iter().filter_map(|(figure, one)| Some((*figure, by(*one, *other.get(figure)?))));
+            let both = one
+                .iter()
+                .filter_map(|(figure, one)| Some((*figure, by(*one, *other.get(figure)?))));
             both.filter(|(_, value)| value.is_finite()).collect()
         };
-        let runs = self.runs(one).iter().zip(self.runs(other)).map(round).collect();
-        self.rows.push(Row { name: name.clone(), runs, decimals: Some(2) });
+        let runs = self
+            .runs(one)
+            .iter()
+            .zip(self.runs(other))
+            .map(round)
+            .collect();
+        self.rows.push(Row {
+            name: name.clone(),
+            runs,
+            decimals: Some(2),
+        });
         self.want(&name, goals);
     }
 
     fn runs(&self, name: &str) -> &[Run] {
-        self.rows.iter().find(|row| row.name == name).map_or(&[], |row| &row.runs)
+        self.rows
+            .iter()
+            .find(|row| row.name == name)
+            .map_or(&[], |row| &row.runs)
     }
 }
 
 /// As Markdown.
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let figures: BTreeSet<_> = self.rows.iter().flat_map(|row| &row.runs).flat_map(Run::keys).collect();
-        let first = self.rows.iter().map(|row| row.name.chars().count()).max().unwrap_or(0);
+        let figures: BTreeSet<_> = self
+            .rows
+            .iter()
+            .flat_map(|row| &row.runs)
+            .flat_map(Run::keys)
+            .collect();
+        let first = self
+            .rows
+            .iter()
+            .map(|row| row.name.chars().count())
+            .max()
+            .unwrap_or(0);
         writeln!(f, "### {}\n", self.title)?;
         let mut line = |name: &str, cell: &dyn Fn(Figure) -> String| {
             write!(f, "| {name:first$} |")?;
@@ -170,26 +220,48 @@ impl fmt::Display for Table {
             let medians = medians(&row.runs);
             line(&row.name, &|figure| {
                 let decimals = row.decimals.unwrap_or(figure.heading().1);
-                medians.get(&figure).map(|value| format!("{value:.decimals$}")).unwrap_or_default()
+                medians
+                    .get(&figure)
+                    .map(|value| format!("{value:.decimals$}"))
+                    .unwrap_or_default()
             })?;
         }
         writeln!(f)?;
-        self.goals.iter().try_for_each(|Goal { row, figure, wanted, found, met }| {
-            let (side, bound) = match wanted {
-                Wanted::AtLeast(least) => ("at least", least),
-                Wanted::AtMost(most) => ("at most", most),
-            };
-            let met = if *met { "met" } else { "MISSED" };
-            writeln!(f, "- {met}: {} of {row} is {found:.2}, wanted {side} {bound}", figure.heading().0)
-        })
+        self.goals.iter().try_for_each(
+            |Goal {
+                 row,
+                 figure,
+                 wanted,
+                 found,
+                 met,
+             }| {
+                let (side, bound) = match wanted {
+                    Wanted::AtLeast(least) => ("at least", least),
+                    Wanted::AtMost(most) => ("at most", most),
+                };
+                let met = if *met { "met" } else { "MISSED" };
+                writeln!(
+                    f,
+                    "- {met}: {} of {row} is {found:.2}, wanted {side} {bound}",
+                    figure.heading().0
+                )
+            },
+        )
     }
 }
 
 fn medians(runs: &[Run]) -> Run {
     let median = |figure: &Figure| {
-        let mut all: Vec<f64> = runs.iter().filter_map(|run| run.get(figure).copied()).collect();
+        let mut all: Vec<f64> = runs
+            .iter()
+            .filter_map(|run| run.get(figure).copied())
+            .collect();
         all.sort_unstable_by(f64::total_cmp);
-        Some((*figure, all.get((all.len() - 1) / 2)?.midpoint(*all.get(all.len() / 2)?)))
+        Some((
+            *figure,
+            all.get((all.len() - 1) / 2)?
+                .midpoint(*all.get(all.len() / 2)?),
+        ))
     };
     runs.iter().flat_map(Run::keys).filter_map(median).collect()
 }

@@ -10,18 +10,35 @@ use crate::report::{Run, Table};
 use crate::stage::{PARTITIONS, Shape, Stage};
 
 pub(crate) fn of_keys(stage: &Stage) -> Result<Table> {
-    let (mut table, row) =
-        (Table::new("Restore: from the start until all tasks run"), format!("{} keys", stage.records));
-    let (source, output) = (stage.source(stage.records, Guard::Latest)?, stage.topic(PARTITIONS)?);
-    stage.declare(&source, &output, &Shape { guard: Guard::Latest, ..Shape::default() })?;
+    let (mut table, row) = (
+        Table::new("Restore: from the start until all tasks run"),
+        format!("{} keys", stage.records),
+    );
+    let (source, output) = (
+        stage.source(stage.records, Guard::Latest)?,
+        stage.topic(PARTITIONS)?,
+    );
+    stage.declare(
+        &source,
+        &output,
+        &Shape {
+            guard: Guard::Latest,
+            ..Shape::default()
+        },
+    )?;
     let mut process = stage.redrive(&output)?;
     process.until(EMITTED, stage.records)?;
     process.end()?;
     for _ in 0..stage.rounds {
         let (begun, mut process) = (now(), stage.redrive(&output)?);
         let took = process.until(TASKS, PARTITIONS)?.at - begun;
-        table
-            .add(&row, Run::from([(Seconds, took.as_secs_f64()), (PeakRssMb, process.megabytes("VmHWM:")?)]));
+        table.add(
+            &row,
+            Run::from([
+                (Seconds, took.as_secs_f64()),
+                (PeakRssMb, process.megabytes("VmHWM:")?),
+            ]),
+        );
         process.end()?;
     }
     table.want(&row, &[(Seconds, AtMost(10.0)), (PeakRssMb, AtMost(200.0))]);

@@ -27,7 +27,12 @@ struct Point {
     waiting: Option<&'static str>,
 }
 
-const BASE: Point = Point { partitions: PARTITIONS, workers: 1, tiers: 1, waiting: None };
+const BASE: Point = Point {
+    partitions: PARTITIONS,
+    workers: 1,
+    tiers: 1,
+    waiting: None,
+};
 
 pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
     let mut table = Table::new(format!(
@@ -40,26 +45,68 @@ pub(crate) fn along(stage: &Stage, axes: &[Part]) -> Result<Table> {
     };
     add(None, "base", BASE)?;
     for workers in [2, 4] {
-        add(Some(Part::Workers), &format!("{workers} workers"), Point { workers, ..BASE })?;
+        add(
+            Some(Part::Workers),
+            &format!("{workers} workers"),
+            Point { workers, ..BASE },
+        )?;
     }
     let waiting = |keys| format!("{} waiting", load::beginning_with(keys, stage.records));
     for keys in [load::THOUSANDTH, load::ALL] {
-        add(Some(Part::Waiting), &waiting(keys), Point { waiting: Some(keys), ..BASE })?;
+        add(
+            Some(Part::Waiting),
+            &waiting(keys),
+            Point {
+                waiting: Some(keys),
+                ..BASE
+            },
+        )?;
     }
     for tiers in [3, 16] {
-        add(Some(Part::Tiers), &format!("{tiers} tiers"), Point { tiers, ..BASE })?;
+        add(
+            Some(Part::Tiers),
+            &format!("{tiers} tiers"),
+            Point { tiers, ..BASE },
+        )?;
     }
 
-    add(Some(Part::Partitions), "60 partitions", Point { partitions: 60, ..BASE })?;
+    add(
+        Some(Part::Partitions),
+        "60 partitions",
+        Point {
+            partitions: 60,
+            ..BASE
+        },
+    )?;
 
     if axes.contains(&Part::Waiting) {
-        table.difference(&waiting(load::ALL), &waiting(load::THOUSANDTH), &[(IdleRssMb, AtMost(10.0))]);
+        table.difference(
+            &waiting(load::ALL),
+            &waiting(load::THOUSANDTH),
+            &[(IdleRssMb, AtMost(10.0))],
+        );
     }
     if axes.contains(&Part::Partitions) {
         // Last: the broker is busy for a while with deleting so many. The lanes are source, control, replay and a tier.
         let (beside, widest) = ("base, in turn with 600", "600 partitions × 4 lanes");
-        measure(stage, &mut table, &[(beside, BASE), (widest, Point { partitions: 600, ..BASE })])?;
-        table.want(widest, &[(IdleCpuPercent, AtMost(10.0)), (IdleRssMb, AtMost(250.0))]);
+        measure(
+            stage,
+            &mut table,
+            &[
+                (beside, BASE),
+                (
+                    widest,
+                    Point {
+                        partitions: 600,
+                        ..BASE
+                    },
+                ),
+            ],
+        )?;
+        table.want(
+            widest,
+            &[(IdleCpuPercent, AtMost(10.0)), (IdleRssMb, AtMost(250.0))],
+        );
         table.ratio(widest, beside, &[(CpuSecondsPerMillion, AtMost(1.5))]);
     }
     Ok(table)
@@ -80,13 +127,36 @@ fn measure(stage: &Stage, table: &mut Table, points: &[(&str, Point)]) -> Result
 
 /// The source and the output of a point.
 fn set_up(stage: &Stage, point: Point) -> Result<(Topic<'_>, Topic<'_>)> {
-    let (source, output) = (stage.topic(point.partitions)?, stage.topic(point.partitions)?);
+    let (source, output) = (
+        stage.topic(point.partitions)?,
+        stage.topic(point.partitions)?,
+    );
     let tiers = (1..=point.tiers).map(|hours| format!("{hours}h")).collect();
-    let shape = Shape { tiers, workers: point.workers, ..Shape::default() };
+    let shape = Shape {
+        tiers,
+        workers: point.workers,
+        ..Shape::default()
+    };
     if let Some(keys) = point.waiting {
-        stage.declare(&source, &output, &Shape { failing: Some(keys), ..shape.clone() })?;
-        load::prepare(&stage.bootstrap, &source.name, stage.records, Guard::Without)?.commit()?;
-        let (mut process, waiting) = (stage.redrive(&output)?, load::beginning_with(keys, stage.records));
+        stage.declare(
+            &source,
+            &output,
+            &Shape {
+                failing: Some(keys),
+                ..shape.clone()
+            },
+        )?;
+        load::prepare(
+            &stage.bootstrap,
+            &source.name,
+            stage.records,
+            Guard::Without,
+        )?
+        .commit()?;
+        let (mut process, waiting) = (
+            stage.redrive(&output)?,
+            load::beginning_with(keys, stage.records),
+        );
         process.until(RETRIED, waiting)?;
         process.until(EMITTED, stage.records - waiting)?;
         process.end()?;
@@ -100,13 +170,21 @@ fn run(stage: &Stage, source: &Topic<'_>, output: &Topic<'_>) -> Result<Run> {
     let (begun, mut process) = (now(), stage.redrive(output)?);
     let start = process.until(TASKS, source.partitions)?.at - begun;
     thread::sleep(SETTLE);
-    let load = load::prepare(&stage.bootstrap, &source.name, stage.records, Guard::Without)?;
+    let load = load::prepare(
+        &stage.bootstrap,
+        &source.name,
+        stage.records,
+        Guard::Without,
+    )?;
     let first = process.sample()?;
     thread::sleep(IDLE);
     let last = process.sample()?;
     let mut run = Run::from([
         (Seconds, start.as_secs_f64()),
-        (IdleCpuPercent, (last.cpu - first.cpu) * 100.0 / (last.at - first.at).as_secs_f64()),
+        (
+            IdleCpuPercent,
+            (last.cpu - first.cpu) * 100.0 / (last.at - first.at).as_secs_f64(),
+        ),
         (IdleRssMb, process.megabytes("VmRSS:")?),
     ]);
     load.commit()?;

@@ -81,7 +81,11 @@ impl Stage {
         let own = std::env::current_exe().context("finding this program")?;
         let beside = own.ancestors().nth(2).unwrap_or(&own).join("redrive");
         let redrive = options.redrive.clone().unwrap_or(beside);
-        ensure!(redrive.exists(), "`{}` is missing; `make bench` builds it", redrive.display());
+        ensure!(
+            redrive.exists(),
+            "`{}` is missing; `make bench` builds it",
+            redrive.display()
+        );
         Ok(Self {
             bootstrap: bootstrap.to_owned(),
             records: options.records,
@@ -94,7 +98,9 @@ impl Stage {
             } else {
                 r#"kafka.properties."compression.type" = "none""#
             },
-            admin: found::client(bootstrap).create().context("creating an admin client")?,
+            admin: found::client(bootstrap)
+                .create()
+                .context("creating an admin client")?,
             named: Cell::new(0),
         })
     }
@@ -108,12 +114,18 @@ impl Stage {
         self.named.set(self.named.get() + 1);
         let name = format!("bench-{}-{}", std::process::id(), self.named.get());
         let topic = NewTopic::new(&name, partitions, TopicReplication::Fixed(1));
-        let made = self.runtime.block_on(self.admin.create_topics([&topic], &patiently()));
+        let made = self
+            .runtime
+            .block_on(self.admin.create_topics([&topic], &patiently()));
         for made in made.context("creating a topic")? {
             made.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
         }
         self.until_led(&name, partitions)?;
-        Ok(Topic { stage: self, name, partitions })
+        Ok(Topic {
+            stage: self,
+            name,
+            partitions,
+        })
     }
 
     /// A topic with so many records.
@@ -124,17 +136,34 @@ impl Stage {
     }
 
     /// Writes the topology of a pipeline, whose app is named after its output, and makes its topics.
-    pub(crate) fn declare(&self, source: &Topic<'_>, output: &Topic<'_>, shape: &Shape) -> Result<()> {
-        let Shape { url, timeout, edition, failing, tiers, guard, workers } = shape;
+    pub(crate) fn declare(
+        &self,
+        source: &Topic<'_>,
+        output: &Topic<'_>,
+        shape: &Shape,
+    ) -> Result<()> {
+        let Shape {
+            url,
+            timeout,
+            edition,
+            failing,
+            tiers,
+            guard,
+            workers,
+        } = shape;
         let handler = match (url, failing) {
             (Some(url), _) => format!("http.url = {url:?}"),
             (None, Some(keys)) => {
-                format!("passthrough.fail = [{{ key-prefix = {keys:?}, attempts = 1, reason = {REASON:?} }}]")
+                format!(
+                    "passthrough.fail = [{{ key-prefix = {keys:?}, attempts = 1, reason = {REASON:?} }}]"
+                )
             }
             (None, None) => "passthrough = {}".to_owned(),
         };
         let order = match guard {
-            Guard::Latest => format!("order = {{ guard = \"latest\", version.header = {VERSION:?} }}"),
+            Guard::Latest => {
+                format!("order = {{ guard = \"latest\", version.header = {VERSION:?} }}")
+            }
             Guard::InAvro => {
                 let order = "guard = \"latest\", version.avro = \"at\", key.avro = \"buyer.id\", co-partitioned = true";
                 let registry = Stub::start();
@@ -147,12 +176,25 @@ impl Stage {
             Guard::Without => String::new(),
         };
         // Workers learn of each other five times a session: they must have their parts before the records come.
-        let session = if *workers > 1 { "workers.session-timeout = \"5s\"" } else { "" };
+        let session = if *workers > 1 {
+            "workers.session-timeout = \"5s\""
+        } else {
+            ""
+        };
         // Edition 1 is left unsaid, since `--redrive` may name a version that has no editions.
-        let edition = if *edition > 1 { format!("edition = {edition}") } else { String::new() };
-        let timeout =
-            timeout.map(|timeout| format!("handler.http.timeout = {timeout:?}")).unwrap_or_default();
-        let Self { bootstrap, compression, .. } = self;
+        let edition = if *edition > 1 {
+            format!("edition = {edition}")
+        } else {
+            String::new()
+        };
+        let timeout = timeout
+            .map(|timeout| format!("handler.http.timeout = {timeout:?}"))
+            .unwrap_or_default();
+        let Self {
+            bootstrap,
+            compression,
+            ..
+        } = self;
         let (source, app) = (&source.name, &output.name);
         let text = format!(
             r#"{edition}
@@ -186,8 +228,14 @@ workers.threads = {workers}
         }
         let told = [applied.stdout, applied.stderr].concat();
         let told = String::from_utf8_lossy(&told);
-        ensure!(applied.status.success(), "redrive topics apply failed ({})\n{told}", applied.status);
-        tiers.iter().try_for_each(|delay| self.until_led(&output.tier(delay), output.partitions))
+        ensure!(
+            applied.status.success(),
+            "redrive topics apply failed ({})\n{told}",
+            applied.status
+        );
+        tiers
+            .iter()
+            .try_for_each(|delay| self.until_led(&output.tier(delay), output.partitions))
     }
 
     /// Starts redrive with the topology that was declared for this output.
@@ -202,14 +250,22 @@ workers.threads = {workers}
 
     pub(crate) fn command(&self, words: &[&str], output: &Topic<'_>, listen: &str) -> Command {
         let mut command = Command::new(&self.redrive);
-        command.args(words).arg("-f").arg(self.folder.join(&output.name)).env("LISTEN", listen);
+        command
+            .args(words)
+            .arg("-f")
+            .arg(self.folder.join(&output.name))
+            .env("LISTEN", listen);
         command
     }
 
     /// The controller has made a topic; the broker makes its logs a moment later.
     fn until_led(&self, topic: &str, partitions: i32) -> Result<()> {
         let (client, begun) = (self.admin.inner(), now());
-        let answers = |partition| client.fetch_watermarks(topic, partition, Duration::from_secs(1)).is_ok();
+        let answers = |partition| {
+            client
+                .fetch_watermarks(topic, partition, Duration::from_secs(1))
+                .is_ok()
+        };
         let is_known = || {
             let found = client.fetch_metadata(Some(topic), PATIENCE);
             found.is_ok_and(|found| found.topics().iter().all(|topic| topic.error().is_none()))
@@ -239,15 +295,22 @@ impl Topic<'_> {
         ends.add_partition_range(&self.name, 0, self.partitions - 1);
         ends.set_all_offsets(Offset::End)?;
         let Stage { runtime, admin, .. } = self.stage;
-        runtime.block_on(admin.delete_records(&ends, &patiently())).map(drop).context("deleting records")
+        runtime
+            .block_on(admin.delete_records(&ends, &patiently()))
+            .map(drop)
+            .context("deleting records")
     }
 
     fn delete(&self) -> Result<()> {
         let Stage { runtime, admin, .. } = self.stage;
         let all = admin.inner().fetch_metadata(None, PATIENCE)?;
         let names = all.topics().iter().map(|topic| topic.name());
-        let names: Vec<_> = names.filter(|name| name.split('.').next() == Some(&self.name)).collect();
-        Ok(runtime.block_on(admin.delete_topics(&names, &patiently())).map(drop)?)
+        let names: Vec<_> = names
+            .filter(|name| name.split('.').next() == Some(&self.name))
+            .collect();
+        Ok(runtime
+            .block_on(admin.delete_topics(&names, &patiently()))
+            .map(drop)?)
     }
 }
 

@@ -28,14 +28,31 @@ pub(crate) fn none_fails(stage: &Stage) -> Result<Table> {
         work.round(&mut table, &[ONE, TWO, THREE])?;
     }
     table.ratio(REDRIVE, ONE, &[(RecordsPerSecond, AtLeast(1.0))]);
-    table.ratio(REDRIVE, TWO, &[(RecordsPerSecond, AtLeast(0.9)), (CpuSecondsPerMillion, AtMost(1.25))]);
+    table.ratio(
+        REDRIVE,
+        TWO,
+        &[
+            (RecordsPerSecond, AtLeast(0.9)),
+            (CpuSecondsPerMillion, AtMost(1.25)),
+        ],
+    );
     table.ratio(THREE, TWO, &[]);
     Ok(table)
 }
 
 pub(crate) fn retried(stage: &Stage, title: &str, failing: &'static str) -> Result<Table> {
-    let mut table = Table::new(format!("{title}, {} records; ms from due to result", stage.records));
-    let work = Work::load(stage, stage.records, Shape { failing: Some(failing), ..Shape::default() })?;
+    let mut table = Table::new(format!(
+        "{title}, {} records; ms from due to result",
+        stage.records
+    ));
+    let work = Work::load(
+        stage,
+        stage.records,
+        Shape {
+            failing: Some(failing),
+            ..Shape::default()
+        },
+    )?;
     for _ in 0..stage.rounds {
         work.round(&mut table, &[ONE, TWO])?;
     }
@@ -48,11 +65,22 @@ pub(crate) fn over_http(stage: &Stage) -> Result<Table> {
     const BARE: &str = "bare HTTP loop";
     let (records, endpoint) = (stage.records / 5, Endpoint::start(stage)?);
     let mut table = Table::new(format!("W4: HTTP handler, {records} records, 64 at a time"));
-    let work = Work::load(stage, records, Shape { url: Some(endpoint.url.clone()), ..Shape::default() })?;
+    let work = Work::load(
+        stage,
+        records,
+        Shape {
+            url: Some(endpoint.url.clone()),
+            ..Shape::default()
+        },
+    )?;
     for _ in 0..stage.rounds {
         table.add(REDRIVE, work.by_redrive(&work.shape)?);
         endpoint.had(records)?;
-        let bare = Bare::Http { url: endpoint.url.clone(), source: work.source.name.clone(), records };
+        let bare = Bare::Http {
+            url: endpoint.url.clone(),
+            source: work.source.name.clone(),
+            records,
+        };
         table.add(BARE, bare.start(stage)?.work(records)?);
         endpoint.had(records)?;
     }
@@ -63,7 +91,14 @@ pub(crate) fn over_http(stage: &Stage) -> Result<Table> {
 pub(crate) fn guarded(stage: &Stage) -> Result<Table> {
     const WITHOUT: &str = "without a guard";
     let mut table = Table::new(format!("Guard: `latest`, {} keys", stage.records));
-    let work = Work::load(stage, stage.records, Shape { guard: Guard::Latest, ..Shape::default() })?;
+    let work = Work::load(
+        stage,
+        stage.records,
+        Shape {
+            guard: Guard::Latest,
+            ..Shape::default()
+        },
+    )?;
     for _ in 0..stage.rounds {
         work.round(&mut table, &[ONE])?;
         table.add(WITHOUT, work.by_redrive(&Shape::default())?);
@@ -79,15 +114,33 @@ pub(crate) fn of_avro(stage: &Stage) -> Result<Table> {
         ("from key and header", Guard::Latest),
         ("without a guard", Guard::Without),
     ];
-    let mut table = Table::new(format!("Avro: key and version of `latest`, {} keys", stage.records));
-    let work = Work::load(stage, stage.records, Shape { guard: Guard::InAvro, ..Shape::default() })?;
+    let mut table = Table::new(format!(
+        "Avro: key and version of `latest`, {} keys",
+        stage.records
+    ));
+    let work = Work::load(
+        stage,
+        stage.records,
+        Shape {
+            guard: Guard::InAvro,
+            ..Shape::default()
+        },
+    )?;
     for _ in 0..stage.rounds {
         for (name, guard) in rows {
-            table.add(name, work.by_redrive(&Shape { guard, ..Shape::default() })?);
+            table.add(
+                name,
+                work.by_redrive(&Shape {
+                    guard,
+                    ..Shape::default()
+                })?,
+            );
         }
     }
     let [(avro, _), others @ ..] = rows;
-    others.into_iter().for_each(|(other, _)| table.ratio(avro, other, &[(RecordsPerSecond, AtLeast(0.6))]));
+    others
+        .into_iter()
+        .for_each(|(other, _)| table.ratio(avro, other, &[(RecordsPerSecond, AtLeast(0.6))]));
     Ok(table)
 }
 
@@ -101,17 +154,25 @@ struct Work<'a> {
 
 impl<'a> Work<'a> {
     fn load(stage: &'a Stage, records: u32, shape: Shape) -> Result<Self> {
-        Ok(Self { stage, source: stage.source(records, shape.guard)?, records, shape })
+        Ok(Self {
+            stage,
+            source: stage.source(records, shape.guard)?,
+            records,
+            shape,
+        })
     }
 
     /// redrive, and then the loops with transactions as large as its own were.
     fn round(&self, table: &mut Table, loops: &[&str]) -> Result<()> {
         let run = self.by_redrive(&self.shape)?;
-        let batch = *run.get(&RecordsPerTransaction).context("redrive counts no transactions")?;
+        let batch = *run
+            .get(&RecordsPerTransaction)
+            .context("redrive counts no transactions")?;
         table.add(REDRIVE, run);
         for (name, producers) in loops.iter().zip(1..) {
             let start = |output: &Topic<'_>| {
-                let mut turns = Loop::like(self.stage, [&self.source, output], &self.shape, producers);
+                let mut turns =
+                    Loop::like(self.stage, [&self.source, output], &self.shape, producers);
                 (turns.batch, turns.interval) = (batch, INTERVAL);
                 Bare::Kafka(turns).start(self.stage)
             };
@@ -121,7 +182,8 @@ impl<'a> Work<'a> {
     }
 
     fn by_redrive(&self, shape: &Shape) -> Result<Run> {
-        self.by(shape, |output| self.stage.redrive(output)).context(REDRIVE)
+        self.by(shape, |output| self.stage.redrive(output))
+            .context(REDRIVE)
     }
 
     fn by(&self, shape: &Shape, start: impl Fn(&Topic<'_>) -> Result<Process>) -> Result<Run> {
@@ -132,7 +194,12 @@ impl<'a> Work<'a> {
         process.end()?;
         let results = check::results(self.stage, &output, self.records)?;
         if let Some(failing) = shape.failing {
-            run.extend(percentiles(check::copies(self.stage, &output.tier("1s"), failing, &results)?));
+            run.extend(percentiles(check::copies(
+                self.stage,
+                &output.tier("1s"),
+                failing,
+                &results,
+            )?));
         }
         Ok(run)
     }

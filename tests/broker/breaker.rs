@@ -42,31 +42,50 @@ fn outlasts(outage: Outage, unknown: Unknown) {
     let mut payments = Payments::of(&draft(&bank, unknown, rate, probe_every));
     payments.send(rate * size::either(15, 30), |_| SOUND);
     let (process, words) = Binary::heard_to(&payments.text, 0, "");
-    eventually(&format!("{case}: it is at work"), || bank.applied() >= rate * 2);
+    eventually(&format!("{case}: it is at work"), || {
+        bank.applied() >= rate * 2
+    });
 
     let gone = now();
     bank.go_away(outage);
     eventually(&format!("{case}: the breaker opens"), || {
-        words.said().rsplit_once("the breaker is ").is_some_and(|(_, last)| last.starts_with("open"))
+        words
+            .said()
+            .rsplit_once("the breaker is ")
+            .is_some_and(|(_, last)| last.starts_with("open"))
     });
     // Calls that were under way then have ended by `quiet`.
     let (opened, quiet) = (now(), now() + 2 * TIMEOUT);
-    eventually("the outage has lasted", || now() >= (gone + lasts).max(quiet + 3 * probe_every));
+    eventually("the outage has lasted", || {
+        now() >= (gone + lasts).max(quiet + 3 * probe_every)
+    });
     bank.come_back();
     let back = now();
-    eventually(&format!("{case}: all are applied"), || bank.applied() == payments.sent);
+    eventually(&format!("{case}: all are applied"), || {
+        bank.applied() == payments.sent
+    });
     payments.drain();
     let report = payments.close([process]);
 
     let mut attempts = BTreeMap::<String, i64>::new();
-    for copy in payments.copies(0).iter().filter(|copy| (quiet..back).contains(&failed_at(copy))) {
+    for copy in payments
+        .copies(0)
+        .iter()
+        .filter(|copy| (quiet..back).contains(&failed_at(copy)))
+    {
         *attempts.entry(copy.text("redrive-event-id")).or_default() += 1;
     }
-    let (used, most) = (attempts.values().sum::<i64>(), attempts.values().copied().max().unwrap_or(0));
+    let (used, most) = (
+        attempts.values().sum::<i64>(),
+        attempts.values().copied().max().unwrap_or(0),
+    );
     // Until the end of the first second that has so many percent of the rate.
     let seconds = bank.windows(back, 1_000);
     let recovery = |percent| {
-        seconds.iter().find(|(_, calls)| calls * 100 >= rate * percent).map(|(from, _)| from + 1_000 - back)
+        seconds
+            .iter()
+            .find(|(_, calls)| calls * 100 >= rate * percent)
+            .map(|(from, _)| from + 1_000 - back)
     };
     println!(
         "{case} for {} ms: open after {} ms; {} attempts failed, {used} while it was open, at most {most} of one record; \
@@ -80,9 +99,15 @@ fn outlasts(outage: Outage, unknown: Unknown) {
     assert_eq!(report.output, payments.sent, "{case}: {report}");
     assert!(most <= 1, "{case}: {attempts:?}");
     // On a busy machine what was under way may end later.
-    assert!(used <= (back - opened) / probe_every + 1 + size::either(CONCURRENCY, 0), "{case}");
+    assert!(
+        used <= (back - opened) / probe_every + 1 + size::either(CONCURRENCY, 0),
+        "{case}"
+    );
     let (percent, within) = size::either((19, 50_000), (95, 10_000));
-    assert!(recovery(percent).is_some_and(|took| took <= within), "{case}");
+    assert!(
+        recovery(percent).is_some_and(|took| took <= within),
+        "{case}"
+    );
     if unknown == Unknown::Verify {
         bank.assert_applied_once(payments.sent);
     }
@@ -91,7 +116,11 @@ fn outlasts(outage: Outage, unknown: Unknown) {
 /// The last failure of its history. The copy may be written much later, behind a record that waits for the breaker.
 fn failed_at(copy: &Found) -> i64 {
     let last = |entry: &str| entry.rsplit(' ').next().unwrap().parse().unwrap();
-    copy.text("redrive-history").split("; ").map(last).max().unwrap()
+    copy.text("redrive-history")
+        .split("; ")
+        .map(last)
+        .max()
+        .unwrap()
 }
 
 fn draft(bank: &Bank, unknown: Unknown, rate: usize, probe_every: i64) -> Draft {
@@ -105,7 +134,9 @@ fn draft(bank: &Bank, unknown: Unknown, rate: usize, probe_every: i64) -> Draft 
         );
     let timeout = format!("{TIMEOUT}ms");
     match unknown {
-        Unknown::Retry => draft.http_with(&bank.url(), &timeout, &[]).retry("unknown", "\"retry\""),
+        Unknown::Retry => draft
+            .http_with(&bank.url(), &timeout, &[])
+            .retry("unknown", "\"retry\""),
         Unknown::Verify => draft.http_with(&bank.url(), &timeout, &[&bank.verify()]),
     }
 }

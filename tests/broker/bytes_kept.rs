@@ -14,7 +14,10 @@ const LATELY: i64 = 1_700_000_000_000;
 #[test]
 fn every_vector_is_the_same_behind_source_tier_and_dead_letter_topic() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).tiers(&["100ms"]).fail("", None, "transient").made(kafka);
+    let topology = Draft::new(kafka, 1)
+        .tiers(&["100ms"])
+        .fail("", None, "transient")
+        .made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let cases = cases();
     for (_, record) in &cases {
@@ -23,14 +26,17 @@ fn every_vector_is_the_same_behind_source_tier_and_dead_letter_topic() {
 
     let process = Process::start(&topology, "a");
     let dead = pipeline.dead_letter.name.as_str();
-    eventually("a dead letter for each record", || kafka.read(dead).len() == cases.len());
+    eventually("a dead letter for each record", || {
+        kafka.read(dead).len() == cases.len()
+    });
     process.end().expect("a clean end");
 
     let dead = kafka.read(dead);
     for (offset, (name, record)) in cases.iter().enumerate() {
         let origin = offset.to_string();
-        let letter =
-            dead.iter().find(|found| header(found, "redrive-origin-offset") == Some(origin.as_bytes()));
+        let letter = dead
+            .iter()
+            .find(|found| header(found, "redrive-origin-offset") == Some(origin.as_bytes()));
         let letter = letter.unwrap_or_else(|| panic!("{name}: no dead letter"));
         assert_eq!(
             header(letter, "redrive-origin-timestamp"),
@@ -38,9 +44,15 @@ fn every_vector_is_the_same_behind_source_tier_and_dead_letter_topic() {
             "{name}"
         );
         if name == "header_name_not_utf8" {
-            assert_eq!(header(letter, "redrive-reason"), Some(&b"bad-header-name"[..]));
+            assert_eq!(
+                header(letter, "redrive-reason"),
+                Some(&b"bad-header-name"[..])
+            );
             let reference = format!("{}/0/{offset}", pipeline.source);
-            assert_eq!(header(letter, "redrive-payload-ref"), Some(reference.as_bytes()));
+            assert_eq!(
+                header(letter, "redrive-payload-ref"),
+                Some(reference.as_bytes())
+            );
             continue;
         }
         assert_eq!(header(letter, "redrive-attempt"), Some(&b"2"[..]), "{name}");
@@ -51,38 +63,63 @@ fn every_vector_is_the_same_behind_source_tier_and_dead_letter_topic() {
 }
 
 fn header<'found>(found: &'found Found, name: &str) -> Option<&'found [u8]> {
-    found.headers.iter().find(|(found, _)| found == name).and_then(|(_, value)| value.as_deref())
+    found
+        .headers
+        .iter()
+        .find(|(found, _)| found == name)
+        .and_then(|(_, value)| value.as_deref())
 }
 
 pub(crate) fn foreign(found: &Found) -> Vec<(String, Option<Vec<u8>>)> {
-    found.headers.iter().filter(|(name, _)| !name.starts_with("redrive-")).cloned().collect()
+    found
+        .headers
+        .iter()
+        .filter(|(name, _)| !name.starts_with("redrive-"))
+        .cloned()
+        .collect()
 }
 
 pub(crate) fn foreign_of(record: &RawRecord) -> Vec<(String, Option<Vec<u8>>)> {
     let named = |(name, value): &(Vec<u8>, Option<Vec<u8>>)| {
         (String::from_utf8(name.clone()).unwrap(), value.clone())
     };
-    record.headers.iter().map(named).filter(|(name, _)| !name.starts_with("redrive-")).collect()
+    record
+        .headers
+        .iter()
+        .map(named)
+        .filter(|(name, _)| !name.starts_with("redrive-"))
+        .collect()
 }
 
 pub(crate) fn cases() -> Vec<(String, RawRecord)> {
     let file: Value = serde_json::from_str(CASES).unwrap();
     let cases = file["cases"].as_array().unwrap();
-    cases.iter().map(|case| (case["name"].as_str().unwrap().to_owned(), record_of(case))).collect()
+    cases
+        .iter()
+        .map(|case| (case["name"].as_str().unwrap().to_owned(), record_of(case)))
+        .collect()
 }
 
 pub(crate) fn record_of(case: &Value) -> RawRecord {
-    let headers = case["headers"].as_array().map(Vec::as_slice).unwrap_or_default();
+    let headers = case["headers"]
+        .as_array()
+        .map(Vec::as_slice)
+        .unwrap_or_default();
     RawRecord {
         timestamp: case["timestamp_ms"].as_i64().unwrap_or(LATELY),
         key: payload(&case["key"]),
         value: payload(&case["value"]),
-        headers: headers.iter().map(|pair| (name(&pair[0]), payload(&pair[1]))).collect(),
+        headers: headers
+            .iter()
+            .map(|pair| (name(&pair[0]), payload(&pair[1])))
+            .collect(),
     }
 }
 
 fn name(value: &Value) -> Vec<u8> {
-    value.as_str().map_or_else(|| payload(value).unwrap(), |name| name.as_bytes().to_vec())
+    value
+        .as_str()
+        .map_or_else(|| payload(value).unwrap(), |name| name.as_bytes().to_vec())
 }
 
 pub(crate) fn payload(value: &Value) -> Option<Vec<u8>> {

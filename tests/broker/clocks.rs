@@ -24,12 +24,18 @@ fn shortest_wait(scene: &Scene) -> (i64, usize) {
             _ => {}
         }
     }
-    (waits.iter().copied().min().expect("records waited"), waits.len())
+    (
+        waits.iter().copied().min().expect("records waited"),
+        waits.len(),
+    )
 }
 
 /// Whether all is as it must be by true time. By the writers' calendars, which the ledger reads, things may look early.
 fn is_whole(report: &Report) -> bool {
-    report.findings.iter().all(|finding| finding.kind == Kind::Early)
+    report
+        .findings
+        .iter()
+        .all(|finding| finding.kind == Kind::Early)
 }
 
 #[test]
@@ -37,7 +43,9 @@ fn one_of_two_workers_is_an_hour_off_and_every_record_waits_its_time_and_no_long
     for skew in [HOUR, -HOUR] {
         let mut scene = Scene::set("1s");
         let (right, wrong) = (scene.run(0), scene.run_ahead(1, skew));
-        eventually("both have their share", || share(scene.kafka, &scene.pipeline.group, 2));
+        eventually("both have their share", || {
+            share(scene.kafka, &scene.pipeline.group, 2)
+        });
         scene.send(size::records(400), Plan::mixed);
         scene.drain();
         let (shortest, count) = shortest_wait(&scene);

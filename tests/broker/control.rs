@@ -33,9 +33,18 @@ fn request(pipeline: &Pipeline, partition: i32, id: &str) -> Request {
 }
 
 fn ask(kafka: &Kafka, pipeline: &Pipeline, partition: i32, ids: &[String]) {
-    let requests: Vec<Request> = ids.iter().map(|id| request(pipeline, partition, id)).collect();
-    let pairs: Vec<_> = requests.iter().map(|request| (request.key(), request.value())).collect();
-    let records: Vec<_> = pairs.iter().map(|(key, value)| (Some(&key[..]), Some(&value[..]))).collect();
+    let requests: Vec<Request> = ids
+        .iter()
+        .map(|id| request(pipeline, partition, id))
+        .collect();
+    let pairs: Vec<_> = requests
+        .iter()
+        .map(|request| (request.key(), request.value()))
+        .collect();
+    let records: Vec<_> = pairs
+        .iter()
+        .map(|(key, value)| (Some(&key[..]), Some(&value[..])))
+        .collect();
     kafka.produce(pipeline.control.name.as_str(), Some(partition), &records);
 }
 
@@ -46,14 +55,21 @@ fn answers(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(RequestId, Answer)> {
         let (id, answer) = Answer::read(&key?, value.as_deref())?;
         Some((id, answer.expect("an answer of this version")))
     };
-    found.into_iter().filter_map(|found| read(found.key, found.value)).collect()
+    found
+        .into_iter()
+        .filter_map(|found| read(found.key, found.value))
+        .collect()
 }
 
 /// The lines of the audit about a pipeline.
 pub(crate) fn audits(kafka: &Kafka, topology: &Topology, pipeline: &Pipeline) -> Vec<Value> {
     let found = kafka.read(topology.audit.name.as_str());
-    let lines = found.into_iter().map(|found| serde_json::from_slice(&found.value.unwrap()).expect("JSON"));
-    lines.filter(|line: &Value| line["pipeline"] == pipeline.name.as_str()).collect()
+    let lines = found
+        .into_iter()
+        .map(|found| serde_json::from_slice(&found.value.unwrap()).expect("JSON"));
+    lines
+        .filter(|line: &Value| line["pipeline"] == pipeline.name.as_str())
+        .collect()
 }
 
 /// Runs a command of the binary on the text of a topology: exit code, stdout, stderr.
@@ -61,8 +77,16 @@ pub(crate) fn redrive(text: &str, arguments: &[&str]) -> (Option<i32>, String, S
     let mut file = tempfile::NamedTempFile::new().expect("a file");
     file.write_all(text.as_bytes()).expect("write the topology");
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-    let command = command.args(arguments).arg("-f").arg(file.path()).env("USER", "grace");
-    let Output { status, stdout, stderr } = command.output().expect("run redrive");
+    let command = command
+        .args(arguments)
+        .arg("-f")
+        .arg(file.path())
+        .env("USER", "grace");
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = command.output().expect("run redrive");
     let text = |bytes| String::from_utf8(bytes).expect("text");
     (status.code(), text(stdout), text(stderr))
 }
@@ -77,22 +101,47 @@ fn what_is_no_request_or_not_known_is_refused_while_the_pipeline_works() {
     kafka.produce(
         control,
         Some(0),
-        &[(None, None), (Some(b"\xff"), Some(b"\xff")), (Some(b"one"), Some(newer))],
+        &[
+            (None, None),
+            (Some(b"\xff"), Some(b"\xff")),
+            (Some(b"one"), Some(newer)),
+        ],
     );
 
     let process = Process::start(&topology, "a");
-    kafka.produce(pipeline.source.as_str(), Some(0), &[(Some(b"key"), Some(b""))]);
-    eventually("the request is answered", || !answers(kafka, pipeline).is_empty());
+    kafka.produce(
+        pipeline.source.as_str(),
+        Some(0),
+        &[(Some(b"key"), Some(b""))],
+    );
+    eventually("the request is answered", || {
+        !answers(kafka, pipeline).is_empty()
+    });
     let output = pipeline.output.as_ref().unwrap().as_str();
     eventually("the record is handled", || kafka.read(output).len() == 1);
     process.end().expect("a clean end");
 
     let (id, answer) = &answers(kafka, pipeline)[0];
-    assert_eq!((id.as_str(), answer.compliance), ("one", Compliance::Refused));
+    assert_eq!(
+        (id.as_str(), answer.compliance),
+        ("one", Compliance::Refused)
+    );
     assert!(answer.words.contains("older"), "{}", answer.words);
-    let told: Vec<_> = audits(kafka, &topology, pipeline).iter().map(|line| line["by"].clone()).collect();
-    assert_eq!(told, [Value::Null, Value::Null, "ada".into()], "one line each, in order");
-    let commits = readback::commits(kafka.bootstrap(), &pipeline.group, control, crate::ledger::Role::Source);
+    let told: Vec<_> = audits(kafka, &topology, pipeline)
+        .iter()
+        .map(|line| line["by"].clone())
+        .collect();
+    assert_eq!(
+        told,
+        [Value::Null, Value::Null, "ada".into()],
+        "one line each, in order"
+    );
+    let commits = readback::commits(
+        kafka.bootstrap(),
+        &pipeline.group,
+        control,
+        crate::ledger::Role::Source,
+    );
     assert_eq!(commits.unwrap()[0].offset, 3);
 }
 
@@ -102,23 +151,44 @@ fn a_task_that_cannot_write_its_dead_letter_answers_and_skips_nothing() {
     let draft = Draft::new(kafka, 1).fail("dead", None, "permanent");
     let topology = draft.made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (pipeline.source.as_str(), pipeline.output.as_ref().unwrap().as_str());
+    let (source, output) = (
+        pipeline.source.as_str(),
+        pipeline.output.as_ref().unwrap().as_str(),
+    );
     let dead = pipeline.dead_letter.name.as_str();
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"good-1"), Some(b""))]);
     eventually("the first is handled", || kafka.read(output).len() == 1);
     kafka.delete(dead);
-    kafka.produce(source, Some(0), &[(Some(b"dead-2"), Some(b"")), (Some(b"good-3"), Some(b""))]);
-    eventually("the attempt to write it was aborted", || kafka.read_uncommitted(output).len() > 1);
+    kafka.produce(
+        source,
+        Some(0),
+        &[(Some(b"dead-2"), Some(b"")), (Some(b"good-3"), Some(b""))],
+    );
+    eventually("the attempt to write it was aborted", || {
+        kafka.read_uncommitted(output).len() > 1
+    });
 
     let range = format!("{source}/0/0-1");
-    let (code, stdout, stderr) =
-        redrive(&draft.text(kafka), &["resume", "--accept-repeats", &range, "--yes"]);
+    let (code, stdout, stderr) = redrive(
+        &draft.text(kafka),
+        &["resume", "--accept-repeats", &range, "--yes"],
+    );
     assert_eq!(code, Some(1), "{stdout}{stderr}");
-    assert!(stdout.starts_with("task 0  refused: ") && stdout.contains("waits for nothing"), "{stdout}");
-    assert_eq!(kafka.read(output).len(), 1, "nothing overtakes what cannot be written");
+    assert!(
+        stdout.starts_with("task 0  refused: ") && stdout.contains("waits for nothing"),
+        "{stdout}"
+    );
+    assert_eq!(
+        kafka.read(output).len(),
+        1,
+        "nothing overtakes what cannot be written"
+    );
     let lines = audits(kafka, &topology, pipeline);
-    assert_eq!((lines.len(), &lines[0]["by"], &lines[0]["result"]), (1, &"grace".into(), &"refused".into()));
+    assert_eq!(
+        (lines.len(), &lines[0]["by"], &lines[0]["result"]),
+        (1, &"grace".into(), &"refused".into())
+    );
 
     draft.apply(kafka);
     eventually("the dead letter is written", || kafka.read(dead).len() == 1);
@@ -133,7 +203,10 @@ fn answers_wait_for_a_missing_audit_and_records_do_not() {
     let draft = Draft::new(&kafka, 1);
     let topology = draft.made(&kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (pipeline.source.as_str(), pipeline.output.as_ref().unwrap().as_str());
+    let (source, output) = (
+        pipeline.source.as_str(),
+        pipeline.output.as_ref().unwrap().as_str(),
+    );
     let process = Process::start(&topology, "a");
     kafka.produce(source, Some(0), &[(Some(b"1"), Some(b""))]);
     eventually("the first is handled", || kafka.read(output).len() == 1);
@@ -141,16 +214,26 @@ fn answers_wait_for_a_missing_audit_and_records_do_not() {
     kafka.delete(topology.audit.name.as_str());
     ask(&kafka, pipeline, 0, &["one".to_owned()]);
     eventually("the attempt to answer was aborted", || {
-        !kafka.read_uncommitted(pipeline.cases.name.as_str()).is_empty()
+        !kafka
+            .read_uncommitted(pipeline.cases.name.as_str())
+            .is_empty()
     });
     kafka.produce(source, Some(0), &[(Some(b"2"), Some(b""))]);
     eventually("records go on", || kafka.read(output).len() == 2);
     assert!(answers(&kafka, pipeline).is_empty());
 
     draft.apply(&kafka);
-    eventually("the answer is given", || !answers(&kafka, pipeline).is_empty());
+    eventually("the answer is given", || {
+        !answers(&kafka, pipeline).is_empty()
+    });
     process.end().expect("a clean end");
-    assert_eq!((answers(&kafka, pipeline).len(), audits(&kafka, &topology, pipeline).len()), (1, 1));
+    assert_eq!(
+        (
+            answers(&kafka, pipeline).len(),
+            audits(&kafka, &topology, pipeline).len()
+        ),
+        (1, 1)
+    );
 }
 
 #[test]
@@ -164,15 +247,21 @@ fn each_request_has_one_answer_and_one_line_in_the_audit_though_its_owner_is_kil
         let process = Binary::run(&draft.text(kafka), 0);
         let before = answers(kafka, pipeline).len();
         for burst in 0..10 {
-            let ids: Vec<String> = (0..20).map(|number| format!("{round}-{burst}-{number}")).collect();
+            let ids: Vec<String> = (0..20)
+                .map(|number| format!("{round}-{burst}-{number}"))
+                .collect();
             ask(kafka, pipeline, burst % 2, &ids);
             asked.extend(ids);
         }
-        eventually("some are answered", || answers(kafka, pipeline).len() > before);
+        eventually("some are answered", || {
+            answers(kafka, pipeline).len() > before
+        });
         process.kill();
     }
     let process = Process::start(&topology, "0");
-    eventually("all are answered", || answers(kafka, pipeline).len() >= asked.len());
+    eventually("all are answered", || {
+        answers(kafka, pipeline).len() >= asked.len()
+    });
     process.end().expect("a clean end");
 
     asked.sort();
@@ -181,11 +270,19 @@ fn each_request_has_one_answer_and_one_line_in_the_audit_though_its_owner_is_kil
         ids.sort();
         ids
     };
-    let answered = answers(kafka, pipeline).into_iter().map(|(id, _)| id.to_string()).collect();
+    let answered = answers(kafka, pipeline)
+        .into_iter()
+        .map(|(id, _)| id.to_string())
+        .collect();
     assert_eq!(sorted(answered), asked);
     let lines = audits(kafka, &topology, pipeline);
     assert_eq!(
-        sorted(lines.iter().map(|line| line["request"].as_str().unwrap().to_owned()).collect()),
+        sorted(
+            lines
+                .iter()
+                .map(|line| line["request"].as_str().unwrap().to_owned())
+                .collect()
+        ),
         asked
     );
 }
@@ -199,12 +296,26 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
     let (name, text) = (pipeline.name.as_str(), draft.text(kafka));
     let ranges = [0, 1].map(|partition| format!("{}/{partition}/0-1", pipeline.source));
     let [one, two] = ranges.each_ref().map(String::as_str);
-    let arguments =
-        ["resume", name, "--accept-repeats", one, "--accept-repeats", two, "--ticket", "OPS-7", "--yes"];
+    let arguments = [
+        "resume",
+        name,
+        "--accept-repeats",
+        one,
+        "--accept-repeats",
+        two,
+        "--ticket",
+        "OPS-7",
+        "--yes",
+    ];
     let (code, stdout, stderr) = redrive(&text, &[&arguments[..], &["--output", "json"]].concat());
     assert_eq!((code, stderr.as_str()), (Some(1), ""), "{stdout}");
     let listed: Value = serde_json::from_str(&stdout).expect("JSON");
-    let told: Vec<_> = listed["answers"].as_array().unwrap().iter().map(|answer| &answer["result"]).collect();
+    let told: Vec<_> = listed["answers"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|answer| &answer["result"])
+        .collect();
     assert_eq!(told, ["queued", "queued"]);
     let ids: Vec<&str> = listed["answers"]
         .as_array()
@@ -216,10 +327,19 @@ fn without_a_worker_a_request_is_queued_and_answered_when_one_starts() {
     let process = Process::start(&topology, "a");
     let (code, stdout, _) = redrive(&text, &[&["answer"][..], &ids].concat());
     assert_eq!(code, Some(1));
-    assert_eq!(stdout.lines().filter(|line| line.contains("refused: task")).count(), 2, "{stdout}");
+    assert_eq!(
+        stdout
+            .lines()
+            .filter(|line| line.contains("refused: task"))
+            .count(),
+        2,
+        "{stdout}"
+    );
     process.end().expect("a clean end");
-    let tickets: Vec<_> =
-        audits(kafka, &topology, pipeline).iter().map(|line| line["ticket"].clone()).collect();
+    let tickets: Vec<_> = audits(kafka, &topology, pipeline)
+        .iter()
+        .map(|line| line["ticket"].clone())
+        .collect();
     assert_eq!(tickets, ["OPS-7", "OPS-7"]);
 }
 
@@ -230,8 +350,10 @@ fn a_request_to_a_task_or_topic_that_is_not_there_is_written_nowhere() {
     let topology = draft.made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let range = format!("{}/7/0-1", pipeline.source);
-    let (code, stdout, stderr) =
-        redrive(&draft.text(kafka), &["resume", "--accept-repeats", &range, "--yes"]);
+    let (code, stdout, stderr) = redrive(
+        &draft.text(kafka),
+        &["resume", "--accept-repeats", &range, "--yes"],
+    );
     assert_eq!((code, stdout.as_str()), (Some(1), ""), "{stderr}");
     assert!(stderr.contains("partition `7` is missing"), "{stderr}");
     assert!(kafka.read(pipeline.control.name.as_str()).is_empty());
@@ -247,18 +369,25 @@ fn a_control_lane_that_is_back_before_its_task_has_begun_is_read() {
     let control = pipeline.control.name.as_str();
     let file = |name: &str| std::env::temp_dir().join(format!("redrive-{control}-{name}"));
     let (started, begins) = (file("started"), file("begins"));
-    let orders =
-        format!("between-slots=park({}),before-commit=park({})", started.display(), begins.display());
+    let orders = format!(
+        "between-slots=park({}),before-commit=park({})",
+        started.display(),
+        begins.display()
+    );
     let (process, words) = Binary::heard_to(&draft.text(kafka), 0, &orders);
     eventually("its topics were looked at", || started.exists());
     kafka.delete(control);
     std::fs::remove_file(&started).unwrap();
-    eventually("the start of its task is about to be committed", || begins.exists());
+    eventually("the start of its task is about to be committed", || {
+        begins.exists()
+    });
     kafka.create(control, 1, &[]);
     // The topics are looked at every 3 s; nothing tells that a task had nothing to begin anew.
     std::thread::sleep(std::time::Duration::from_secs(5));
     std::fs::remove_file(&begins).unwrap();
     ask(kafka, pipeline, 0, &["1-1-1".to_owned()]);
-    eventually("the request is answered", || !answers(kafka, pipeline).is_empty());
+    eventually("the request is answered", || {
+        !answers(kafka, pipeline).is_empty()
+    });
     assert_eq!(process.end().code(), Some(0), "{}", words.said());
 }

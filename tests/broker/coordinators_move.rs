@@ -56,13 +56,17 @@ impl Flow<'_> {
     fn move_coordinator(&mut self, topic: &str, name: &str) -> Result<()> {
         let partition = partition_of(self.cluster, topic, name)?;
         let asked = format!("somebody asks the coordinator of `{name}`");
-        self.go_on_until(FATES, &asked, |cluster| Ok(end(cluster, topic, partition)? > 0))?;
+        self.go_on_until(FATES, &asked, |cluster| {
+            Ok(end(cluster, topic, partition)? > 0)
+        })?;
         let (from, to) = move_leader(self.cluster, topic, partition)?;
         println!("{topic}/{partition} of {name}: from {from:?} to {to:?}");
         // What the new one writes: a busy process may have had no task for a while.
         let moved = end(self.cluster, topic, partition)?;
         let followed = format!("what goes through the coordinator of `{name}` goes through {to:?}");
-        self.go_on_until(FATES, &followed, |cluster| Ok(end(cluster, topic, partition)? > moved))
+        self.go_on_until(FATES, &followed, |cluster| {
+            Ok(end(cluster, topic, partition)? > moved)
+        })
     }
 }
 
@@ -71,10 +75,21 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
     let folder = tempfile::tempdir().unwrap();
     let cluster = Cluster::start(folder.path().join("kafka")).unwrap();
     let runtime = Runtime::new().unwrap();
-    let handler = runtime.block_on(HttpHandler::start("/work", load::answer)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", load::answer))
+        .unwrap();
     let redrive = Path::new(env!("CARGO_BIN_EXE_redrive"));
-    let stage = Stage::set("moved", cluster.bootstrap(), &handler.url, redrive, &runtime).unwrap();
-    let program = Subject::Redrive.program(&stage, redrive, &handler.url).unwrap();
+    let stage = Stage::set(
+        "moved",
+        cluster.bootstrap(),
+        &handler.url,
+        redrive,
+        &runtime,
+    )
+    .unwrap();
+    let program = Subject::Redrive
+        .program(&stage, redrive, &handler.url)
+        .unwrap();
     let mut flow = Flow {
         cluster: &cluster,
         sender: Sender::to(cluster.bootstrap(), stage.source()).unwrap(),
@@ -87,10 +102,14 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
         for _ in 0..2 {
             flow.move_coordinator(OFFSETS, &group).unwrap();
             for slot in 0..2 {
-                flow.move_coordinator(TRANSACTIONS, &format!("soak.moved.0.0.{slot}")).unwrap();
+                flow.move_coordinator(TRANSACTIONS, &format!("soak.moved.0.0.{slot}"))
+                    .unwrap();
             }
         }
-        for (topic, name) in [(OFFSETS, group.as_str()), (TRANSACTIONS, "soak.moved.1.0.0")] {
+        for (topic, name) in [
+            (OFFSETS, group.as_str()),
+            (TRANSACTIONS, "soak.moved.1.0.0"),
+        ] {
             let partition = partition_of(&cluster, topic, name).unwrap();
             let (node, _) = leader(&cluster, topic, partition).unwrap();
             println!("orderly stop of {node:?}, which leads {topic}/{partition} of {name}");
@@ -102,7 +121,12 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
         }
     }
 
-    let Flow { sender, mut fates, mut fleet, .. } = flow;
+    let Flow {
+        sender,
+        mut fates,
+        mut fleet,
+        ..
+    } = flow;
     sender.finish().unwrap();
     let drained = wait("every record has its fate", || {
         fleet.look()?;
@@ -112,8 +136,16 @@ fn coordinators_of_group_and_transactions_move_under_load_and_nothing_is_lost_or
     let unplanned = fleet.end().unwrap();
     cluster.wait_until_stable().unwrap();
     let books = Books::close(&stage, &group, &handler, sender.sent()).unwrap();
-    assert!(books.are_clean(), "{drained:?}\n{}\n{:?}", books.text, books.differences);
-    assert!(unplanned.surprises.is_empty() && unplanned.gave_up.is_empty(), "{unplanned:?}");
+    assert!(
+        books.are_clean(),
+        "{drained:?}\n{}\n{:?}",
+        books.text,
+        books.differences
+    );
+    assert!(
+        unplanned.surprises.is_empty() && unplanned.gave_up.is_empty(),
+        "{unplanned:?}"
+    );
     drained.unwrap();
     println!("{} records; {} calls again", sender.sent(), books.repeated);
 }

@@ -24,7 +24,8 @@ fn flip(topic: &str, partition: i32, offset: i64) {
         }
     }
     let file = std::fs::OpenOptions::new().write(true).open(path).unwrap();
-    file.write_all_at(&[!log[start - 2]], u64::try_from(start - 2).unwrap()).unwrap();
+    file.write_all_at(&[!log[start - 2]], u64::try_from(start - 2).unwrap())
+        .unwrap();
 }
 
 fn place(topic: &str, partition: i32) -> String {
@@ -38,7 +39,11 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
     let source = payments.pipeline.source.as_str();
     for partition in [0, 1] {
         for value in ["first", "second", "third"] {
-            kafka.produce(source, Some(partition), &[(Some(value.as_bytes()), Some(value.as_bytes()))]);
+            kafka.produce(
+                source,
+                Some(partition),
+                &[(Some(value.as_bytes()), Some(value.as_bytes()))],
+            );
         }
         flip(source, partition, 1);
     }
@@ -49,24 +54,51 @@ fn a_corrupt_source_batch_stops_its_partition_until_it_is_repaired_or_deleted() 
             probes.says("/ready", 200, &place) && log.said().contains(&place)
         });
     }
-    eventually("the records before it are committed", || payments.fates() == 2);
+    eventually("the records before it are committed", || {
+        payments.fates() == 2
+    });
 
     flip(source, 0, 1);
     delete_before(kafka, source, 1, 2);
-    eventually("both resume", || payments.fates() == 5 && !probes.says("/ready", 200, "corrupt"));
+    eventually("both resume", || {
+        payments.fates() == 5 && !probes.says("/ready", 200, "corrupt")
+    });
     let outputs = kafka.read(payments.pipeline.output.as_ref().unwrap().as_str());
-    assert!(outputs.iter().all(|output| output.key == output.value), "{outputs:?}");
-    assert_eq!(outputs.iter().filter(|output| output.key.as_deref() == Some(b"second")).count(), 1);
+    assert!(
+        outputs.iter().all(|output| output.key == output.value),
+        "{outputs:?}"
+    );
+    assert_eq!(
+        outputs
+            .iter()
+            .filter(|output| output.key.as_deref() == Some(b"second"))
+            .count(),
+        1
+    );
 }
 
 #[test]
 fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing() {
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let draft = Draft::new(kafka, 2).tiers(&["1m"]).order("while-retrying = \"park\"\n");
-    let payments = Payments::of(&draft.fail("dead", None, "permanent").listen(probes.address()));
-    let (source, state) = (payments.pipeline.source.as_str(), payments.pipeline.state.name.as_str());
-    let send =
-        |partition, key: &str| kafka.produce(source, Some(partition), &[(Some(key.as_bytes()), Some(b"v"))]);
+    let draft = Draft::new(kafka, 2)
+        .tiers(&["1m"])
+        .order("while-retrying = \"park\"\n");
+    let payments = Payments::of(
+        &draft
+            .fail("dead", None, "permanent")
+            .listen(probes.address()),
+    );
+    let (source, state) = (
+        payments.pipeline.source.as_str(),
+        payments.pipeline.state.name.as_str(),
+    );
+    let send = |partition, key: &str| {
+        kafka.produce(
+            source,
+            Some(partition),
+            &[(Some(key.as_bytes()), Some(b"v"))],
+        )
+    };
     let process = payments.run(0);
     send(0, "dead");
     send(1, "good");
@@ -81,7 +113,9 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
     flip(dead_letters, 0, second);
     let (code, _, stderr) = redrive(&payments.text, &["dlq", "ls"]);
     assert!(
-        code != Some(0) && stderr.contains(dead_letters) && stderr.contains("batch in partition 0, at"),
+        code != Some(0)
+            && stderr.contains(dead_letters)
+            && stderr.contains("batch in partition 0, at"),
         "{code:?} {stderr}"
     );
     flip(dead_letters, 0, second);
@@ -90,7 +124,9 @@ fn corrupt_state_stops_only_its_task_and_a_corrupt_dead_letter_fails_the_listing
     let _process = payments.run(0);
     send(1, "later");
     eventually("the other task works", || payments.fates() == 4);
-    eventually("the batch is named", || probes.says("/ready", 200, &place(state, 0)));
+    eventually("the batch is named", || {
+        probes.says("/ready", 200, &place(state, 0))
+    });
     assert!(!probes.says("/ready", 200, &place(state, 1)));
     flip(state, 0, 0);
 }

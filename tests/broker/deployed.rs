@@ -11,5 +11,8 @@ use crate::size;
 /// A time that is promised holds as it is at full size; on a busy machine it has five times as long.
 fn assert_within(what: &str, seconds: f64, promised: f64) {
     println!("{what}: {seconds:.2} s");
-    assert!(seconds <= promised * size::either(5.0, 1.0), "{what} after {seconds:.2} s, not {promised} s");
+    assert!(
+        seconds <= promised * size::either(5.0, 1.0),
+        "{what} after {seconds:.2} s, not {promised} s"
+    );
 }

@@ -13,7 +13,10 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
         .fail("dead", None, "permanent")
         .made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, output) = (pipeline.source.as_str(), pipeline.output.as_ref().unwrap().as_str());
+    let (source, output) = (
+        pipeline.source.as_str(),
+        pipeline.output.as_ref().unwrap().as_str(),
+    );
     let keys: Vec<String> = (0..300)
         .map(|number| match number % 3 {
             0 => format!("once-{number}"),
@@ -21,7 +24,10 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
             _ => format!("good-{number}"),
         })
         .collect();
-    let records: Vec<_> = keys.iter().map(|key| (Some(key.as_bytes()), Some(&b"value"[..]))).collect();
+    let records: Vec<_> = keys
+        .iter()
+        .map(|key| (Some(key.as_bytes()), Some(&b"value"[..])))
+        .collect();
     kafka.produce(source, None, &records);
 
     let process = Process::start(&topology, "a");
@@ -32,13 +38,19 @@ fn every_record_ends_in_the_output_or_in_the_dead_letter_topic() {
     process.end().expect("a clean end");
 
     let sorted = |found: Vec<Found>| {
-        let mut keys: Vec<_> =
-            found.into_iter().map(|found| String::from_utf8(found.key.unwrap()).unwrap()).collect();
+        let mut keys: Vec<_> = found
+            .into_iter()
+            .map(|found| String::from_utf8(found.key.unwrap()).unwrap())
+            .collect();
         keys.sort();
         keys
     };
     let expected = |dead: bool| {
-        let mut keys: Vec<_> = keys.iter().filter(|key| key.starts_with("dead") == dead).cloned().collect();
+        let mut keys: Vec<_> = keys
+            .iter()
+            .filter(|key| key.starts_with("dead") == dead)
+            .cloned()
+            .collect();
         keys.sort();
         keys
     };

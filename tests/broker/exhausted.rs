@@ -27,10 +27,15 @@ fn headers_do_not_grow_however_often_the_last_tier_is_repeated() {
 
 fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
     let mut scene = Scene::with(|draft| {
-        draft.tiers(tiers).retry("last-tier-repeats", &repeats.to_string()).retry(
-            "in-place",
-            &format!(r#"{{ executions = {EXECUTIONS}, base = "10ms", cap = "20ms", budget = "1m" }}"#),
-        )
+        draft
+            .tiers(tiers)
+            .retry("last-tier-repeats", &repeats.to_string())
+            .retry(
+                "in-place",
+                &format!(
+                    r#"{{ executions = {EXECUTIONS}, base = "10ms", cap = "20ms", budget = "1m" }}"#
+                ),
+            )
     });
     scene.send(RECORDS, |_| Plan::FailsForEver);
     let process = scene.run(0);
@@ -40,7 +45,11 @@ fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
     assert!(report.is_clean(), "{report}");
 
     let starts = by_id(scene.handler.starts(), |start| start.event_id.clone());
-    let written = scene.pipeline.tiers.iter().flat_map(|tier| scene.kafka.read(tier.topic.name.as_str()));
+    let written = scene
+        .pipeline
+        .tiers
+        .iter()
+        .flat_map(|tier| scene.kafka.read(tier.topic.name.as_str()));
     let copies = by_id(written, |copy| copy.text("redrive-event-id"));
     let dead = scene.kafka.read(scene.dead_letters());
     assert_eq!(dead.len(), RECORDS);
@@ -54,7 +63,10 @@ fn exhaust(tiers: &[&str], repeats: usize, attempts: usize) {
     }
 }
 
-fn by_id<T>(all: impl IntoIterator<Item = T>, id: impl Fn(&T) -> String) -> BTreeMap<String, Vec<T>> {
+fn by_id<T>(
+    all: impl IntoIterator<Item = T>,
+    id: impl Fn(&T) -> String,
+) -> BTreeMap<String, Vec<T>> {
     let mut by_id: BTreeMap<String, Vec<T>> = BTreeMap::new();
     for one in all {
         by_id.entry(id(&one)).or_default().push(one);
@@ -64,25 +76,48 @@ fn by_id<T>(all: impl IntoIterator<Item = T>, id: impl Fn(&T) -> String) -> BTre
 
 /// The handler was called for every execution of every attempt, once, and never again.
 fn called(calls: &[Start], attempts: usize) {
-    let calls: Vec<(u32, u32)> = calls.iter().map(|call| (call.attempt, call.execution)).collect();
+    let calls: Vec<(u32, u32)> = calls
+        .iter()
+        .map(|call| (call.attempt, call.execution))
+        .collect();
     let small = |number: usize| u32::try_from(number).unwrap();
     let expected: Vec<(u32, u32)> = (1..=attempts)
-        .flat_map(|attempt| (1..=EXECUTIONS).map(move |execution| (small(attempt), small(execution))))
+        .flat_map(|attempt| {
+            (1..=EXECUTIONS).map(move |execution| (small(attempt), small(execution)))
+        })
         .collect();
     assert_eq!(calls, expected);
 }
 
 /// Every copy and the dead letter tell what has happened so far, and when it began.
 fn told(calls: &[Start], copies: &[Found], dead: &Found, attempts: usize) {
-    let ended: Vec<i64> = copies.iter().chain([dead]).map(|found| found.number("redrive-attempt")).collect();
-    assert_eq!(ended, (1..=i64::try_from(attempts).unwrap()).collect::<Vec<_>>());
+    let ended: Vec<i64> = copies
+        .iter()
+        .chain([dead])
+        .map(|found| found.number("redrive-attempt"))
+        .collect();
+    assert_eq!(
+        ended,
+        (1..=i64::try_from(attempts).unwrap()).collect::<Vec<_>>()
+    );
     let began = dead.number("redrive-first-attempt-at");
     let failed = dead.number("redrive-first-failed-at");
     // One clock, read before the call is sent, when it comes, when its answer is there, and when the next one comes.
     let sent = dead.number("redrive-origin-timestamp");
-    let [first, second, ..] = calls else { panic!("{calls:?}") };
-    assert!(sent <= began && began <= first.at, "{sent}, {began}, {}", first.at);
-    assert!(first.at <= failed && failed <= second.at, "{}, {failed}, {}", first.at, second.at);
+    let [first, second, ..] = calls else {
+        panic!("{calls:?}")
+    };
+    assert!(
+        sent <= began && began <= first.at,
+        "{sent}, {began}, {}",
+        first.at
+    );
+    assert!(
+        first.at <= failed && failed <= second.at,
+        "{}, {failed}, {}",
+        first.at,
+        second.at
+    );
     for found in copies.iter().chain([dead]) {
         let executions = found.number("redrive-attempt") * i64::try_from(EXECUTIONS).unwrap();
         assert_eq!(found.number("redrive-executions"), executions);
@@ -104,21 +139,30 @@ fn bounded(copies: &[Found], dead: &Found, tiers: usize) {
         let bytes = control_bytes(found);
         assert!(bytes <= MOST_BYTES, "{bytes} bytes in {found:?}");
     }
-    let after: Vec<usize> =
-        copies.iter().skip(tiers).map(|copy| control_bytes(copy) - counter_digits(copy)).collect();
+    let after: Vec<usize> = copies
+        .iter()
+        .skip(tiers)
+        .map(|copy| control_bytes(copy) - counter_digits(copy))
+        .collect();
     assert!(after.len() > 1, "there is more than the first pass");
     assert!(after.iter().all(|bytes| *bytes == after[0]), "{after:?}");
 }
 
 fn control_bytes(found: &Found) -> usize {
-    let own = found.headers.iter().filter(|(name, _)| name.starts_with("redrive-"));
-    own.map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len)).sum()
+    let own = found
+        .headers
+        .iter()
+        .filter(|(name, _)| name.starts_with("redrive-"));
+    own.map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len))
+        .sum()
 }
 
 fn counter_digits(found: &Found) -> usize {
     let history = found.text("redrive-history");
     // Lane, class, reason, count, first, last.
-    let counts = history.split("; ").map(|entry| entry.split(' ').nth(3).unwrap().len());
+    let counts = history
+        .split("; ")
+        .map(|entry| entry.split(' ').nth(3).unwrap().len());
     let counters = ["redrive-attempt", "redrive-executions"].map(|name| found.text(name).len());
     counts.chain(counters).sum()
 }

@@ -20,15 +20,18 @@ use crate::topology::Draft;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();
-    let records: Vec<_> =
-        values.iter().map(|value| (Some(value.as_bytes()), Some(value.as_bytes()))).collect();
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (Some(value.as_bytes()), Some(value.as_bytes())))
+        .collect();
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 }
 
 /// The values of the output, sorted.
 pub(crate) fn outputs(kafka: &Kafka, pipeline: &Pipeline) -> Vec<usize> {
     let found = kafka.read(pipeline.output.as_ref().unwrap().as_str());
-    let number = |value: Option<Vec<u8>>| String::from_utf8(value.unwrap()).unwrap().parse().unwrap();
+    let number =
+        |value: Option<Vec<u8>>| String::from_utf8(value.unwrap()).unwrap().parse().unwrap();
     let mut numbers: Vec<usize> = found.into_iter().map(|found| number(found.value)).collect();
     numbers.sort_unstable();
     numbers
@@ -36,7 +39,10 @@ pub(crate) fn outputs(kafka: &Kafka, pipeline: &Pipeline) -> Vec<usize> {
 
 /// In a full run a broker that keeps offsets for a minute, and it is waited for; else the shared one, which is told.
 pub(crate) fn own_broker() -> Option<Kafka> {
-    let properties = ["offsets.retention.minutes=1", "offsets.retention.check.interval.ms=5000"];
+    let properties = [
+        "offsets.retention.minutes=1",
+        "offsets.retention.check.interval.ms=5000",
+    ];
     size::is_full().then(|| Kafka::start_with(&properties))
 }
 
@@ -52,10 +58,14 @@ pub(crate) fn forget_offsets(kafka: &Kafka, pipeline: &Pipeline) {
 
 /// The same at once.
 pub(crate) fn delete_group(kafka: &Kafka, pipeline: &Pipeline) {
-    let admin: AdminClient<DefaultClientContext> = kafka.config().create().expect("make an admin client");
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
+    let admin: AdminClient<DefaultClientContext> =
+        kafka.config().create().expect("make an admin client");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .expect("a runtime");
     eventually("the group has no members and is forgotten", || {
-        let deleted = runtime.block_on(admin.delete_groups(&[&pipeline.group], &AdminOptions::new()));
+        let deleted =
+            runtime.block_on(admin.delete_groups(&[&pipeline.group], &AdminOptions::new()));
         deleted.expect("delete the group").iter().all(Result::is_ok)
     });
 }
@@ -67,14 +77,19 @@ pub(crate) fn committed(kafka: &Kafka, pipeline: &Pipeline) -> Vec<Option<i64>> 
 
 /// As [`committed`], where the coordinator may be on its way.
 pub(crate) fn try_committed(kafka: &Kafka, pipeline: &Pipeline) -> KafkaResult<Vec<Option<i64>>> {
-    let client: BaseConsumer = kafka.config().set("group.id", &pipeline.group).create().unwrap();
+    let client: BaseConsumer = kafka
+        .config()
+        .set("group.id", &pipeline.group)
+        .create()
+        .unwrap();
     let mut list = TopicPartitionList::new();
     for lane in pipeline.policy.lanes() {
         list.add_partition(pipeline.lane_topic(lane).as_str(), 0);
     }
     let found = client.committed_offsets(list, PATIENCE)?;
-    let offset =
-        |element: &TopicPartitionListElem<'_>| element.offset().to_raw().filter(|offset| *offset >= 0);
+    let offset = |element: &TopicPartitionListElem<'_>| {
+        element.offset().to_raw().filter(|offset| *offset >= 0)
+    };
     Ok(found.elements().iter().map(offset).collect())
 }
 
@@ -98,9 +113,13 @@ fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
     for lane in pipeline.policy.lanes() {
         list.add_partition(pipeline.lane_topic(lane).as_str(), 0);
     }
-    let committed = client.committed_offsets(list, PATIENCE).expect("committed offsets");
+    let committed = client
+        .committed_offsets(list, PATIENCE)
+        .expect("committed offsets");
     let lag = |element: TopicPartitionListElem<'_>| {
-        let (_, end) = client.fetch_watermarks(element.topic(), 0, PATIENCE).expect("the end");
+        let (_, end) = client
+            .fetch_watermarks(element.topic(), 0, PATIENCE)
+            .expect("the end");
         let Offset::Offset(at) = element.offset() else {
             panic!("{}: {:?}", element.topic(), element.offset())
         };
@@ -113,7 +132,10 @@ fn lagging(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(String, i64, i64)> {
 fn stopped_in_order_a_task_without_offsets_goes_on_exactly_where_it_stood() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
-    let topology = Draft::new(kafka, 1).tiers(&["1s"]).fail("1", Some(1), "transient").made(kafka);
+    let topology = Draft::new(kafka, 1)
+        .tiers(&["1s"])
+        .fail("1", Some(1), "transient")
+        .made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..50);
     let process = Process::start(&topology, "a");
@@ -123,13 +145,18 @@ fn stopped_in_order_a_task_without_offsets_goes_on_exactly_where_it_stood() {
     write(kafka, pipeline, 50..60);
     forget_offsets(kafka, pipeline);
     let process = Process::start(&topology, "a");
-    eventually("the rest is handled", || outputs(kafka, pipeline).len() >= 60);
+    eventually("the rest is handled", || {
+        outputs(kafka, pipeline).len() >= 60
+    });
     process.end().expect("a clean end");
     assert_eq!(outputs(kafka, pipeline), (0..60).collect::<Vec<_>>());
 }
 
 #[test]
-#[allow(clippy::disallowed_methods, reason = "the broker's retention is what is waited out")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the broker's retention is what is waited out"
+)]
 fn idle_workers_keep_the_offsets_of_every_lane() {
     let own = own_broker();
     let kafka = own.as_ref().unwrap_or_else(|| Kafka::shared());
@@ -140,9 +167,16 @@ fn idle_workers_keep_the_offsets_of_every_lane() {
     eventually("all are handled", || outputs(kafka, pipeline).len() == 10);
     // Twice as long as the broker keeps an offset that nobody commits again.
     let began = Instant::now();
-    let lasts = if size::is_full() { Duration::from_secs(120) } else { Duration::ZERO };
+    let lasts = if size::is_full() {
+        Duration::from_secs(120)
+    } else {
+        Duration::ZERO
+    };
     eventually("time passes", || {
-        assert!(committed(kafka, pipeline).iter().all(Option::is_some), "an offset has expired");
+        assert!(
+            committed(kafka, pipeline).iter().all(Option::is_some),
+            "an offset has expired"
+        );
         began.elapsed() >= lasts
     });
     process.end().expect("a clean end");
@@ -159,7 +193,9 @@ fn killed_a_task_without_offsets_waits_for_a_person_and_says_what_may_be_repeate
     let process = Binary::run(&draft.text(kafka), 0);
     for written in 0..5 {
         write(kafka, pipeline, written * 10..written * 10 + 10);
-        eventually("they are handled", || outputs(kafka, pipeline).len() == written * 10 + 10);
+        eventually("they are handled", || {
+            outputs(kafka, pipeline).len() == written * 10 + 10
+        });
     }
     process.kill();
     write(kafka, pipeline, 50..60);
@@ -169,23 +205,38 @@ fn killed_a_task_without_offsets_waits_for_a_person_and_says_what_may_be_repeate
     for _ in 0..2 {
         let (process, words) = Binary::heard(&draft.text(kafka), 0);
         let said = || words.said();
-        eventually("it says that it waits", || said().contains("positions-stale"));
-        let command = format!("redrive resume {} --accept-repeats {}/0/", pipeline.name, pipeline.source);
+        eventually("it says that it waits", || {
+            said().contains("positions-stale")
+        });
+        let command = format!(
+            "redrive resume {} --accept-repeats {}/0/",
+            pipeline.name, pipeline.source
+        );
         let said = said();
         let range = said.split(&command).nth(1).expect("the command to type");
-        let range: String = range.chars().take_while(|c| c.is_ascii_digit() || *c == '-').collect();
+        let range: String = range
+            .chars()
+            .take_while(|c| c.is_ascii_digit() || *c == '-')
+            .collect();
         let (from, to) = range.split_once('-').expect("a range");
         assert!((1..50).contains(&from.parse::<usize>().unwrap()), "{range}");
         assert_eq!(to, "60");
         assert_eq!(process.end().code(), Some(0));
-        assert_eq!(outputs(kafka, pipeline), (0..50).collect::<Vec<_>>(), "nothing is repeated unasked");
+        assert_eq!(
+            outputs(kafka, pipeline),
+            (0..50).collect::<Vec<_>>(),
+            "nothing is repeated unasked"
+        );
     }
 }
 
 #[test]
 fn when_everything_is_done_every_lane_is_committed_to_its_end() {
     let kafka = Kafka::shared();
-    let topology = Draft::new(kafka, 1).tiers(&["300ms"]).fail("1", Some(1), "transient").made(kafka);
+    let topology = Draft::new(kafka, 1)
+        .tiers(&["300ms"])
+        .fail("1", Some(1), "transient")
+        .made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let process = Process::start(&topology, "a");
     write_in_transactions(kafka, pipeline.source.as_str());
@@ -198,7 +249,11 @@ fn when_everything_is_done_every_lane_is_committed_to_its_end() {
 
 /// Records in a transaction of their own each, and behind them some that are taken back.
 fn write_in_transactions(kafka: &Kafka, topic: &str) {
-    let producer: BaseProducer = kafka.config().set("transactional.id", topic).create().expect("a producer");
+    let producer: BaseProducer = kafka
+        .config()
+        .set("transactional.id", topic)
+        .create()
+        .expect("a producer");
     producer.init_transactions(PATIENCE).expect("init");
     for number in 0..25 {
         let text = number.to_string();

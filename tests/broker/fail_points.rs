@@ -62,22 +62,27 @@ const fn scenario(point: FailPoint) -> (Scenario, u32) {
         | FailPoint::AfterCommit
         | FailPoint::ResultArrived => (Scenario::Working, 3),
         FailPoint::AfterProduce => (Scenario::Working, 30),
-        FailPoint::BeforeAbort | FailPoint::AfterAbort | FailPoint::BeforeRemake | FailPoint::AfterRemake => {
-            (Scenario::Refused, 1)
-        }
+        FailPoint::BeforeAbort
+        | FailPoint::AfterAbort
+        | FailPoint::BeforeRemake
+        | FailPoint::AfterRemake => (Scenario::Refused, 1),
         FailPoint::Revoked | FailPoint::LanesEnded | FailPoint::GivenBack => (Scenario::Joined, 1),
         FailPoint::Lost => (Scenario::Expelled, 1),
         FailPoint::Draining | FailPoint::Drained | FailPoint::BeforeLeave | FailPoint::Leaving => {
             (Scenario::Ending, 1)
         }
-        FailPoint::Unanswered | FailPoint::InDoubt | FailPoint::BeforeMarks | FailPoint::AfterMarks => {
-            (Scenario::InDoubt, 1)
-        }
+        FailPoint::Unanswered
+        | FailPoint::InDoubt
+        | FailPoint::BeforeMarks
+        | FailPoint::AfterMarks => (Scenario::InDoubt, 1),
     }
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "how long each point takes is printed, not judged")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how long each point takes is printed, not judged"
+)]
 fn killed_at_any_named_point_a_process_loses_doubles_and_reorders_nothing() {
     let open: Mutex<VecDeque<FailPoint>> = Mutex::new(FailPoint::ALL.iter().copied().collect());
     let failed = Mutex::new(Vec::new());
@@ -116,15 +121,26 @@ fn scene(point: FailPoint) -> Scene {
     match scenario(point) {
         (Scenario::InDoubt, _) => {
             // In doubt after twice the timeout, that is after one call, or after two where there is something between.
-            let timeout = if point == FailPoint::Unanswered { "\"3s\"" } else { "\"2s\"" };
+            let timeout = if point == FailPoint::Unanswered {
+                "\"3s\""
+            } else {
+                "\"2s\""
+            };
             let add = |draft: Draft| draft.tiers(&[TIER]).workers("transaction-timeout", timeout);
             Scene::on(&Proxy::shared().kafka, add)
         }
         (Scenario::Working | Scenario::TakingOver, _) => {
             // Records leave before their transaction is flushed, so that a kill finds it half written.
-            Scene::with(|draft| draft.uncounted().tiers(&[TIER]).property("batch.num.messages", "2"))
+            Scene::with(|draft| {
+                draft
+                    .uncounted()
+                    .tiers(&[TIER])
+                    .property("batch.num.messages", "2")
+            })
         }
-        (Scenario::Joined | Scenario::Expelled | Scenario::Ending | Scenario::Refused, _) => Scene::set(TIER),
+        (Scenario::Joined | Scenario::Expelled | Scenario::Ending | Scenario::Refused, _) => {
+            Scene::set(TIER)
+        }
     }
 }
 
@@ -139,7 +155,11 @@ fn kill(scene: &mut Scene, point: FailPoint) {
         }
         Scenario::TakingOver => {
             scene.send(LOAD, Plan::mixed);
-            died(scene, scene.run_to(0, "after-offsets:3=kill"), FailPoint::AfterOffsets);
+            died(
+                scene,
+                scene.run_to(0, "after-offsets:3=kill"),
+                FailPoint::AfterOffsets,
+            );
             died(scene, scene.run_to(0, &orders), point);
         }
         Scenario::Joined => {
@@ -202,12 +222,17 @@ fn forget_members(scene: &Scene) {
 }
 
 fn limit(scene: &Scene, config: &[(&str, &str)]) {
-    let admin: AdminClient<DefaultClientContext> = scene.kafka.config().create().expect("make a client");
+    let admin: AdminClient<DefaultClientContext> =
+        scene.kafka.config().create().expect("make a client");
     let mut change = AlterConfig::new(ResourceSpecifier::Topic(scene.output()));
     for (name, value) in config {
         change = change.set(name, value);
     }
-    let runtime = tokio::runtime::Builder::new_current_thread().build().expect("a runtime");
-    let changed = runtime.block_on(admin.alter_configs([&change], &AdminOptions::new())).expect("alter");
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .expect("a runtime");
+    let changed = runtime
+        .block_on(admin.alter_configs([&change], &AdminOptions::new()))
+        .expect("alter");
     assert!(changed.iter().all(Result::is_ok), "{changed:?}");
 }

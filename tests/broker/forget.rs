@@ -14,17 +14,29 @@ const MINUTE: i64 = 60_000;
 #[test]
 fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered() {
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let draft = Draft::new(kafka, 1).tiers(&["1s"]).order(ORDER).listen(probes.address());
+    let draft = Draft::new(kafka, 1)
+        .tiers(&["1s"])
+        .order(ORDER)
+        .listen(probes.address());
     let draft = draft.key("dead-letter.retention", "\"1m\"");
     let (topology, text) = (draft.made(kafka), draft.text(kafka));
     let effects = || -> Vec<i64> {
-        let values = kafka.read(&draft.output_topic()).into_iter().filter_map(|found| found.value);
-        values.map(|value| String::from_utf8(value).unwrap().parse().unwrap()).collect()
+        let values = kafka
+            .read(&draft.output_topic())
+            .into_iter()
+            .filter_map(|found| found.value);
+        values
+            .map(|value| String::from_utf8(value).unwrap().parse().unwrap())
+            .collect()
     };
     let life = |minutes: i64, records: &[(&str, i64)]| {
-        records.iter().for_each(|(key, version)| send(kafka, &topology, key, &[*version]));
+        records
+            .iter()
+            .for_each(|(key, version)| send(kafka, &topology, key, &[*version]));
         let process = Binary::run_ahead(&text, 0, minutes * MINUTE);
-        eventually("the last is applied", || effects().last() == records.last().map(|(_, version)| version));
+        eventually("the last is applied", || {
+            effects().last() == records.last().map(|(_, version)| version)
+        });
         assert_eq!(process.end().code(), Some(0));
     };
     life(-50, &[("old", 10), ("live", 20)]);
@@ -32,12 +44,20 @@ fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered(
 
     let process = Binary::run_ahead(&text, 0, 40 * MINUTE);
     eventually("one key is forgotten", || {
-        let told = probes.ask("/metrics").map(|said| said.text).unwrap_or_default();
-        told.lines().any(|line| line.starts_with("redrive_keys_forgotten_total") && line.ends_with(" 1"))
+        let told = probes
+            .ask("/metrics")
+            .map(|said| said.text)
+            .unwrap_or_default();
+        told.lines()
+            .any(|line| line.starts_with("redrive_keys_forgotten_total") && line.ends_with(" 1"))
     });
     assert_eq!(process.end().code(), Some(0));
     let (_, told, _) = redrive(&text, &["versions", "old", "live"]);
-    for words in ["`old`  nothing is known of it; keys are forgotten after 70m", "kept     until 2", " -f "] {
+    for words in [
+        "`old`  nothing is known of it; keys are forgotten after 70m",
+        "kept     until 2",
+        " -f ",
+    ] {
         assert!(told.contains(words), "{told}");
     }
 

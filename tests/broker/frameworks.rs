@@ -53,7 +53,9 @@ fn a_backlog_does_not_overflow_the_listen_queue_of_the_readme_handler() {
 fn a_handler_that_starts_listening_after_the_retry_schedule_gets_every_record() {
     let (tiers, late) = size::either((r#"["300ms", "700ms"]"#, 3), (r#"["5s", "15s"]"#, 40));
     let mut app = App::new(Framework::Readme, Duration::ZERO);
-    let pipeline = Quickstart::new(Edition::Two, &app.url()).set("retry", "tiers", tiers).create();
+    let pipeline = Quickstart::new(Edition::Two, &app.url())
+        .set("retry", "tiers", tiers)
+        .create();
     pipeline.send(200);
     let worker = pipeline.run(0);
     eventually("a connection is refused", || worker.calls("not-sent") > 0);
@@ -78,7 +80,10 @@ fn backlog(framework: Framework) {
     app.start();
     let clock = Stopwatch::start();
     pipeline.assert_one_result_each([pipeline.run(0)]);
-    println!("{framework:?}: a backlog of {records} records took {:.1} s", clock.seconds());
+    println!(
+        "{framework:?}: a backlog of {records} records took {:.1} s",
+        clock.seconds()
+    );
 }
 
 /// Five graceful restarts and one SIGKILL under load.
@@ -131,12 +136,22 @@ fn outage(framework: Framework) {
 /// A backlog with `timeout = "2s"`.
 fn no_call_fails(framework: Framework, edition: Edition, records: usize) {
     let mut app = App::new(framework, SLOW);
-    let pipeline = Quickstart::new(edition, &app.url()).set("handler.http", "timeout", "'2s'").create();
+    let pipeline = Quickstart::new(edition, &app.url())
+        .set("handler.http", "timeout", "'2s'")
+        .create();
     pipeline.send(records);
     app.start();
     let worker = pipeline.run(0);
     pipeline.await_fates();
-    let calls = [worker.calls("done"), worker.calls("timed-out"), worker.failed_calls()];
+    let calls = [
+        worker.calls("done"),
+        worker.calls("timed-out"),
+        worker.failed_calls(),
+    ];
     pipeline.assert_one_result_each([worker]);
-    assert_eq!(calls, [records, 0, 0], "successful, timed-out and failed calls in {edition:?}");
+    assert_eq!(
+        calls,
+        [records, 0, 0],
+        "successful, timed-out and failed calls in {edition:?}"
+    );
 }

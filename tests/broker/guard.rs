@@ -45,10 +45,20 @@ struct Version {
 }
 
 fn send(kafka: &Kafka, topology: &Topology, versions: &[Version]) {
-    let records = versions.iter().map(|Version { key, version, value }| {
-        let headers = rev(&version.to_string());
-        (Some(key.as_bytes()), value.as_ref().map(|value| value.as_bytes()), headers)
-    });
+    let records = versions.iter().map(
+        |Version {
+             key,
+             version,
+             value,
+         }| {
+            let headers = rev(&version.to_string());
+            (
+                Some(key.as_bytes()),
+                value.as_ref().map(|value| value.as_bytes()),
+                headers,
+            )
+        },
+    );
     kafka.produce_with_headers(pipeline(topology).source.as_str(), None, records);
 }
 
@@ -66,7 +76,10 @@ fn committed(kafka: &Kafka, topology: &Topology, lane: Lane) -> i64 {
 
 /// The versions of the output, in order.
 fn effects(kafka: &Kafka, topology: &Topology) -> Vec<i64> {
-    output(kafka, topology).iter().map(|found| found.number("rev")).collect()
+    output(kafka, topology)
+        .iter()
+        .map(|found| found.number("rev"))
+        .collect()
 }
 
 /// So much of a vector's time passes here.
@@ -83,7 +96,9 @@ fn order_of(case: &Value) -> String {
         "latest" => GUARD.to_owned(),
         "contiguous" => {
             let gap = paced(&case["gap_timeout"]).as_millis();
-            format!("guard = \"contiguous\"\nversion = {{ header = \"rev\" }}\ngap-timeout = \"{gap}ms\"\n")
+            format!(
+                "guard = \"contiguous\"\nversion = {{ header = \"rev\" }}\ngap-timeout = \"{gap}ms\"\n"
+            )
         }
         _ => String::new(),
     }
@@ -93,12 +108,23 @@ fn order_of(case: &Value) -> String {
 fn play(case: &Value, handler: &str) {
     let (kafka, name) = (Kafka::shared(), case["name"].as_str().unwrap());
     // A predecessor that waits for longer than a gap may last.
-    let tier = if name.ends_with("known_predecessor") { "6s" } else { "1s" };
-    let draft = Draft::new(kafka, 1).http(handler).tiers(&[tier]).order(&order_of(case));
+    let tier = if name.ends_with("known_predecessor") {
+        "6s"
+    } else {
+        "1s"
+    };
+    let draft = Draft::new(kafka, 1)
+        .http(handler)
+        .tiers(&[tier])
+        .order(&order_of(case));
     let draft = draft.workers("static-membership", "true");
     let topology = draft.made(kafka);
     let text = draft.text(kafka);
-    let version = |version: i64, value: Option<String>| Version { key: "k".to_owned(), version, value };
+    let version = |version: i64, value: Option<String>| Version {
+        key: "k".to_owned(),
+        version,
+        value,
+    };
     let own = |version: i64| Some(format!("value-{version}"));
     let mut process = Binary::run(&text, 0);
     let mut sent = 0;
@@ -106,7 +132,9 @@ fn play(case: &Value, handler: &str) {
     if let Some(start) = start {
         send(kafka, &topology, &[version(start, own(start))]);
         sent += 1;
-        eventually("the first is applied", || committed(kafka, &topology, Lane::Source) >= sent);
+        eventually("the first is applied", || {
+            committed(kafka, &topology, Lane::Source) >= sent
+        });
     }
     for arrival in case["arrivals"].as_array().unwrap() {
         if arrival["tick"] == true {
@@ -121,23 +149,43 @@ fn play(case: &Value, handler: &str) {
         }
         process = Binary::run(&text, 0);
         if let Some(number) = arrival["version"].as_i64() {
-            let given =
-                arrival.get("value").map_or_else(|| own(number), |value| value.as_str().map(str::to_owned));
+            let given = arrival
+                .get("value")
+                .map_or_else(|| own(number), |value| value.as_str().map(str::to_owned));
             let fails = arrival["outcome"] == "transient";
-            let value = given.map(|value| if fails { format!("{FAILS}{value}") } else { value });
+            let value = given.map(|value| {
+                if fails {
+                    format!("{FAILS}{value}")
+                } else {
+                    value
+                }
+            });
             send(kafka, &topology, &[version(number, value)]);
             sent += 1;
-            eventually("it has its fate", || committed(kafka, &topology, Lane::Source) >= sent);
+            eventually("it has its fate", || {
+                committed(kafka, &topology, Lane::Source) >= sent
+            });
         } else {
             let tier = Lane::Tier(TierIndex(0));
-            eventually("its copy has its fate", || committed(kafka, &topology, tier) >= 1);
+            eventually("its copy has its fate", || {
+                committed(kafka, &topology, tier) >= 1
+            });
         }
     }
     let numbers = |list: &str| -> Vec<i64> {
-        case[list].as_array().into_iter().flatten().map(|number| number.as_i64().unwrap()).collect()
+        case[list]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|number| number.as_i64().unwrap())
+            .collect()
     };
     let expected: Vec<i64> = start.into_iter().chain(numbers("effects")).collect();
-    let conflicts = case["reasons"].as_array().into_iter().flatten().filter(|reason| reason.is_string());
+    let conflicts = case["reasons"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .filter(|reason| reason.is_string());
     let gaps = numbers("quarantined").into_iter().map(|_| "version-gap");
     let mut reasons: Vec<&str> = conflicts.map(|_| "version-conflict").chain(gaps).collect();
     reasons.sort_unstable();
@@ -148,7 +196,10 @@ fn play(case: &Value, handler: &str) {
     assert_eq!(process.end().code(), Some(0), "{name}");
 
     assert_eq!(effects(kafka, &topology), expected, "{name}");
-    let mut found: Vec<String> = letters().iter().map(|letter| letter.text("redrive-reason")).collect();
+    let mut found: Vec<String> = letters()
+        .iter()
+        .map(|letter| letter.text("redrive-reason"))
+        .collect();
     found.sort_unstable();
     assert_eq!(found, reasons, "{name}");
 }
@@ -158,7 +209,9 @@ fn every_vector_holds_with_a_kill_before_each_arrival_and_the_control_regresses(
     let cases: Value = serde_json::from_str(CASES).unwrap();
     let cases = cases["cases"].as_array().unwrap();
     let runtime = Runtime::new().unwrap();
-    let handler = runtime.block_on(HttpHandler::start("/work", answer)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
     assert_eq!(cases.len(), 15);
     // A few at a time: each start takes a second of a core.
     for some in cases.chunks(5) {
@@ -172,7 +225,11 @@ fn every_vector_holds_with_a_kill_before_each_arrival_and_the_control_regresses(
 
 /// Writes an entry of the state topic, as nobody but a task's owner may.
 fn write_state(kafka: &Kafka, topology: &Topology, key: &[u8], value: Option<&[u8]>) {
-    kafka.produce(pipeline(topology).state.name.as_str(), Some(0), &[(Some(key), value)]);
+    kafka.produce(
+        pipeline(topology).state.name.as_str(),
+        Some(0),
+        &[(Some(key), value)],
+    );
 }
 
 #[test]
@@ -181,10 +238,16 @@ fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_un
     let draft = Draft::new(kafka, 1).order(GUARD);
     let topology = draft.made(kafka);
     let text = draft.text(kafka);
-    let version = |version| Version { key: "q".to_owned(), version, value: Some("v".to_owned()) };
+    let version = |version| Version {
+        key: "q".to_owned(),
+        version,
+        value: Some("v".to_owned()),
+    };
     send(kafka, &topology, &[version(10)]);
     let first = Binary::run(&text, 0);
-    eventually("it is applied", || committed(kafka, &topology, Lane::Source) >= 1);
+    eventually("it is applied", || {
+        committed(kafka, &topology, Lane::Source) >= 1
+    });
     assert_eq!(first.end().code(), Some(0));
 
     let entry = applied_key(b"q");
@@ -192,13 +255,24 @@ fn an_entry_of_a_later_format_keeps_its_task_waiting_whatever_comes_behind_it_un
     send(kafka, &topology, &[version(15)]);
     let (process, words) = Binary::heard(&text, 0);
     for number in 0..5 {
-        write_state(kafka, &topology, format!("stranger-{number}").as_bytes(), Some(b"x"));
+        write_state(
+            kafka,
+            &topology,
+            format!("stranger-{number}").as_bytes(),
+            Some(b"x"),
+        );
         thread::sleep(Duration::from_secs(1));
     }
     eventually("it says why", || words.said().contains("format `99`"));
-    assert_eq!(effects(kafka, &topology), [10], "nothing is known of what is applied");
+    assert_eq!(
+        effects(kafka, &topology),
+        [10],
+        "nothing is known of what is applied"
+    );
     write_state(kafka, &topology, &entry, None);
-    eventually("it goes on", || committed(kafka, &topology, Lane::Source) >= 2);
+    eventually("it goes on", || {
+        committed(kafka, &topology, Lane::Source) >= 2
+    });
     assert_eq!(effects(kafka, &topology), [10, 15]);
     assert_eq!(process.end().code(), Some(0));
 }
@@ -210,20 +284,31 @@ fn the_topics_of_a_guarded_pipeline_do_not_follow_a_source_that_grows_and_its_ot
     let topology = draft.made(kafka);
     let source = pipeline(&topology).source.as_str();
     grow(kafka, source, 2);
-    eventually("it has grown", || !draft.topics("plan", kafka).status.success());
+    eventually("it has grown", || {
+        !draft.topics("plan", kafka).status.success()
+    });
 
     let planned = draft.topics("apply", kafka);
     let told = String::from_utf8_lossy(&planned.stdout).into_owned();
     assert_eq!(planned.status.code(), Some(2), "{planned:?}");
     assert!(told.contains("its source 2: keys may have moved"), "{told}");
     let process = Binary::run(&draft.text(kafka), 0);
-    kafka.produce_with_headers(source, Some(0), [(Some(&b"k"[..]), Some(&b"v"[..]), rev("7"))]);
-    eventually("the other task goes on", || effects(kafka, &topology) == [7]);
+    kafka.produce_with_headers(
+        source,
+        Some(0),
+        [(Some(&b"k"[..]), Some(&b"v"[..]), rev("7"))],
+    );
+    eventually("the other task goes on", || {
+        effects(kafka, &topology) == [7]
+    });
     assert_eq!(process.end().code(), Some(0));
 }
 
 fn rev(version: &str) -> OwnedHeaders {
-    OwnedHeaders::new().insert(Header { key: "rev", value: Some(version) })
+    OwnedHeaders::new().insert(Header {
+        key: "rev",
+        value: Some(version),
+    })
 }
 
 /// Keys that are written over and over.
@@ -237,9 +322,16 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
     let Pipeline { group, source, .. } = pipeline(topology);
     let commit = |processes| {
         let are = |marks: Vec<CommitMark>| {
-            marks.iter().map(|mark| mark.writer.0).collect::<BTreeSet<_>>().len() == processes
+            marks
+                .iter()
+                .map(|mark| mark.writer.0)
+                .collect::<BTreeSet<_>>()
+                .len()
+                == processes
         };
-        eventually("tasks have moved", || marks(kafka, group, source.as_str(), 4).is_some_and(are));
+        eventually("tasks have moved", || {
+            marks(kafka, group, source.as_str(), 4).is_some_and(are)
+        });
     };
     let guests = || {
         commit(1);
@@ -263,9 +355,16 @@ pub(crate) fn move_tasks(kafka: &Kafka, topology: &Topology, text: &str) -> (i64
         while !guests.is_finished() {
             version += 1;
             let of_key = |key: usize| {
-                let fails =
-                    if (key + usize::try_from(version).unwrap()).is_multiple_of(7) { FAILS } else { "" };
-                Version { key: format!("key-{key}"), version, value: Some(format!("{fails}{version}")) }
+                let fails = if (key + usize::try_from(version).unwrap()).is_multiple_of(7) {
+                    FAILS
+                } else {
+                    ""
+                };
+                Version {
+                    key: format!("key-{key}"),
+                    version,
+                    value: Some(format!("{fails}{version}")),
+                }
             };
             send(kafka, topology, &(0..KEYS).map(of_key).collect::<Vec<_>>());
         }
@@ -280,10 +379,15 @@ pub(crate) const SHORT_SESSION: &str = "\"2s\"";
 fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_applied() {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
-    let handler = runtime.block_on(HttpHandler::start("/work", answer)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
     let stale = kafka.topic("stale", 4);
     let order = format!("{GUARD}stale-output = \"{stale}\"\n");
-    let draft = Draft::new(kafka, 4).http(&handler.url).tiers(&["500ms", "2s"]).order(&order);
+    let draft = Draft::new(kafka, 4)
+        .http(&handler.url)
+        .tiers(&["500ms", "2s"])
+        .order(&order);
     let draft = draft.workers("session-timeout", SHORT_SESSION);
     let topology = draft.made(kafka);
     let text = draft.text(kafka);
@@ -301,7 +405,10 @@ fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_
     for found in &outputs {
         let (key, rev) = (found.key.clone().unwrap(), found.number("rev"));
         let before = newest.insert(key.clone(), rev);
-        assert!(before.is_none_or(|before| before < rev), "{key:?} goes from {before:?} to {rev}");
+        assert!(
+            before.is_none_or(|before| before < rev),
+            "{key:?} goes from {before:?} to {rev}"
+        );
         seen.insert((key, rev));
     }
     assert_eq!(newest.len(), KEYS);
@@ -312,15 +419,25 @@ fn while_tasks_move_under_load_versions_only_rise_and_the_newest_of_each_key_is_
     let late = kafka.read(&stale);
     for found in &late {
         let (key, rev) = (found.key.clone().unwrap(), found.number("redrive-version"));
-        assert!(seen.insert((key, rev)), "version {rev} is stale and applied, or stale twice");
+        assert!(
+            seen.insert((key, rev)),
+            "version {rev} is stale and applied, or stale twice"
+        );
     }
     assert_eq!(seen.len(), sent, "each version of each key has one fate");
-    println!("{sent} records, {moves} moves, {} applied, {} stale", outputs.len(), late.len());
+    println!(
+        "{sent} records, {moves} moves, {} applied, {} stale",
+        outputs.len(),
+        late.len()
+    );
     assert!(!late.is_empty(), "nothing came late");
 }
 
 #[test]
-#[expect(clippy::disallowed_methods, reason = "how long it takes is printed, and bounded generously")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "how long it takes is printed, and bounded generously"
+)]
 fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).order(GUARD);
@@ -332,12 +449,20 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
         version,
         value: Some("v".to_owned()),
     };
-    send(kafka, &topology, &(0..many).map(|number| of_key(number, 2)).collect::<Vec<_>>());
+    send(
+        kafka,
+        &topology,
+        &(0..many)
+            .map(|number| of_key(number, 2))
+            .collect::<Vec<_>>(),
+    );
     let all = i64::try_from(many).unwrap();
     let first = Binary::run(&text, 0);
     // In steps: on a busy machine all of them take longer than one wait.
     for tenths in 1..=10 {
-        eventually("more are applied", || committed(kafka, &topology, Lane::Source) >= all * tenths / 10);
+        eventually("more are applied", || {
+            committed(kafka, &topology, Lane::Source) >= all * tenths / 10
+        });
     }
     assert_eq!(first.end().code(), Some(0));
 
@@ -345,9 +470,14 @@ fn the_versions_of_many_keys_are_restored_before_anything_is_handled() {
     send(kafka, &topology, &[of_key(0, 1), of_key(many - 1, 3)]);
     let begun = Instant::now();
     let process = Binary::run(&text, 0);
-    eventually("both have their fates", || committed(kafka, &topology, Lane::Source) >= all + 2);
+    eventually("both have their fates", || {
+        committed(kafka, &topology, Lane::Source) >= all + 2
+    });
     let (took, memory) = (begun.elapsed(), process.memory());
-    println!("{many} keys restored within {took:.1?}, {} MB resident", memory >> 20);
+    println!(
+        "{many} keys restored within {took:.1?}, {} MB resident",
+        memory >> 20
+    );
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(effects(kafka, &topology).last(), Some(&3));
     assert_eq!(effects(kafka, &topology).len(), many + 1);

@@ -12,7 +12,10 @@ const TOLD: &str = "a transaction has been under way for long";
 fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
     let probes = Probes::somewhere();
     let mut scene = Scene::with(|draft| {
-        draft.tiers(&["300ms"]).workers("transaction-timeout", "\"2s\"").listen(probes.address())
+        draft
+            .tiers(&["300ms"])
+            .workers("transaction-timeout", "\"2s\"")
+            .listen(probes.address())
     });
     let parked = std::env::temp_dir().join(format!("redrive-hangs-{}", std::process::id()));
     let orders = format!("before-commit:3=park({})", parked.display());
@@ -26,7 +29,9 @@ fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
 
     fs::remove_file(&parked).unwrap();
     scene.drain();
-    eventually("nothing is noted", || probes.ask("/ready").is_some_and(|said| said.text == "ok\n"));
+    eventually("nothing is noted", || {
+        probes.ask("/ready").is_some_and(|said| said.text == "ok\n")
+    });
     assert_eq!(words.said().matches(TOLD).count(), 1, "{}", words.said());
     assert_eq!(process.end().code(), Some(0));
     let report = scene.audit();
@@ -35,15 +40,24 @@ fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
 
 #[test]
 fn a_process_that_is_told_to_end_does_not_wait_for_ever_for_such_a_call() {
-    let mut scene =
-        Scene::with(|draft| draft.tiers(&["300ms"]).drain("1s").workers("transaction-timeout", "\"2s\""));
+    let mut scene = Scene::with(|draft| {
+        draft
+            .tiers(&["300ms"])
+            .drain("1s")
+            .workers("transaction-timeout", "\"2s\"")
+    });
     let folder = tempfile::tempdir().unwrap();
     let parked = folder.path().join("parked");
-    let (process, words) = scene.run_heard_to(0, &format!("before-commit:3=park({})", parked.display()));
+    let (process, words) =
+        scene.run_heard_to(0, &format!("before-commit:3=park({})", parked.display()));
     scene.send(200, Plan::mixed);
     eventually("the transactor stands", || parked.exists());
     assert_eq!(process.end().code(), Some(1), "{}", words.said());
-    assert!(words.said().contains("has not returned and is left behind"), "{}", words.said());
+    assert!(
+        words.said().contains("has not returned and is left behind"),
+        "{}",
+        words.said()
+    );
 
     let next = scene.run(0);
     scene.drain();

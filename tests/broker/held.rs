@@ -20,35 +20,55 @@ use crate::topology::Draft;
 
 /// The values of each key's outputs, in order.
 fn by_key(outputs: &[Found]) -> BTreeMap<Vec<u8>, Vec<i64>> {
-    outputs.iter().fold(BTreeMap::new(), |mut keys: BTreeMap<_, Vec<i64>>, found| {
-        let text = String::from_utf8(found.value.clone().unwrap()).unwrap();
-        let number = text.rsplit(' ').next().unwrap().parse().unwrap();
-        keys.entry(found.key.clone().unwrap()).or_default().push(number);
-        keys
-    })
+    outputs
+        .iter()
+        .fold(BTreeMap::new(), |mut keys: BTreeMap<_, Vec<i64>>, found| {
+            let text = String::from_utf8(found.value.clone().unwrap()).unwrap();
+            let number = text.rsplit(' ').next().unwrap().parse().unwrap();
+            keys.entry(found.key.clone().unwrap())
+                .or_default()
+                .push(number);
+            keys
+        })
 }
 
 #[test]
 fn while_tasks_move_under_load_every_counted_version_comes_once_and_in_order() {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
-    let handler = runtime.block_on(HttpHandler::start("/work", guard::answer)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", guard::answer))
+        .unwrap();
     let order = "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"30m\"\nfirst = 1\n";
-    let draft = Draft::new(kafka, 4).http(&handler.url).tiers(&["300ms", "1s"]).order(order);
-    let draft = draft.retry("last-tier-repeats", "100").workers("session-timeout", guard::SHORT_SESSION);
+    let draft = Draft::new(kafka, 4)
+        .http(&handler.url)
+        .tiers(&["300ms", "1s"])
+        .order(order);
+    let draft = draft
+        .retry("last-tier-repeats", "100")
+        .workers("session-timeout", guard::SHORT_SESSION);
     let topology = draft.made(kafka);
     let text = draft.text(kafka);
     let settled = Binary::run(&text, 0);
     let (version, moves) = move_tasks(kafka, &topology, &text);
     let sent = KEYS * usize::try_from(version).unwrap();
-    eventually("every version has its effect", || output(kafka, &topology).len() >= sent);
+    eventually("every version has its effect", || {
+        output(kafka, &topology).len() >= sent
+    });
     assert_eq!(settled.end().code(), Some(0));
 
     let keys = by_key(&output(kafka, &topology));
     let all: Vec<i64> = (1..=version).collect();
-    let wrong: Vec<_> = keys.iter().filter(|(_, versions)| **versions != all).collect();
+    let wrong: Vec<_> = keys
+        .iter()
+        .filter(|(_, versions)| **versions != all)
+        .collect();
     assert!(keys.len() == KEYS && wrong.is_empty(), "{wrong:?}");
-    assert!(kafka.read(pipeline(&topology).dead_letter.name.as_str()).is_empty());
+    assert!(
+        kafka
+            .read(pipeline(&topology).dead_letter.name.as_str())
+            .is_empty()
+    );
     println!("{sent} records, {moves} moves");
 }
 
@@ -70,16 +90,23 @@ fn after_an_outage_what_was_parked_goes_in_order_and_other_keys_never_waited() {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
     let handler = runtime.block_on(HttpHandler::start("/work", away)).unwrap();
-    let draft = Draft::new(kafka, 4).http(&handler.url).tiers(&["500ms", "2s"]);
-    let draft = draft.retry("last-tier-repeats", "1000").order("while-retrying = \"park\"\n");
+    let draft = Draft::new(kafka, 4)
+        .http(&handler.url)
+        .tiers(&["500ms", "2s"]);
+    let draft = draft
+        .retry("last-tier-repeats", "1000")
+        .order("while-retrying = \"park\"\n");
     let topology = draft.made(kafka);
     let process = Binary::run(&draft.text(kafka), 0);
     let source = pipeline(&topology).source.as_str();
     let send = |word: &str, keys: usize, number: usize| {
-        let records: Vec<(String, String)> =
-            (0..keys).map(|key| (format!("{word}-{key}"), format!("{word} {number}"))).collect();
-        let records: Vec<_> =
-            records.iter().map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes()))).collect();
+        let records: Vec<(String, String)> = (0..keys)
+            .map(|key| (format!("{word}-{key}"), format!("{word} {number}")))
+            .collect();
+        let records: Vec<_> = records
+            .iter()
+            .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())))
+            .collect();
         kafka.produce(source, None, &records);
     };
     IS_AWAY.store(true, Ordering::SeqCst);
@@ -97,15 +124,26 @@ fn after_an_outage_what_was_parked_goes_in_order_and_other_keys_never_waited() {
     }
     IS_AWAY.store(false, Ordering::SeqCst);
     let sent = DOWN * EACH + up * 10;
-    eventually("every record has its effect", || output(kafka, &topology).len() >= sent);
+    eventually("every record has its effect", || {
+        output(kafka, &topology).len() >= sent
+    });
     assert_eq!(process.end().code(), Some(0));
 
     let keys = by_key(&output(kafka, &topology));
     assert_eq!(keys.len(), DOWN + 10);
     for (key, numbers) in keys {
         let all = i64::try_from(if key.starts_with(b"down") { EACH } else { up }).unwrap();
-        assert_eq!(numbers, (0..all).collect::<Vec<_>>(), "{}", String::from_utf8_lossy(&key));
+        assert_eq!(
+            numbers,
+            (0..all).collect::<Vec<_>>(),
+            "{}",
+            String::from_utf8_lossy(&key)
+        );
     }
-    println!("{} parked keys, {up} rounds of others, {} MB resident", DOWN, memory >> 20);
+    println!(
+        "{} parked keys, {up} rounds of others, {} MB resident",
+        DOWN,
+        memory >> 20
+    );
     assert!(memory < 400 << 20, "{memory} bytes");
 }

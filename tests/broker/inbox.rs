@@ -30,29 +30,53 @@ const MUTE: &str = "REDRIVE_TEST_MUTE";
 
 #[test]
 fn killed_between_commit_and_answer_it_tells_verify_of_the_effect() {
-    let Some(inbox) = Inbox::or_serve() else { return };
+    let Some(inbox) = Inbox::or_serve() else {
+        return;
+    };
     let verify = format!("verify = {{ url = \"{}/{{operation-id}}\" }}", inbox.url());
     // It stays mute, so only verify can bring the receipt.
-    inbox.is_killed_under(|draft| draft.http_with(&inbox.url(), "2m", &[&verify]), &[MUTE]);
+    inbox.is_killed_under(
+        |draft| draft.http_with(&inbox.url(), "2m", &[&verify]),
+        &[MUTE],
+    );
 }
 
 #[test]
 fn killed_between_commit_and_answer_it_knows_the_repeated_call() {
-    let Some(inbox) = Inbox::or_serve() else { return };
-    inbox.is_killed_under(|draft| draft.http(&inbox.url()).retry("unknown", "\"retry\""), &[]);
+    let Some(inbox) = Inbox::or_serve() else {
+        return;
+    };
+    inbox.is_killed_under(
+        |draft| draft.http(&inbox.url()).retry("unknown", "\"retry\""),
+        &[],
+    );
 }
 
 #[test]
 fn an_older_version_is_fenced_and_a_repeated_call_gets_its_first_answer() {
-    let Some(inbox) = Inbox::or_serve() else { return };
+    let Some(inbox) = Inbox::or_serve() else {
+        return;
+    };
     let _service = inbox.start(&[]);
-    eventually("it answers", || inbox.client.says("/payments/a", 404, "not applied"));
+    eventually("it answers", || {
+        inbox.client.says("/payments/a", 404, "not applied")
+    });
     let first = inbox.pay("a", 10, 1);
-    assert_eq!(first, Said { status: 200, text: "balance 1".to_owned() });
+    assert_eq!(
+        first,
+        Said {
+            status: 200,
+            text: "balance 1".to_owned()
+        }
+    );
     assert_eq!(inbox.pay("c", 12, 20).text, "balance 21");
 
     assert_eq!(inbox.pay("b", 11, 300).status, 409, "an older version");
-    assert_eq!(inbox.pay("d", 12, 4_000).status, 409, "another operation of the same version");
+    assert_eq!(
+        inbox.pay("d", 12, 4_000).status,
+        409,
+        "another operation of the same version"
+    );
     assert!(inbox.client.says("/payments/b", 404, "not applied"));
     assert_eq!(inbox.pay("a", 10, 1), first);
     assert_eq!(inbox.balance(), Some(21));
@@ -74,7 +98,11 @@ impl Inbox {
         }
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let client = Probes::at(listener.local_addr().unwrap());
-        Some(Self { folder: tempfile::tempdir().unwrap(), listener, client })
+        Some(Self {
+            folder: tempfile::tempdir().unwrap(),
+            listener,
+            client,
+        })
     }
 
     fn is_killed_under(&self, handler: impl FnOnce(Draft) -> Draft, restart_with: &[&str]) {
@@ -85,8 +113,13 @@ impl Inbox {
             .key("identity", "{ operation-id = { header = \"op\" } }")
             .order("version = { header = \"rev\" }\nguard = \"latest\"");
         draft.made(kafka);
-        let header = |key, value| Header { key, value: Some(value) };
-        let headers = OwnedHeaders::new().insert(header("op", "pay/ü 5%")).insert(header("rev", "1"));
+        let header = |key, value| Header {
+            key,
+            value: Some(value),
+        };
+        let headers = OwnedHeaders::new()
+            .insert(header("op", "pay/ü 5%"))
+            .insert(header("rev", "1"));
         kafka.produce_with_headers(
             &draft.source_topic(),
             None,
@@ -100,10 +133,15 @@ impl Inbox {
         service.kill();
         let _service = self.start(restart_with);
 
-        eventually("the receipt is written", || !kafka.read(&draft.output_topic()).is_empty());
+        eventually("the receipt is written", || {
+            !kafka.read(&draft.output_topic()).is_empty()
+        });
         assert_eq!(process.end().code(), Some(0));
-        let receipts: Vec<_> =
-            kafka.read(&draft.output_topic()).into_iter().map(|found| found.value).collect();
+        let receipts: Vec<_> = kafka
+            .read(&draft.output_topic())
+            .into_iter()
+            .map(|found| found.value)
+            .collect();
         assert_eq!(receipts, [Some(b"balance 70".to_vec())]);
         assert_eq!(self.balance(), Some(70));
     }
@@ -111,22 +149,31 @@ impl Inbox {
     /// The port is handed over as standard input, so that nobody else can take it between two processes.
     fn start(&self, variables: &[&str]) -> Binary {
         let mut command = crate::program::this_test();
-        command.env(DATABASE, self.file()).envs(variables.iter().map(|name| (name, "1")));
-        Binary::spawn(command.stdin(OwnedFd::from(self.listener.try_clone().unwrap())), None)
+        command
+            .env(DATABASE, self.file())
+            .envs(variables.iter().map(|name| (name, "1")));
+        Binary::spawn(
+            command.stdin(OwnedFd::from(self.listener.try_clone().unwrap())),
+            None,
+        )
     }
 
     fn pay(&self, operation: &str, version: i64, amount: i64) -> Said {
         let headers = format!(
             "Idempotency-Key: {operation}\r\nRedrive-Key: YW5uYQ==\r\nRedrive-Version: {version}\r\n"
         );
-        self.client.call("POST /payments", &headers, &amount.to_string()).expect("an answer")
+        self.client
+            .call("POST /payments", &headers, &amount.to_string())
+            .expect("an answer")
     }
 
     /// Of the one account, as another reader of the database sees it.
     fn balance(&self) -> Option<i64> {
         let database = Connection::open(self.file()).unwrap();
         database.busy_timeout(PATIENCE).unwrap();
-        database.query_row("SELECT balance FROM accounts", [], |row| row.get(0)).ok()
+        database
+            .query_row("SELECT balance FROM accounts", [], |row| row.get(0))
+            .ok()
     }
 
     fn url(&self) -> String {
@@ -142,10 +189,15 @@ impl Inbox {
 async fn serve(file: &Path) {
     let listener = TcpListener::from(io::stdin().as_fd().try_clone_to_owned().unwrap());
     listener.set_nonblocking(true).unwrap();
-    let routes = example::routes(file).unwrap().layer(from_fn(|request: Request, next: Next| async {
-        let mute = request.method() == Method::POST && env::var_os(MUTE).is_some();
-        let answer = next.run(request).await;
-        if mute { pending().await } else { answer }
-    }));
-    axum::serve(tokio::net::TcpListener::from_std(listener).unwrap(), routes).await.unwrap();
+    let routes =
+        example::routes(file)
+            .unwrap()
+            .layer(from_fn(|request: Request, next: Next| async {
+                let mute = request.method() == Method::POST && env::var_os(MUTE).is_some();
+                let answer = next.run(request).await;
+                if mute { pending().await } else { answer }
+            }));
+    axum::serve(tokio::net::TcpListener::from_std(listener).unwrap(), routes)
+        .await
+        .unwrap();
 }

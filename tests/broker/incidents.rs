@@ -34,15 +34,30 @@ struct Incident<'a> {
 #[test]
 fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
     let runtime = Runtime::new().unwrap();
-    let missing =
-        runtime.block_on(HttpHandler::start("/wrong", |_, _| told(StatusCode::NOT_FOUND, "no route")));
-    let (missing, rejecting) =
-        (missing.unwrap(), runtime.block_on(HttpHandler::start("/pay", reject)).unwrap());
+    let missing = runtime.block_on(HttpHandler::start("/wrong", |_, _| {
+        told(StatusCode::NOT_FOUND, "no route")
+    }));
+    let (missing, rejecting) = (
+        missing.unwrap(),
+        runtime
+            .block_on(HttpHandler::start("/pay", reject))
+            .unwrap(),
+    );
     let closed = format!("http://{}/pay", Probes::somewhere().address());
     let check_url = format!("check the handler at {closed}\n");
     let incidents = [
-        Incident { url: &missing.url, reason: "http-404", detail: "no route", next: "redrive dlq groups" },
-        Incident { url: &closed, reason: "connect", detail: "Connection refused", next: &check_url },
+        Incident {
+            url: &missing.url,
+            reason: "http-404",
+            detail: "no route",
+            next: "redrive dlq groups",
+        },
+        Incident {
+            url: &closed,
+            reason: "connect",
+            detail: "Connection refused",
+            next: &check_url,
+        },
         Incident {
             url: &rejecting.url,
             reason: "http-422",
@@ -58,22 +73,40 @@ fn a_wrong_url_a_dead_handler_and_rejected_records_are_named_everywhere() {
 }
 
 fn reject(_: u32, value: Bytes) -> Answer {
-    let text = format!("no tax rate\x1b[2J\nfor {}", String::from_utf8_lossy(&value));
+    let text = format!(
+        "no tax rate\x1b[2J\nfor {}",
+        String::from_utf8_lossy(&value)
+    );
     told(StatusCode::UNPROCESSABLE_ENTITY, text)
 }
 
-fn is_visible(&Incident { url, reason, detail, next }: &Incident<'_>) {
+fn is_visible(
+    &Incident {
+        url,
+        reason,
+        detail,
+        next,
+    }: &Incident<'_>,
+) {
     let probes = Probes::somewhere();
     let topology = backlog(&format!("{url}?key={API_KEY}"), &probes);
     let (worker, log) = run_with_default_log_level(&topology);
 
     let mut report = Value::Null;
-    eventually(&format!("{reason}: /lag shows the failure once the backlog is gone"), || {
-        let body = probes.ask("/lag").map(|response| response.text).unwrap_or_default();
-        report = serde_json::from_str::<Value>(&body).unwrap_or_default()["pipelines"][0].clone();
-        let is_settled = report["cases"]["states"]["open"] == RECORDS || report["state"] == "WAITING";
-        report["total"]["due"] == 0 && is_settled && report["failure"]["reason"] == reason
-    });
+    eventually(
+        &format!("{reason}: /lag shows the failure once the backlog is gone"),
+        || {
+            let body = probes
+                .ask("/lag")
+                .map(|response| response.text)
+                .unwrap_or_default();
+            report =
+                serde_json::from_str::<Value>(&body).unwrap_or_default()["pipelines"][0].clone();
+            let is_settled =
+                report["cases"]["states"]["open"] == RECORDS || report["state"] == "WAITING";
+            report["total"]["due"] == 0 && is_settled && report["failure"]["reason"] == reason
+        },
+    );
     assert_eq!(
         (&report["incident"]["kind"], &report["exit_code"]),
         (&"FAILING".into(), &0.into()),
@@ -81,7 +114,12 @@ fn is_visible(&Incident { url, reason, detail, next }: &Incident<'_>) {
     );
     for route in ["/lag", "/metrics"] {
         let body = probes.ask(route).unwrap().text;
-        assert!([detail, url, CARD, API_KEY].iter().all(|text| !body.contains(text)), "{route}: {body}");
+        assert!(
+            [detail, url, CARD, API_KEY]
+                .iter()
+                .all(|text| !body.contains(text)),
+            "{route}: {body}"
+        );
     }
 
     let (strict, (code, status, _)) = thread::scope(|scope| {
@@ -90,7 +128,11 @@ fn is_visible(&Incident { url, reason, detail, next }: &Incident<'_>) {
         (strict.join().unwrap(), status)
     });
     assert_eq!((code, strict.0), (Some(0), Some(1)), "{status}");
-    for expected in ["  FAILING: ", "breaker off  concurrency limit ", &format!("\nnext: {next}")] {
+    for expected in [
+        "  FAILING: ",
+        "breaker off  concurrency limit ",
+        &format!("\nnext: {next}"),
+    ] {
         assert!(status.contains(expected), "no `{expected}` in {status}");
     }
 
@@ -100,21 +142,38 @@ fn is_visible(&Incident { url, reason, detail, next }: &Incident<'_>) {
     let first: Vec<_> = log.lines().filter(is_first).collect();
     assert_eq!(first.len(), 1, "{log}");
     for text in [first[0], &status, &strict.1] {
-        assert!([reason, detail, url].iter().all(|cause| text.contains(cause)), "{text}");
+        assert!(
+            [reason, detail, url]
+                .iter()
+                .all(|cause| text.contains(cause)),
+            "{text}"
+        );
     }
     for text in [&log, &status, &strict.1] {
-        assert!([CARD, API_KEY, "\x1b"].iter().all(|secret| !text.contains(secret)), "{text}");
+        assert!(
+            [CARD, API_KEY, "\x1b"]
+                .iter()
+                .all(|secret| !text.contains(secret)),
+            "{text}"
+        );
     }
 }
 
 /// Creates a pipeline with a backlog, and returns its topology.
 fn backlog(url: &str, probes: &Probes) -> String {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 1).tiers(&["20m"]).http(url).listen(probes.address());
+    let draft = Draft::new(kafka, 1)
+        .tiers(&["20m"])
+        .http(url)
+        .listen(probes.address());
     let draft = draft.key("dead-letter.mask", "['/card']");
     draft.made(kafka);
     let value = format!(r#"{{"card":"{CARD}"}}"#);
-    kafka.produce(&draft.source_topic(), None, &[(None, Some(value.as_bytes())); RECORDS]);
+    kafka.produce(
+        &draft.source_topic(),
+        None,
+        &[(None, Some(value.as_bytes())); RECORDS],
+    );
     draft.text(kafka)
 }
 
@@ -122,6 +181,10 @@ fn run_with_default_log_level(topology: &str) -> (Binary, Words) {
     let (file, (log, stderr)) = (NamedTempFile::new().unwrap(), Words::kept());
     std::fs::write(&file, topology).unwrap();
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-    command.args(["run", "-f"]).arg(file.path()).env_remove("REDRIVE_LOG_LEVEL").stderr(stderr);
+    command
+        .args(["run", "-f"])
+        .arg(file.path())
+        .env_remove("REDRIVE_LOG_LEVEL")
+        .stderr(stderr);
     (Binary::spawn(&mut command, Some(file)), log)
 }

@@ -50,28 +50,47 @@ const RECORDS: [Given; 12] = [
 /// Key, value, event id and operation id.
 fn identified(found: &Found) -> (String, Vec<u8>, String, String) {
     let key = String::from_utf8(found.key.clone().unwrap()).unwrap();
-    let (event, operation) = (found.text("redrive-event-id"), found.text("redrive-operation-id"));
+    let (event, operation) = (
+        found.text("redrive-event-id"),
+        found.text("redrive-operation-id"),
+    );
     (key, found.value.clone().unwrap(), event, operation)
 }
 
 fn expected(place: usize, event: &str, operation: &str) -> (String, Vec<u8>, String, String) {
     let (key, value, _) = RECORDS[place];
-    (key.to_owned(), value.unwrap().to_vec(), event.to_owned(), operation.to_owned())
+    (
+        key.to_owned(),
+        value.unwrap().to_vec(),
+        event.to_owned(),
+        operation.to_owned(),
+    )
 }
 
 #[test]
-fn what_stands_in_json_holds_through_a_tier_and_a_crash_and_what_is_none_is_a_dead_letter_as_it_was() {
+fn what_stands_in_json_holds_through_a_tier_and_a_crash_and_what_is_none_is_a_dead_letter_as_it_was()
+ {
     let kafka = Kafka::shared();
     let runtime = Runtime::new().unwrap();
-    let handler = runtime.block_on(HttpHandler::start("/work", answer)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
     let stale = kafka.topic("stale", 1);
     let order = format!(
         "guard = \"latest\"\nversion = [{{ header = \"rev\" }}, {{ json = \"/v\" }}]\n\
          key = {{ json = \"/of/customer\" }}\nco-partitioned = true\nstale-output = \"{stale}\"\n"
     );
-    let draft = Draft::new(kafka, 1).http(&handler.url).tiers(&["3s"]).order(&order);
-    let draft = draft.key("decode", "\"json\"").workers("static-membership", "true");
-    let draft = draft.key("identity", r#"{ event-id = { json = "/id" }, operation-id = { json = "/op" } }"#);
+    let draft = Draft::new(kafka, 1)
+        .http(&handler.url)
+        .tiers(&["3s"])
+        .order(&order);
+    let draft = draft
+        .key("decode", "\"json\"")
+        .workers("static-membership", "true");
+    let draft = draft.key(
+        "identity",
+        r#"{ event-id = { json = "/id" }, operation-id = { json = "/op" } }"#,
+    );
     let topology = draft.made(kafka);
     let (pipeline, text) = (&topology.pipelines[0], draft.text(kafka));
     let records = RECORDS.map(|(key, value, _)| (Some(key.as_bytes()), value));
@@ -79,38 +98,76 @@ fn what_stands_in_json_holds_through_a_tier_and_a_crash_and_what_is_none_is_a_de
 
     let process = Binary::run(&text, 0);
     let all = i64::try_from(RECORDS.len()).unwrap();
-    eventually("each has its first fate", || committed_of(kafka, pipeline, Lane::Source) >= all);
+    eventually("each has its first fate", || {
+        committed_of(kafka, pipeline, Lane::Source) >= all
+    });
     // What waits is read out of its copy by another process.
     process.kill();
     let process = Binary::run(&text, 0);
-    eventually("each copy has its fate", || committed_of(kafka, pipeline, Lane::Tier(TierIndex(0))) >= 2);
+    eventually("each copy has its fate", || {
+        committed_of(kafka, pipeline, Lane::Tier(TierIndex(0))) >= 2
+    });
     assert_eq!(process.end().code(), Some(0));
 
     let origin = format!("{}/0/3", pipeline.source);
-    let mut outputs: Vec<_> =
-        kafka.read(pipeline.output.as_ref().unwrap().as_str()).iter().map(identified).collect();
+    let mut outputs: Vec<_> = kafka
+        .read(pipeline.output.as_ref().unwrap().as_str())
+        .iter()
+        .map(identified)
+        .collect();
     outputs.sort_unstable();
-    assert_eq!(outputs, [expected(1, "e-1", "1"), expected(2, "e-2", "o-2"), expected(3, &origin, "o-3")]);
+    assert_eq!(
+        outputs,
+        [
+            expected(1, "e-1", "1"),
+            expected(2, "e-2", "o-2"),
+            expected(3, &origin, "o-3")
+        ]
+    );
     let stale = kafka.read(&stale);
-    assert_eq!(stale.iter().map(identified).collect::<Vec<_>>(), [expected(0, "e-0", "o-0")]);
+    assert_eq!(
+        stale.iter().map(identified).collect::<Vec<_>>(),
+        [expected(0, "e-0", "o-0")]
+    );
     assert_eq!(stale[0].number("redrive-version"), 10);
 
     let letters = kafka.read(pipeline.dead_letter.name.as_str());
-    let dead: Vec<_> =
-        RECORDS.iter().filter_map(|(key, value, reason)| Some((*key, *value, (*reason)?))).collect();
+    let dead: Vec<_> = RECORDS
+        .iter()
+        .filter_map(|(key, value, reason)| Some((*key, *value, (*reason)?)))
+        .collect();
     assert_eq!(letters.len(), dead.len());
     for (letter, (key, value, reason)) in letters.iter().zip(dead) {
-        assert_eq!((letter.key.as_deref(), letter.value.as_deref()), (Some(key.as_bytes()), value));
+        assert_eq!(
+            (letter.key.as_deref(), letter.value.as_deref()),
+            (Some(key.as_bytes()), value)
+        );
         assert_eq!(letter.text("redrive-reason"), reason, "{key}");
-        let class = if reason == "decode-failed" { "poison" } else { "permanent" };
+        let class = if reason == "decode-failed" {
+            "poison"
+        } else {
+            "permanent"
+        };
         assert_eq!(letter.text("redrive-class"), class, "{key}");
     }
-    assert_eq!(letters[0].text("redrive-detail"), "the value is no JSON: byte 18 of 21 should be UTF-8");
-    assert_eq!(letters[0].text("redrive-event-id"), format!("{}/0/4", pipeline.source));
+    assert_eq!(
+        letters[0].text("redrive-detail"),
+        "the value is no JSON: byte 18 of 21 should be UTF-8"
+    );
+    assert_eq!(
+        letters[0].text("redrive-event-id"),
+        format!("{}/0/4", pipeline.source)
+    );
 
-    let keys: Vec<_> =
-        kafka.read(pipeline.state.name.as_str()).into_iter().filter_map(|entry| entry.key).collect();
+    let keys: Vec<_> = kafka
+        .read(pipeline.state.name.as_str())
+        .into_iter()
+        .filter_map(|entry| entry.key)
+        .collect();
     for key in ["c", "7", "é"] {
-        assert!(keys.contains(&applied_key(key.as_bytes()).to_vec()), "{key}");
+        assert!(
+            keys.contains(&applied_key(key.as_bytes()).to_vec()),
+            "{key}"
+        );
     }
 }

@@ -36,10 +36,15 @@ fn killed_while_calls_are_unanswered() {
     let (_, report) = killed("1s", |scene, process| {
         scene.next_commit();
         scene.handler.hold();
-        scene.at_work("calls are in flight", |scene| scene.handler.unanswered() > 0);
+        scene.at_work("calls are in flight", |scene| {
+            scene.handler.unanswered() > 0
+        });
         process.kill();
     });
-    assert!(report.repeated > 0, "the calls that had no answer are made again");
+    assert!(
+        report.repeated > 0,
+        "the calls that had no answer are made again"
+    );
 }
 
 #[test]
@@ -53,10 +58,16 @@ fn killed_while_a_transaction_is_open_whose_records_nobody_reads() {
     let committed = scene.kafka.read(scene.output());
     let places: BTreeSet<_> = committed.iter().map(place).collect();
     let all = scene.kafka.read_uncommitted(scene.output());
-    let aborted: Vec<&Found> = all.iter().filter(|found| !places.contains(&place(found))).collect();
+    let aborted: Vec<&Found> = all
+        .iter()
+        .filter(|found| !places.contains(&place(found)))
+        .collect();
     assert!(!aborted.is_empty(), "there is something to be invisible");
     for found in aborted {
-        let again = committed.iter().filter(|other| other.value == found.value).count();
+        let again = committed
+            .iter()
+            .filter(|other| other.value == found.value)
+            .count();
         assert_eq!(again, 1, "{found:?} is written again, and that one counts");
     }
 }
@@ -76,22 +87,25 @@ fn killed_right_after_a_commit() {
 #[test]
 fn killed_while_records_wait_and_nothing_is_due() {
     killed("3s", |scene, process| {
-        eventually("records wait in a process that is stopped, and none is due", || {
-            scene.drain();
-            scene.send(40, |_| Plan::FailsOnce);
-            let mut due = Vec::new();
-            eventually("all wait, or have waited", || {
-                due = waiting(scene);
-                due.len() == 40 || scene.is_drained()
-            });
-            process.freeze();
-            let frozen = now();
-            let held = !due.is_empty() && due.iter().all(|due| *due > frozen);
-            if !held {
-                process.thaw();
-            }
-            held
-        });
+        eventually(
+            "records wait in a process that is stopped, and none is due",
+            || {
+                scene.drain();
+                scene.send(40, |_| Plan::FailsOnce);
+                let mut due = Vec::new();
+                eventually("all wait, or have waited", || {
+                    due = waiting(scene);
+                    due.len() == 40 || scene.is_drained()
+                });
+                process.freeze();
+                let frozen = now();
+                let held = !due.is_empty() && due.iter().all(|due| *due > frozen);
+                if !held {
+                    process.thaw();
+                }
+                held
+            },
+        );
         process.kill();
     });
 }
@@ -100,14 +114,21 @@ fn killed_while_records_wait_and_nothing_is_due() {
 fn waiting(scene: &Scene) -> Vec<i64> {
     let positions = committed(scene, Role::Tier(0), scene.tier());
     let passed = |found: &Found| {
-        positions.iter().any(|commit| commit.partition == found.partition && found.offset < commit.offset)
+        positions
+            .iter()
+            .any(|commit| commit.partition == found.partition && found.offset < commit.offset)
     };
     let records = scene.kafka.read(scene.tier());
-    records.iter().filter(|found| !passed(found)).map(|found| found.number("redrive-due")).collect()
+    records
+        .iter()
+        .filter(|found| !passed(found))
+        .map(|found| found.number("redrive-due"))
+        .collect()
 }
 
 fn committed(scene: &Scene, role: Role, topic: &str) -> Vec<Commit> {
-    commits(scene.kafka.bootstrap(), &scene.pipeline.group, topic, role).expect("the group's offsets")
+    commits(scene.kafka.bootstrap(), &scene.pipeline.group, topic, role)
+        .expect("the group's offsets")
 }
 
 #[test]
@@ -120,13 +141,17 @@ fn killed_while_it_takes_over_from_one_that_was_killed() {
         let dead = members(scene.kafka, group);
         let next = scene.run(0);
         eventually("the next has joined", || {
-            settled_members(scene.kafka, group)
-                .is_some_and(|now| !now.is_empty() && now.iter().all(|member| !dead.contains(member)))
+            settled_members(scene.kafka, group).is_some_and(|now| {
+                !now.is_empty() && now.iter().all(|member| !dead.contains(member))
+            })
         });
         // Without an answer of the handler it has nothing to commit but where it starts, and before it joined it could not.
         let moved = || {
             let commits = committed(scene, Role::Source, scene.pipeline.source.as_str());
-            commits.into_iter().filter(|commit| commit.offset > 0).collect::<Vec<_>>()
+            commits
+                .into_iter()
+                .filter(|commit| commit.offset > 0)
+                .collect::<Vec<_>>()
         };
         let before = moved();
         next.kill();
@@ -148,7 +173,9 @@ fn told_to_end_under_load_it_finishes_what_runs_and_leaves_at_once() {
 
     scene.handler.hold();
     scene.send(size::records(1_000), Plan::mixed);
-    eventually("one record of each key is in flight", || scene.handler.unanswered() == KEYS);
+    eventually("one record of each key is in flight", || {
+        scene.handler.unanswered() == KEYS
+    });
     first.tell_to_end();
     scene.handler.release();
     assert_eq!(first.wait().code(), Some(0));
@@ -161,5 +188,9 @@ fn told_to_end_under_load_it_finishes_what_runs_and_leaves_at_once() {
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
     // What ended behind a record that was queued when it was told cannot be committed, and is handled again.
-    assert!(report.repeated <= KEYS, "{} calls are made again", report.repeated);
+    assert!(
+        report.repeated <= KEYS,
+        "{} calls are made again",
+        report.repeated
+    );
 }

@@ -15,7 +15,9 @@ use crate::watching::Watching;
 fn counted(kafka: &Kafka, topic: &str) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for found in kafka.read(topic) {
-        *counts.entry(String::from_utf8(found.key.unwrap()).unwrap()).or_default() += 1;
+        *counts
+            .entry(String::from_utf8(found.key.unwrap()).unwrap())
+            .or_default() += 1;
     }
     counts
 }
@@ -23,11 +25,10 @@ fn counted(kafka: &Kafka, topic: &str) -> BTreeMap<String, usize> {
 #[test]
 fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 4).tiers(&["300ms"]).fail("once", Some(1), "transient").fail(
-        "dead",
-        None,
-        "permanent",
-    );
+    let draft = Draft::new(kafka, 4)
+        .tiers(&["300ms"])
+        .fail("once", Some(1), "transient")
+        .fail("dead", None, "permanent");
     let topology = draft.made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let output = pipeline.output.as_ref().unwrap().as_str();
@@ -38,7 +39,10 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
             _ => format!("good-{number}"),
         })
         .collect();
-    let records: Vec<_> = keys.iter().map(|key| (Some(key.as_bytes()), Some(key.as_bytes()))).collect();
+    let records: Vec<_> = keys
+        .iter()
+        .map(|key| (Some(key.as_bytes()), Some(key.as_bytes())))
+        .collect();
 
     let topics = readback::topics(pipeline).unwrap();
     let rules = readback::rules(pipeline);
@@ -47,7 +51,9 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
     let (mut first, second) = (Binary::run(&text, 0), Binary::run(&text, 1));
     kafka.produce(pipeline.source.as_str(), None, &records);
     for kill in 1..=size::repetitions() {
-        eventually("work is under way", || kafka.read(output).len() > kill * size::records(2_000));
+        eventually("work is under way", || {
+            kafka.read(output).len() > kill * size::records(2_000)
+        });
         first.kill();
         first = Binary::run(&text, 0);
     }
@@ -62,13 +68,21 @@ fn one_of_two_processes_is_killed_and_every_record_has_one_fate() {
 
     let history = readback::history(kafka.bootstrap(), &pipeline.group, &topics, None);
     let mut report = audit(&rules, &history.expect("everything read back"));
-    let watched = watching.and_then(|watching| watching.finish(None)).expect("a watch of the run");
+    let watched = watching
+        .and_then(|watching| watching.finish(None))
+        .expect("a watch of the run");
     report.join(&rules, &watched);
     assert!(report.is_clean() && report.balances(), "{report}");
-    assert!(report.cuts > 2, "it was watched while processes were killed: {report}");
+    assert!(
+        report.cuts > 2,
+        "it was watched while processes were killed: {report}"
+    );
 
     let expected = |dead: bool| -> BTreeMap<String, usize> {
-        keys.iter().filter(|key| key.starts_with("dead") == dead).map(|key| (key.clone(), 1)).collect()
+        keys.iter()
+            .filter(|key| key.starts_with("dead") == dead)
+            .map(|key| (key.clone(), 1))
+            .collect()
     };
     assert_eq!(counted(kafka, output), expected(false));
     assert_eq!(counted(kafka, dead), expected(true));

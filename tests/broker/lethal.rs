@@ -42,8 +42,13 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
         // A successor does not wait for the session of the dead process.
         .workers("static-membership", "true");
     let mut payments = Payments::of(&draft);
-    payments
-        .send(size::either(100, 2_000), |number| if matches!(number, 23 | 60) { LETHAL } else { "harmless" });
+    payments.send(size::either(100, 2_000), |number| {
+        if matches!(number, 23 | 60) {
+            LETHAL
+        } else {
+            "harmless"
+        }
+    });
 
     let (mut deaths, took) = (0, Stopwatch::start());
     let survivor = loop {
@@ -51,11 +56,17 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
         eventually("it dies, or every record has its fate", || {
             !process.runs() || payments.fates() >= payments.sent
         });
-        let Some(status) = process.ended() else { break process };
+        let Some(status) = process.ended() else {
+            break process;
+        };
         assert_eq!(status.signal(), Some(SIGABRT), "{}", words.said());
         deaths += 1;
         // About `limit + 2` for each of the two; progress between deaths begins the count anew.
-        assert!(deaths <= 5 * 2 * (limit + 2), "it has died {deaths} times: {}", words.said());
+        assert!(
+            deaths <= 5 * 2 * (limit + 2),
+            "it has died {deaths} times: {}",
+            words.said()
+        );
     };
     let report = payments.close([survivor]);
 
@@ -71,6 +82,10 @@ fn records_that_abort_the_process_are_dead_letters_and_all_others_have_their_out
         .collect();
     dead.sort();
     assert_eq!(dead, ["lethal 23", "lethal 60"]);
-    assert_eq!((report.dead.get("lethal"), report.output), (Some(&2), payments.sent - 2), "{report}");
+    assert_eq!(
+        (report.dead.get("lethal"), report.output),
+        (Some(&2), payments.sent - 2),
+        "{report}"
+    );
     assert!(deaths > limit, "condemned before the limit");
 }

@@ -5,7 +5,9 @@ use std::time::Duration;
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::error::KafkaError;
-use rdkafka::producer::{BaseProducer, BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
+use rdkafka::producer::{
+    BaseProducer, BaseRecord, DefaultProducerContext, Producer, ThreadedProducer,
+};
 
 use crate::cluster::Cluster;
 use crate::found::{self, Isolation};
@@ -37,19 +39,28 @@ fn each_of_three_nodes_is_killed_and_nothing_is_lost_and_no_transaction_hangs() 
 
     cluster.wait_until_stable().unwrap();
     let found = found::records(cluster.bootstrap(), TOPIC, Isolation::Committed).unwrap();
-    let number =
-        |value: Option<Vec<u8>>| String::from_utf8(value.unwrap()).unwrap().parse::<usize>().unwrap();
+    let number = |value: Option<Vec<u8>>| {
+        String::from_utf8(value.unwrap())
+            .unwrap()
+            .parse::<usize>()
+            .unwrap()
+    };
     let mut found: Vec<usize> = found.into_iter().map(|found| number(found.value)).collect();
     found.sort_unstable();
     assert!(found.into_iter().eq(0..numbers.next), "every number once");
 }
 
 fn make_topic(cluster: &Cluster) {
-    let admin: AdminClient<DefaultClientContext> = found::client(cluster.bootstrap()).create().unwrap();
+    let admin: AdminClient<DefaultClientContext> =
+        found::client(cluster.bootstrap()).create().unwrap();
     let topic = NewTopic::new(TOPIC, PARTITIONS, TopicReplication::Fixed(-1));
     let options = AdminOptions::new().operation_timeout(Some(PATIENCE));
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let made = runtime.block_on(admin.create_topics([&topic], &options)).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    let made = runtime
+        .block_on(admin.create_topics([&topic], &options))
+        .unwrap();
     assert!(made.iter().all(Result::is_ok), "{made:?}");
     cluster.wait_until_whole().unwrap();
 }
@@ -66,7 +77,9 @@ fn leave_open(cluster: &Cluster, round: usize) -> Vec<BaseProducer> {
         producer.init_transactions(PATIENCE).unwrap();
         producer.begin_transaction().unwrap();
         for partition in 0..PARTITIONS {
-            let record = BaseRecord::<str, str>::to(TOPIC).partition(partition).payload("left");
+            let record = BaseRecord::<str, str>::to(TOPIC)
+                .partition(partition)
+                .payload("left");
             producer.send(record).map_err(|(error, _)| error).unwrap();
         }
         producer.flush(PATIENCE).unwrap();
@@ -106,7 +119,10 @@ impl Numbers {
         for number in self.next..self.next + BATCH {
             let (key, value) = (number.to_string(), number.to_string());
             let record = BaseRecord::to(TOPIC).key(&key).payload(&value);
-            self.producer.send(record).map_err(|(error, _)| error).unwrap();
+            self.producer
+                .send(record)
+                .map_err(|(error, _)| error)
+                .unwrap();
         }
         loop {
             match self.producer.commit_transaction(Duration::from_secs(30)) {

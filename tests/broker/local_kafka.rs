@@ -11,14 +11,25 @@ use crate::support::{Kafka, command};
 fn records_and_port_survive_a_kill() {
     let kafka = Kafka::start();
     let topic = kafka.topic("survive", 3);
-    kafka.produce(&topic, Some(2), &[(Some(b"k"), Some(b"v")), (None, Some(b"")), (Some(b""), None)]);
+    kafka.produce(
+        &topic,
+        Some(2),
+        &[
+            (Some(b"k"), Some(b"v")),
+            (None, Some(b"")),
+            (Some(b""), None),
+        ],
+    );
     let before = kafka.read(&topic);
 
     kafka.kill();
     kafka.restart();
 
     assert_eq!(kafka.read(&topic), before);
-    let bytes: Vec<_> = before.into_iter().map(|found| (found.partition, found.key, found.value)).collect();
+    let bytes: Vec<_> = before
+        .into_iter()
+        .map(|found| (found.partition, found.key, found.value))
+        .collect();
     assert_eq!(
         bytes,
         [
@@ -56,10 +67,17 @@ fn two_brokers_run_side_by_side_and_share_nothing() {
 fn a_broker_is_found_however_its_folder_is_spelt() {
     let parent = tempfile::tempdir().unwrap();
     let owner = std::process::id().to_string();
-    let started = command(&[], "start", &parent.path().join("k"), &["--owner", &owner]).output().unwrap();
+    let started = command(&[], "start", &parent.path().join("k"), &["--owner", &owner])
+        .output()
+        .unwrap();
     let address = String::from_utf8(started.stdout).unwrap();
     assert!(TcpStream::connect(address.trim()).is_ok());
-    assert!(command(&[], "kill", &parent.path().join("./k/"), &[]).status().unwrap().success());
+    assert!(
+        command(&[], "kill", &parent.path().join("./k/"), &[])
+            .status()
+            .unwrap()
+            .success()
+    );
     eventually("it is gone", || TcpStream::connect(address.trim()).is_err());
 }
 
@@ -68,7 +86,12 @@ fn a_broker_ends_with_an_owner_that_does_not_see_it_come_up() {
     let parent = tempfile::tempdir().unwrap();
     let folder = parent.path().join("k");
     let mut owner = Command::new("sleep").arg("600").spawn().unwrap();
-    let mut start = command(&[], "start", &folder, &["--owner", &owner.id().to_string(), "--wipe"]);
+    let mut start = command(
+        &[],
+        "start",
+        &folder,
+        &["--owner", &owner.id().to_string(), "--wipe"],
+    );
     let _start = Binary::spawn(start.stdout(Stdio::null()), None);
     eventually("it is being started", || folder.join("engine").exists());
     owner.kill().unwrap();

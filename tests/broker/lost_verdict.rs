@@ -18,7 +18,12 @@ const LOAD: usize = 400;
 /// A pipeline whose clients reach the broker through the proxy. A commit is in doubt after twice the timeout.
 fn scene() -> (&'static Proxy, Scene) {
     let proxy = Proxy::shared();
-    let add = |draft: Draft| draft.uncounted().tiers(&["300ms"]).workers("transaction-timeout", "\"2s\"");
+    let add = |draft: Draft| {
+        draft
+            .uncounted()
+            .tiers(&["300ms"])
+            .workers("transaction-timeout", "\"2s\"")
+    };
     (proxy, Scene::on(&proxy.kafka, add))
 }
 
@@ -32,7 +37,10 @@ impl Park {
     fn new() -> Self {
         let folder = tempfile::tempdir().expect("a folder");
         let file = folder.path().join("parked");
-        Self { _folder: folder, file }
+        Self {
+            _folder: folder,
+            file,
+        }
     }
 
     /// The order that parks at a point.
@@ -56,7 +64,9 @@ fn faulted(scene: &mut Scene, proxy: &Proxy, fault: Fault, orders: &str) -> (Bin
     scene.send(LOAD, Plan::mixed);
     scene.next_commit();
     let faulted = proxy.fault(&scene.pipeline.group, fault);
-    scene.at_work("the end of a transaction is met by the fault", |_| faulted.met() > 0);
+    scene.at_work("the end of a transaction is met by the fault", |_| {
+        faulted.met() > 0
+    });
     (process, faulted)
 }
 
@@ -94,8 +104,11 @@ fn a_commit_that_never_arrived_is_found_and_made_again_without_the_handlers() {
 fn a_coordinator_that_answers_late_is_waited_for() {
     let proxy = Proxy::shared();
     // The doubt comes after longer than one call takes.
-    let mut scene =
-        Scene::on(&proxy.kafka, |draft| draft.tiers(&["300ms"]).workers("transaction-timeout", "\"5s\""));
+    let mut scene = Scene::on(&proxy.kafka, |draft| {
+        draft
+            .tiers(&["300ms"])
+            .workers("transaction-timeout", "\"5s\"")
+    });
     let park = Park::new();
     let orders = format!("{},in-doubt=panic", park.at("unanswered"));
     let (process, faulted) = faulted(&mut scene, proxy, Fault::HoldAnswer, &orders);
@@ -122,7 +135,12 @@ fn killed_with_a_commit_sent_and_unanswered_whether_it_took_place_or_not() {
 fn transactions_that_the_broker_gave_up_are_made_again_and_are_no_twin() {
     let (_, mut scene) = scene();
     // Three in a row would be a twin, were each sooner than the timeout. The last has its offsets sent, too.
-    let points = ["before-offsets:2", "before-offsets:3", "before-offsets:4", "after-offsets:2"];
+    let points = [
+        "before-offsets:2",
+        "before-offsets:3",
+        "before-offsets:4",
+        "after-offsets:2",
+    ];
     let parks = points.map(|point| (point, Park::new()));
     let orders: Vec<String> = parks.iter().map(|(point, park)| park.at(point)).collect();
     let process = scene.run_to(0, &orders.join(","));

@@ -1,5 +1,10 @@
 //! Proofs that need a real Kafka, which the run starts itself.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
 
 use redrive_ledger as ledger;
 
@@ -35,7 +40,11 @@ mod produce;
 mod program;
 #[path = "../support/proxy.rs"]
 mod proxy;
-#[allow(dead_code, clippy::as_conversions, reason = "made for the simulation, which uses all of it")]
+#[allow(
+    dead_code,
+    clippy::as_conversions,
+    reason = "made for the simulation, which uses all of it"
+)]
 #[path = "../it/sim/random.rs"]
 mod random;
 #[path = "../support/readback.rs"]
@@ -46,7 +55,10 @@ mod registry;
 mod rights;
 #[path = "../support/scene.rs"]
 mod scene;
-#[allow(dead_code, reason = "made for the tests of the HTTP handler, which use all of it")]
+#[allow(
+    dead_code,
+    reason = "made for the tests of the HTTP handler, which use all of it"
+)]
 #[path = "../it/handlers/server.rs"]
 mod server;
 #[path = "../support/size.rs"]

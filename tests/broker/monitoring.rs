@@ -22,10 +22,15 @@ fn read(file: &str) -> String {
 
 /// Everything in a text that stands between these two.
 fn between<'a>(text: &'a str, open: &'a str, close: &'a str) -> impl Iterator<Item = &'a str> {
-    text.split(open).skip(1).filter_map(move |rest| Some(rest.split_once(close)?.0))
+    text.split(open)
+        .skip(1)
+        .filter_map(move |rest| Some(rest.split_once(close)?.0))
 }
 
 /// Name and text of each alert of a rule file.
 fn alerts_of(rules: &str) -> impl Iterator<Item = (&str, &str)> {
-    rules.split("- alert: ").skip(1).map(|rule| rule.split_once('\n').unwrap())
+    rules
+        .split("- alert: ")
+        .skip(1)
+        .map(|rule| rule.split_once('\n').unwrap())
 }

@@ -26,19 +26,28 @@ struct Operated {
 impl Operated {
     fn of(draft: &Draft) -> Self {
         let kafka = Kafka::shared();
-        Self { pipeline: draft.made(kafka).pipelines.remove(0), text: draft.text(kafka) }
+        Self {
+            pipeline: draft.made(kafka).pipelines.remove(0),
+            text: draft.text(kafka),
+        }
     }
 
     /// Writes versions of one key, so that one call is under way at a time.
     fn send(&self, versions: Range<usize>) {
-        let values: Vec<String> = versions.map(|rev| json!({ "rev": rev }).to_string()).collect();
-        let records: Vec<_> =
-            values.iter().map(|value| (Some(&b"key"[..]), Some(value.as_bytes()))).collect();
+        let values: Vec<String> = versions
+            .map(|rev| json!({ "rev": rev }).to_string())
+            .collect();
+        let records: Vec<_> = values
+            .iter()
+            .map(|value| (Some(&b"key"[..]), Some(value.as_bytes())))
+            .collect();
         Kafka::shared().produce(self.pipeline.source.as_str(), Some(0), &records);
     }
 
     fn outputs(&self) -> usize {
-        Kafka::shared().read(self.pipeline.output.as_ref().unwrap().as_str()).len()
+        Kafka::shared()
+            .read(self.pipeline.output.as_ref().unwrap().as_str())
+            .len()
     }
 
     /// Runs a command until it ends with this code and says these words: a busy worker may answer too late.
@@ -69,10 +78,16 @@ impl Operated {
     fn assert_paused(&self, waiting: usize) {
         // By its second answer it has had the time for a record.
         for _ in 0..2 {
-            let status = self
-                .status("all answer", |status| status["exit_code"] == 0 && status["restoring"] == json!([]));
+            let status = self.status("all answer", |status| {
+                status["exit_code"] == 0 && status["restoring"] == json!([])
+            });
             let paused = &status["paused"][0];
-            let said = json!([status["state"], paused["tasks"], paused["by"], paused["ticket"]]);
+            let said = json!([
+                status["state"],
+                paused["tasks"],
+                paused["by"],
+                paused["ticket"]
+            ]);
             assert_eq!(said, json!(["PAUSED", [0, 1], "grace", "OPS-1"]));
             assert_eq!(status["together"]["shares"]["new"]["calls"], 0);
             assert_eq!(status["lanes"][0]["due"], waiting);
@@ -80,7 +95,11 @@ impl Operated {
     }
 
     fn resume_until(&self, outputs: usize, status: &str, process: Binary) {
-        self.says(&["resume", "--yes"], 0, "obeyed by 2 of 2 tasks\nnext: redrive status");
+        self.says(
+            &["resume", "--yes"],
+            0,
+            "obeyed by 2 of 2 tasks\nnext: redrive status",
+        );
         eventually("the rest is handled", || self.outputs() >= outputs);
         self.says(&["status"], 0, &format!("  {status}: "));
         assert_eq!((process.end().code(), self.outputs()), (Some(0), outputs));
@@ -90,8 +109,10 @@ impl Operated {
     fn rates_are(&self, expected: &[f64]) {
         self.status("the workers have their rates", |status| {
             let workers = status["workers"].as_array().unwrap().iter();
-            let mut rates: Vec<f64> =
-                workers.filter_map(|worker| worker["rate"].as_f64()).map(f64::round).collect();
+            let mut rates: Vec<f64> = workers
+                .filter_map(|worker| worker["rate"].as_f64())
+                .map(f64::round)
+                .collect();
             rates.sort_by(f64::total_cmp);
             rates == expected
         });
@@ -115,7 +136,10 @@ fn a_pause_outlives_everything(draft: &Draft) {
     let process = Binary::run(&it.text, 0);
     it.assert_paused(15);
     assert_eq!(process.end().code(), Some(0));
-    assert!(it.says(&["status"], 1, "STOPPED").contains("paused     tasks 0-1\n"));
+    assert!(
+        it.says(&["status"], 1, "STOPPED")
+            .contains("paused     tasks 0-1\n")
+    );
 
     delete_group(Kafka::shared(), &it.pipeline);
     let process = Binary::run(&it.text, 0);
@@ -131,7 +155,9 @@ fn a_pause_outlives_a_kill_and_the_offsets_of_its_group() {
 #[test]
 fn a_pause_outlives_a_kill_and_the_offsets_of_its_group_under_a_guard() {
     a_pause_outlives_everything(
-        &draft().key("decode", "'json'").order("guard = 'latest'\nversion = { json = '/rev' }"),
+        &draft()
+            .key("decode", "'json'")
+            .order("guard = 'latest'\nversion = { json = '/rev' }"),
     );
 }
 
@@ -152,8 +178,17 @@ fn status_writes_nothing_to_a_stopped_pipeline_and_shows_it_behind_one_that_cann
     it.text = it.text.replace("[http]", unmade);
     let said = it.says(&["status"], 1, &format!("{}  STOPPED", it.pipeline.name));
     assert!(said.starts_with("unmade  UNKNOWN: there is no topic `unmade`"));
-    assert!(said.lines().last().unwrap().starts_with("next: redrive topics plan -f "));
-    assert!(Kafka::shared().read(it.pipeline.control.name.as_str()).is_empty());
+    assert!(
+        said.lines()
+            .last()
+            .unwrap()
+            .starts_with("next: redrive topics plan -f ")
+    );
+    assert!(
+        Kafka::shared()
+            .read(it.pipeline.control.name.as_str())
+            .is_empty()
+    );
 }
 
 #[test]
@@ -166,15 +201,33 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
 
     let faster = it.text.replace("4/s", "5000/s");
     process.reload(&format!("{faster}x = {{ token = 'sesame }}\n"));
-    eventually("the file is refused", || words.said().contains("is not reloaded"));
-    assert!(words.said().contains("code=syntax") && !words.said().contains("sesame"), "{}", words.said());
+    eventually("the file is refused", || {
+        words.said().contains("is not reloaded")
+    });
+    assert!(
+        words.said().contains("code=syntax") && !words.said().contains("sesame"),
+        "{}",
+        words.said()
+    );
     it.rates_are(&[4.0]);
 
     process.reload(&faster.replace(".out\"", ".elsewhere\""));
-    eventually("all is in the old output, long before the old rate allows", || it.outputs() == 3_000);
-    let named = format!("needs a restart and is not applied key=\"pipeline.{}.output\"", it.pipeline.name);
+    eventually(
+        "all is in the old output, long before the old rate allows",
+        || it.outputs() == 3_000,
+    );
+    let named = format!(
+        "needs a restart and is not applied key=\"pipeline.{}.output\"",
+        it.pipeline.name
+    );
     eventually("the change is named", || words.said().contains(&named));
-    assert_eq!((process.end().code(), words.said().matches("needs a restart").count()), (Some(0), 1));
+    assert_eq!(
+        (
+            process.end().code(),
+            words.said().matches("needs a restart").count()
+        ),
+        (Some(0), 1)
+    );
 }
 
 #[test]
@@ -195,28 +248,56 @@ fn a_worker_that_gets_no_new_partition_has_less_of_the_rate_when_the_source_grow
 fn a_flood_stops_after_its_count_says_so_and_is_resumed_after_the_fix() {
     static FIXED: AtomicBool = AtomicBool::new(false);
     let answer = |_, value| {
-        told(if FIXED.load(Ordering::SeqCst) { StatusCode::OK } else { StatusCode::BAD_REQUEST }, value)
+        told(
+            if FIXED.load(Ordering::SeqCst) {
+                StatusCode::OK
+            } else {
+                StatusCode::BAD_REQUEST
+            },
+            value,
+        )
     };
     let (runtime, probes) = (tokio::runtime::Runtime::new().unwrap(), Probes::somewhere());
-    let handler = runtime.block_on(HttpHandler::start("/work", answer)).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", answer))
+        .unwrap();
     // No probe comes within the test: none adds a dead letter, and only `resume` can close the breaker.
-    let limits = "{ flood = '10/1h', breaker = { failing = '50%', over = '30s', probe-every = '10m' } }";
-    let it = Operated::of(&draft().http(&handler.url).listen(probes.address()).key("limits", limits));
+    let limits =
+        "{ flood = '10/1h', breaker = { failing = '50%', over = '30s', probe-every = '10m' } }";
+    let it = Operated::of(
+        &draft()
+            .http(&handler.url)
+            .listen(probes.address())
+            .key("limits", limits),
+    );
     let (process, words) = Binary::heard(&it.text, 0);
     // Its part of the flood goes by the tasks that run.
     it.says(&["status"], 0, "  OK: nothing is due\n");
     it.send(0..200);
 
-    let said = it.says(&["status"], 1, "PAUSED: the breaker of 1 of 1 workers is open: dead-letter-flood");
+    let said = it.says(
+        &["status"],
+        1,
+        "PAUSED: the breaker of 1 of 1 workers is open: dead-letter-flood",
+    );
     assert!(said.contains(&format!("next: redrive resume {} -f ", it.pipeline.name)));
-    eventually("the log says so", || words.said().contains("dead-letter-flood"));
+    eventually("the log says so", || {
+        words.said().contains("dead-letter-flood")
+    });
     let is_open = |line: &str| line.contains("state=\"dead-letter-flood\"") && line.ends_with(" 1");
     eventually("the metrics say so", || {
-        probes.ask("/metrics").is_some_and(|said| said.text.lines().any(is_open))
+        probes
+            .ask("/metrics")
+            .is_some_and(|said| said.text.lines().any(is_open))
     });
     assert_eq!(handler.calls(), 11);
 
     FIXED.store(true, Ordering::SeqCst);
     it.resume_until(189, "DEAD_LETTERS", process);
-    assert_eq!(Kafka::shared().read(it.pipeline.dead_letter.name.as_str()).len(), 11);
+    assert_eq!(
+        Kafka::shared()
+            .read(it.pipeline.dead_letter.name.as_str())
+            .len(),
+        11
+    );
 }

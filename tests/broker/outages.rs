@@ -1,5 +1,8 @@
 //! What a process does while its brokers are away: it waits, says so, and goes on when they are back.
-#![expect(clippy::disallowed_methods, reason = "how long something is away, and bounds of waits")]
+#![expect(
+    clippy::disallowed_methods,
+    reason = "how long something is away, and bounds of waits"
+)]
 
 use std::thread;
 use std::time::Instant;
@@ -32,13 +35,23 @@ fn without_brokers_at_start_it_waits_says_so_once_and_works_when_they_come() {
     let (kafka, draft, probes) = away();
     let topology = draft.text(&kafka);
     let (process, words) = Binary::heard(&topology, 0);
-    eventually("it says that no broker answers", || words.said().contains("no broker answers"));
+    eventually("it says that no broker answers", || {
+        words.said().contains("no broker answers")
+    });
     assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
-    assert!(probes.says("/ready", 503, "reaches no broker"), "{:?}", probes.ask("/ready"));
+    assert!(
+        probes.says("/ready", 503, "reaches no broker"),
+        "{:?}",
+        probes.ask("/ready")
+    );
 
     kafka.restart();
     eventually("it is ready", || probes.are_good());
-    kafka.produce(&draft.source_topic(), None, &[(Some(b"key"), Some(b"value"))]);
+    kafka.produce(
+        &draft.source_topic(),
+        None,
+        &[(Some(b"key"), Some(b"value"))],
+    );
     eventually("it works", || kafka.read(&draft.output_topic()).len() == 1);
     assert_eq!(process.end().code(), Some(0));
     let told = words.said();
@@ -50,7 +63,9 @@ fn without_brokers_at_start_it_waits_says_so_once_and_works_when_they_come() {
 fn told_to_end_while_no_broker_has_ever_answered_it_ends_at_once() {
     let (kafka, draft, _) = away();
     let (process, words) = Binary::heard(&draft.text(&kafka), 0);
-    eventually("it says that no broker answers", || words.said().contains("no broker answers"));
+    eventually("it says that no broker answers", || {
+        words.said().contains("no broker answers")
+    });
     let told = Instant::now();
     assert_eq!(process.end().code(), Some(0), "nothing was begun");
     assert!(told.elapsed().as_secs() < 5, "{:?}", told.elapsed());
@@ -68,17 +83,28 @@ fn an_outage_under_load_is_waited_out_visibly_and_nothing_is_lost_or_doubled() {
         // Not in order: a node that is alone confirms commits as it stops whose markers it never writes (docs/reliability.md).
         kafka.kill();
         let away = Instant::now();
-        eventually("it says that it reaches no broker", || probes.says("/ready", 503, "reaches no broker"));
+        eventually("it says that it reaches no broker", || {
+            probes.says("/ready", 503, "reaches no broker")
+        });
         // How long it is away is what is tried here.
         thread::sleep(size::outage().saturating_sub(away.elapsed()));
         assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
-        assert!(probes.says("/ready", 503, "reaches no broker"), "{:?}", probes.ask("/ready"));
+        assert!(
+            probes.says("/ready", 503, "reaches no broker"),
+            "{:?}",
+            probes.ask("/ready")
+        );
         assert!(process.runs(), "{}", words.said());
         kafka.restart();
         eventually("it is ready", || probes.are_good());
         scene.drain();
     }
-    assert_eq!(lines(&words.said(), "no broker answers").len(), size::repetitions(), "{}", words.said());
+    assert_eq!(
+        lines(&words.said(), "no broker answers").len(),
+        size::repetitions(),
+        "{}",
+        words.said()
+    );
     assert_eq!(process.end().code(), Some(0), "{}", words.said());
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
@@ -123,7 +149,10 @@ fn a_broker_whose_disk_is_full_is_waited_for_until_it_has_room_and_nothing_is_lo
     let kafka: &'static Kafka = Box::leak(Box::new(Kafka::start_within(disk.prefix(), &[&data])));
     let probes = Probes::somewhere();
     let mut scene = Scene::on(kafka, |draft| {
-        draft.tiers(&["1s"]).listen(probes.address()).property("compression.type", "'none'")
+        draft
+            .tiers(&["1s"])
+            .listen(probes.address())
+            .property("compression.type", "'none'")
     });
     let (mut process, words) = scene.run_heard(0);
     scene.send(400, Plan::mixed);
@@ -133,7 +162,9 @@ fn a_broker_whose_disk_is_full_is_waited_for_until_it_has_room_and_nothing_is_lo
     // Less than what becomes of these records.
     disk.fill_up_to(512);
     scene.handler.release();
-    eventually("it says that it reaches no broker", || probes.says("/ready", 503, "reaches no broker"));
+    eventually("it says that it reaches no broker", || {
+        probes.says("/ready", 503, "reaches no broker")
+    });
     assert!(process.runs(), "{}", words.said());
     assert!(probes.says("/live", 200, ""), "{:?}", probes.ask("/live"));
 

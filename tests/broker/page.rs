@@ -49,9 +49,16 @@ impl Browser {
 
     pub(crate) fn order(&mut self, verb: &str, what: &str) {
         let mut answer = String::new();
-        let heard = writeln!(self.0.stdin.as_mut().unwrap(), "{}", serde_json::json!([verb, what]))
-            .and_then(|()| BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut answer));
-        assert!(heard.is_ok_and(|bytes| bytes > 0), "the browser has ended; was `scripts/setup test` run?");
+        let heard = writeln!(
+            self.0.stdin.as_mut().unwrap(),
+            "{}",
+            serde_json::json!([verb, what])
+        )
+        .and_then(|()| BufReader::new(self.0.stdout.as_mut().unwrap()).read_line(&mut answer));
+        assert!(
+            heard.is_ok_and(|bytes| bytes > 0),
+            "the browser has ended; was `scripts/setup test` run?"
+        );
         assert_eq!(answer.trim(), "done", "{verb} {what}");
     }
 }
@@ -59,11 +66,16 @@ impl Browser {
 #[test]
 fn the_page_follows_a_real_pipeline_whose_reports_have_the_shape_of_the_fixtures() {
     let (kafka, mut browser) = (Kafka::shared(), Browser::start());
-    let draft = Draft::new(kafka, 1).tiers(&["20m"]).fail("fails", Some(1), "transient");
-    let draft = draft.order("while-retrying = 'park'").key("limits", "{ rate = '50/s' }");
+    let draft = Draft::new(kafka, 1)
+        .tiers(&["20m"])
+        .fail("fails", Some(1), "transient");
+    let draft = draft
+        .order("while-retrying = 'park'")
+        .key("limits", "{ rate = '50/s' }");
     draft.made(kafka);
     let (text, source) = (draft.text(kafka), draft.source_topic());
-    let send = |key: &[u8], count| kafka.produce(&source, Some(0), &vec![(Some(key), Some(key)); count]);
+    let send =
+        |key: &[u8], count| kafka.produce(&source, Some(0), &vec![(Some(key), Some(key)); count]);
 
     let probes = Probes::somewhere();
     let worker = Binary::run(&draft.listen(probes.address()).text(kafka), 0);
@@ -72,7 +84,11 @@ fn the_page_follows_a_real_pipeline_whose_reports_have_the_shape_of_the_fixtures
     send(b"fails", 3);
     browser
         .sees("FAILING .* recent failure: .* Due 0 .* 2 behind their keys .* [1-9] until 20m .* λ arrivals");
-    assert_eq!(worker.end().code(), Some(0), "an open page does not hold it up");
+    assert_eq!(
+        worker.end().code(),
+        Some(0),
+        "an open page does not hold it up"
+    );
     browser.sees("Connection lost");
 
     send(b"unread", 7);
@@ -85,7 +101,9 @@ fn the_page_follows_a_real_pipeline_whose_reports_have_the_shape_of_the_fixtures
     delete_before(kafka, &source, 0, 8);
     let _worker = Binary::run(&text, 0);
     browser.sees("At risk 5 lost .* Lost · task 0");
-    eventually("it is paused", || redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0));
+    eventually("it is paused", || {
+        redrive(&text, &["pause", "--ticket", "OPS-1", "--yes"]).0 == Some(0)
+    });
     grow(kafka, &source, 2);
     browser.sees("LOST .* Blocked · task 1 .* Paused · task 0 .* ticket OPS-1");
     browser.finish();

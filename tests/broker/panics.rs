@@ -52,15 +52,28 @@ fn ends_the_process(handler: impl Handler, words: &str) {
     let topology = draft.made(kafka);
     let pipeline = topology.pipelines.first().unwrap();
     let output = pipeline.output.as_ref().unwrap().as_str();
-    kafka.produce(pipeline.source.as_str(), Some(0), &[(Some(b"key"), Some(b"value"))]);
+    kafka.produce(
+        pipeline.source.as_str(),
+        Some(0),
+        &[(Some(b"key"), Some(b"value"))],
+    );
 
     let (mut child, said) = program::start(&draft.text(kafka));
     let (status, log) = (child.wait(), said.said());
     assert!(!status.success(), "{log}");
-    assert!(log.contains(words) && log.contains("a panic ends the process"), "{status}: {log}");
+    assert!(
+        log.contains(words) && log.contains("a panic ends the process"),
+        "{status}: {log}"
+    );
     assert_eq!(kafka.read(output), [], "nothing is committed for it");
 
-    let process = Process::start_with(&topology, "a", Handlers::new().with(program::HANDLER, Sound));
-    eventually("a sound handler gets the record", || kafka.read(output).len() == 1);
+    let process = Process::start_with(
+        &topology,
+        "a",
+        Handlers::new().with(program::HANDLER, Sound),
+    );
+    eventually("a sound handler gets the record", || {
+        kafka.read(output).len() == 1
+    });
     process.end().expect("a clean end");
 }

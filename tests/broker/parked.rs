@@ -30,9 +30,19 @@ struct Parking {
 impl Parking {
     fn new(tier: &str, more: &str) -> Self {
         let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
-        let handler = runtime.block_on(HttpHandler::start("/work", answer)).unwrap();
-        let draft = Draft::new(kafka, 1).http(&handler.url).tiers(&[tier]).order(&format!("{PARK}{more}"));
-        let parking = Self { kafka, topology: draft.made(kafka), draft, _handler: (handler, runtime) };
+        let handler = runtime
+            .block_on(HttpHandler::start("/work", answer))
+            .unwrap();
+        let draft = Draft::new(kafka, 1)
+            .http(&handler.url)
+            .tiers(&[tier])
+            .order(&format!("{PARK}{more}"));
+        let parking = Self {
+            kafka,
+            topology: draft.made(kafka),
+            draft,
+            _handler: (handler, runtime),
+        };
         parking.send("k", &[FAILS]);
         parking
     }
@@ -56,9 +66,12 @@ impl Parking {
     }
 
     fn send(&self, key: &str, values: &[impl AsRef<[u8]>]) {
-        let records: Vec<_> =
-            values.iter().map(|value| (Some(key.as_bytes()), Some(value.as_ref()))).collect();
-        self.kafka.produce(self.pipeline().source.as_str(), None, &records);
+        let records: Vec<_> = values
+            .iter()
+            .map(|value| (Some(key.as_bytes()), Some(value.as_ref())))
+            .collect();
+        self.kafka
+            .produce(self.pipeline().source.as_str(), None, &records);
     }
 
     fn is_read_to(&self, offset: i64) {
@@ -71,13 +84,18 @@ impl Parking {
     fn outputs(&self, count: usize) -> Vec<String> {
         let outputs = || output(self.kafka, &self.topology);
         eventually("the outputs are there", || outputs().len() >= count);
-        outputs().into_iter().map(|found| String::from_utf8(found.value.unwrap()).unwrap()).collect()
+        outputs()
+            .into_iter()
+            .map(|found| String::from_utf8(found.value.unwrap()).unwrap())
+            .collect()
     }
 }
 
 /// Each of 50 kB, and like no other.
 fn large(count: usize) -> Vec<String> {
-    (0..count).map(|number| format!("{number:>10}").repeat(5_000)).collect()
+    (0..count)
+        .map(|number| format!("{number:>10}").repeat(5_000))
+        .collect()
 }
 
 #[test]
@@ -87,9 +105,17 @@ fn what_memory_has_no_room_for_is_read_again_whole_and_in_order() {
     let (_process, words) = Binary::heard(&parking.text(), 0);
     assert!(parking.outputs(201)[1..] == values);
     let state = parking.kafka.read(parking.pipeline().state.name.as_str());
-    let held: usize = state.iter().flat_map(|found| &found.value).map(Vec::len).sum();
+    let held: usize = state
+        .iter()
+        .flat_map(|found| &found.value)
+        .map(Vec::len)
+        .sum();
     assert!(held > 2 << 20, "only {held} bytes were parked");
-    assert!(!words.said().contains("not in the state topic"), "{}", words.said());
+    assert!(
+        !words.said().contains("not in the state topic"),
+        "{}",
+        words.said()
+    );
 }
 
 #[test]
@@ -111,25 +137,53 @@ fn parked_records_take_no_memory_beyond_the_bound_nor_when_they_are_restored() {
 
 #[test]
 fn a_task_that_is_full_says_so() {
-    let (parking, probes) = (Parking::new(TIER, "held-per-key = 2\n"), Probes::somewhere());
+    let (parking, probes) = (
+        Parking::new(TIER, "held-per-key = 2\n"),
+        Probes::somewhere(),
+    );
     parking.send("k", &["a", "b"]);
-    let _process = Binary::run(&parking.draft.clone().listen(probes.address()).text(parking.kafka), 0);
-    eventually("it is told", || probes.says("/ready", 200, "as much is held as may be"));
+    let _process = Binary::run(
+        &parking
+            .draft
+            .clone()
+            .listen(probes.address())
+            .text(parking.kafka),
+        0,
+    );
+    eventually("it is told", || {
+        probes.says("/ready", 200, "as much is held as may be")
+    });
     let counts = |line: &str| {
-        line.starts_with("redrive_blocked_seconds") && line.contains("\"held\"") && !line.ends_with(" 0")
+        line.starts_with("redrive_blocked_seconds")
+            && line.contains("\"held\"")
+            && !line.ends_with(" 0")
     };
-    eventually("it is counted", || probes.ask("/metrics").is_some_and(|said| said.text.lines().any(counts)));
+    eventually("it is counted", || {
+        probes
+            .ask("/metrics")
+            .is_some_and(|said| said.text.lines().any(counts))
+    });
 }
 
 #[test]
 fn a_key_goes_on_whose_copy_was_deleted_from_its_tier() {
     let parking = Parking::stopped();
     let tier = parking.pipeline().tiers[0].topic.name.as_str();
-    delete_before(parking.kafka, tier, 0, parking.kafka.read(tier)[0].offset + 1);
+    delete_before(
+        parking.kafka,
+        tier,
+        0,
+        parking.kafka.read(tier)[0].offset + 1,
+    );
     let (_process, words) = Binary::heard(&parking.text(), 0);
     assert_eq!(parking.outputs(2), ["a", "b"]);
     let origin = format!("{}/0/0", parking.pipeline().source);
-    assert!(words.said().lines().any(|line| line.contains("in no tier") && line.contains(&origin)));
+    assert!(
+        words
+            .said()
+            .lines()
+            .any(|line| line.contains("in no tier") && line.contains(&origin))
+    );
 }
 
 #[test]
@@ -138,7 +192,11 @@ fn without_its_order_a_task_does_not_go_past_what_is_held_and_with_it_again_noth
     parking.send("k", &["c"]);
     let without = parking.draft.clone().order("").text(parking.kafka);
     let (process, words) = Binary::heard(&without, 0);
-    eventually("it says why it waits", || words.said().contains("`2` records are held by another `order`"));
+    eventually("it says why it waits", || {
+        words
+            .said()
+            .contains("`2` records are held by another `order`")
+    });
     assert_eq!(process.end().code(), Some(0));
 
     let process = Binary::run_ahead(&parking.text(), 0, AHEAD);
@@ -154,12 +212,30 @@ fn held_records_that_are_gone_with_the_state_topic_are_counted_as_lost() {
     let (parking, probes) = (Parking::stopped(), Probes::somewhere());
     let state = parking.pipeline().state.name.as_str();
     parking.kafka.delete(state);
-    parking.kafka.create(state, 1, &[("cleanup.policy", "compact"), ("max.message.bytes", "2000000")]);
-    let _process = Binary::run(&parking.draft.clone().listen(probes.address()).text(parking.kafka), 0);
+    parking.kafka.create(
+        state,
+        1,
+        &[
+            ("cleanup.policy", "compact"),
+            ("max.message.bytes", "2000000"),
+        ],
+    );
+    let _process = Binary::run(
+        &parking
+            .draft
+            .clone()
+            .listen(probes.address())
+            .text(parking.kafka),
+        0,
+    );
     let counts = |line: &str| {
-        line.starts_with("redrive_lost_records") && line.contains("\"held\"") && line.ends_with(" 2")
+        line.starts_with("redrive_lost_records")
+            && line.contains("\"held\"")
+            && line.ends_with(" 2")
     };
     eventually("they are counted", || {
-        probes.ask("/metrics").is_some_and(|said| said.text.lines().any(counts))
+        probes
+            .ask("/metrics")
+            .is_some_and(|said| said.text.lines().any(counts))
     });
 }

@@ -28,25 +28,46 @@ fn at_least(count: usize, topic: &str) -> Vec<Found> {
 
 /// Writes values without keys to the first partition of a draft's source.
 fn send(draft: &Draft, values: &[Vec<u8>]) {
-    let records: Vec<_> = values.iter().map(|value| (None, Some(value.as_slice()))).collect();
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (None, Some(value.as_slice())))
+        .collect();
     Kafka::shared().produce(&draft.source_topic(), Some(0), &records);
 }
 
 #[test]
 fn outputs_stand_where_the_client_for_java_would_put_their_keys() {
-    let vectors: Vec<Value> = serde_json::from_str(include_str!("../cases/partitions.json")).unwrap();
-    let key = |vector: &Value| vector["key"].as_str().map(|key| BASE64_STANDARD.decode(key).unwrap());
-    let expected: BTreeMap<_, _> =
-        vectors.iter().map(|vector| (key(vector), vector["of"]["7"].as_i64())).collect();
+    let vectors: Vec<Value> =
+        serde_json::from_str(include_str!("../cases/partitions.json")).unwrap();
+    let key = |vector: &Value| {
+        vector["key"]
+            .as_str()
+            .map(|key| BASE64_STANDARD.decode(key).unwrap())
+    };
+    let expected: BTreeMap<_, _> = vectors
+        .iter()
+        .map(|vector| (key(vector), vector["of"]["7"].as_i64()))
+        .collect();
     let (kafka, draft) = (Kafka::shared(), Draft::new(Kafka::shared(), 7));
     draft.made(kafka);
-    let records: Vec<_> = expected.keys().map(|key| (key.as_deref(), Some(b"v".as_slice()))).collect();
+    let records: Vec<_> = expected
+        .keys()
+        .map(|key| (key.as_deref(), Some(b"v".as_slice())))
+        .collect();
     kafka.produce(&draft.source_topic(), Some(0), &records);
     let _process = Binary::run(&draft.text(kafka), 0);
     // A null key stays null, and may stand anywhere.
-    let placed = |found: Found| (found.key.clone(), found.key.map(|_| i64::from(found.partition)));
+    let placed = |found: Found| {
+        (
+            found.key.clone(),
+            found.key.map(|_| i64::from(found.partition)),
+        )
+    };
     assert_eq!(
-        at_least(expected.len(), &draft.output_topic()).into_iter().map(placed).collect::<BTreeMap<_, _>>(),
+        at_least(expected.len(), &draft.output_topic())
+            .into_iter()
+            .map(placed)
+            .collect::<BTreeMap<_, _>>(),
         expected
     );
 }

@@ -77,7 +77,9 @@ fn killed_and_started(kind: impl FnOnce(Draft) -> Draft) -> (f64, f64) {
     eventually("the last stable offset moves on", || !outputs.is_open());
     let unpinned = clock.seconds();
     scene.send(size::records(500), Plan::mixed);
-    eventually("a further output is committed", || scene.kafka.read(scene.output()).len() > before);
+    eventually("a further output is committed", || {
+        scene.kafka.read(scene.output()).len() > before
+    });
     let resumed = clock.seconds();
 
     scene.drain();
@@ -90,10 +92,15 @@ fn killed_and_started(kind: impl FnOnce(Draft) -> Draft) -> (f64, f64) {
 #[test]
 fn a_static_member_that_is_killed_and_started_goes_on_without_waiting_for_its_session() {
     let (unpinned, resumed) = killed_and_started(|draft| {
-        is_static(draft).workers("session-timeout", "\"60s\"").workers("transaction-timeout", "\"50s\"")
+        is_static(draft)
+            .workers("session-timeout", "\"60s\"")
+            .workers("transaction-timeout", "\"50s\"")
     });
     println!("static: unpinned after {unpinned:.2} s, resumed after {resumed:.2} s");
-    assert!(unpinned < 25.0, "a transaction would pin it for 50 s: {unpinned} s");
+    assert!(
+        unpinned < 25.0,
+        "a transaction would pin it for 50 s: {unpinned} s"
+    );
     assert!(resumed < 30.0, "a session takes 60 s: {resumed} s");
 }
 
@@ -114,8 +121,9 @@ fn a_static_member_of_the_protocol_consumer_waits_for_its_session_and_takes_its_
 #[test]
 fn whoever_waits_for_a_name_that_is_taken_says_so_once_and_until_it_has_it() {
     let probes = Probes::somewhere();
-    let mut scene =
-        Scene::with(|draft| is_static(draft.tiers(&["500ms"]).protocol("consumer")).listen(probes.address()));
+    let mut scene = Scene::with(|draft| {
+        is_static(draft.tiers(&["500ms"]).protocol("consumer")).listen(probes.address())
+    });
     let first = scene.run(0);
     scene.send(200, Plan::mixed);
     scene.drain();
@@ -126,7 +134,9 @@ fn whoever_waits_for_a_name_that_is_taken_says_so_once_and_until_it_has_it() {
     eventually("it is noted", || probes.says("/ready", 503, noted));
     scene.send(200, Plan::mixed);
     scene.drain();
-    eventually("nothing is noted", || probes.ask("/ready").is_some_and(|said| said.text == "ok\n"));
+    eventually("nothing is noted", || {
+        probes.ask("/ready").is_some_and(|said| said.text == "ok\n")
+    });
     let counted = probes.ask("/metrics").unwrap().text;
     let waited = |line: &str| line.contains("by=\"member-name\"") && !line.ends_with(" 0");
     assert!(counted.lines().any(waited), "{counted}");

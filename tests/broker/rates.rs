@@ -35,7 +35,9 @@ fn steady(bank: &Bank, payments: &Payments, processes: usize) -> usize {
         i32::try_from(marks.len()) == Ok(PARTITIONS) && writers.len() == processes
     });
     let (from, before) = (now(), bank.applied());
-    eventually("enough calls to measure", || bank.applied() >= before + RATE * size::either(6, 30));
+    eventually("enough calls to measure", || {
+        bank.applied() >= before + RATE * size::either(6, 30)
+    });
     (bank.applied() - before) * 1_000 / usize::try_from(now() - from).unwrap()
 }
 
@@ -53,7 +55,12 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
     let again = steady(&bank, &payments, 2);
     payments.close([stays, returns]);
 
-    let most = bank.windows(0, 10_000).into_iter().map(|(_, calls)| calls).max().unwrap();
+    let most = bank
+        .windows(0, 10_000)
+        .into_iter()
+        .map(|(_, calls)| calls)
+        .max()
+        .unwrap();
     println!(
         "at {RATE}/s: {both}/s by two, {alone}/s by one, {again}/s by two again; at most {most} in 10 s"
     );
@@ -64,13 +71,25 @@ fn two_processes_with_uneven_tasks_keep_one_rate_while_one_leaves_and_returns() 
 
 #[test]
 fn new_records_keep_their_share_beside_overdue_retries() {
-    let (mut bank, overdue, measured) = (Bank::open(), size::records(2_000), RATE * size::either(6, 30));
-    let unlimited = draft(&bank).tiers(&["2s"]).retry("last-tier-repeats", "1000");
+    let (mut bank, overdue, measured) = (
+        Bank::open(),
+        size::records(2_000),
+        RATE * size::either(6, 30),
+    );
+    let unlimited = draft(&bank)
+        .tiers(&["2s"])
+        .retry("last-tier-repeats", "1000");
     let mut payments = Payments::of(&unlimited);
     bank.go_away(Outage::Unavailable);
     payments.send(overdue, |_| SOUND);
     let process = payments.run(0);
-    let failed = || payments.copies(0).iter().filter(|copy| copy.number("redrive-attempt") == 1).count();
+    let failed = || {
+        payments
+            .copies(0)
+            .iter()
+            .filter(|copy| copy.number("redrive-attempt") == 1)
+            .count()
+    };
     eventually("every record has failed", || failed() == overdue);
     assert_eq!(payments.close([process]).waiting, overdue);
     payments.send(20_000, |_| SOUND);
@@ -79,19 +98,27 @@ fn new_records_keep_their_share_beside_overdue_retries() {
 
     bank.come_back();
     let before = bank.look(|books| books.calls.len());
-    let limits = format!("{{ rate = \"{RATE}/s\", shares = {{ new = 70, retry = 20, replay = 10 }} }}");
+    let limits =
+        format!("{{ rate = \"{RATE}/s\", shares = {{ new = 70, retry = 20, replay = 10 }} }}");
     let process = Binary::run(&unlimited.key("limits", &limits).text(Kafka::shared()), 0);
     let mut are_new: Vec<bool> = Vec::new();
     eventually("enough calls since both lanes are read", || {
-        are_new =
-            bank.look(|books| books.calls[before..].iter().map(|call| call.attempt == Some(1)).collect());
+        are_new = bank.look(|books| {
+            books.calls[before..]
+                .iter()
+                .map(|call| call.attempt == Some(1))
+                .collect()
+        });
         are_new.drain(..are_new.iter().take_while(|new| **new == are_new[0]).count());
         are_new.len() >= measured
     });
     payments.close([process]);
 
     // Nobody wants the share of replays, so the other two have it in their proportion.
-    let (new, share) = (are_new[..measured].iter().filter(|new| **new).count(), measured * 70 / 90);
+    let (new, share) = (
+        are_new[..measured].iter().filter(|new| **new).count(),
+        measured * 70 / 90,
+    );
     println!(
         "beside {overdue} overdue retries {new} of {measured} calls were for new records; their share is {share}"
     );
@@ -110,10 +137,16 @@ fn the_pipelines_of_a_group_share_the_sites_part_of_one_rate() {
     let both = first.text.clone() + &second.text[second.text.find("[pipeline.").unwrap()..];
     let process = Binary::run(&both, 0);
     eventually("all are applied", || bank.applied() == RATE * 4);
-    assert_eq!(first.close([process]).output + second.close([]).output, RATE * 4);
+    assert_eq!(
+        first.close([process]).output + second.close([]).output,
+        RATE * 4
+    );
 
     // 8 s; without either of the two keys it would be 4 s.
     let took = bank.look(|books| books.calls.last().unwrap().at - books.calls[0].at);
-    println!("{} calls of two pipelines at half of {RATE}/s took {took} ms", RATE * 4);
+    println!(
+        "{} calls of two pipelines at half of {RATE}/s took {took} ms",
+        RATE * 4
+    );
     assert!(size::either(5_500..40_000, 7_600..12_000).contains(&took));
 }

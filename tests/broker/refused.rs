@@ -24,10 +24,16 @@ fn a_refused_login_ends_the_process_as_bad_configuration_and_says_where_to_look(
         .property("security.protocol", "\"SASL_PLAINTEXT\"")
         .property("sasl.mechanism", "\"PLAIN\"")
         .property("sasl.username", "\"admin\"")
-        .property("sasl.password", &format!("{{ file = \"{}\" }}", password.path().display()));
+        .property(
+            "sasl.password",
+            &format!("{{ file = \"{}\" }}", password.path().display()),
+        );
     let (code, words) = Binary::fails(&draft.text(&kafka));
     assert_eq!(code, Some(2), "{words}");
     assert!(words.contains("the brokers refuse the login"), "{words}");
-    assert!(words.contains("hint: look at `sasl.*` and `ssl.*`"), "{words}");
+    assert!(
+        words.contains("hint: look at `sasl.*` and `ssl.*`"),
+        "{words}"
+    );
     assert!(!words.contains("hunter2"), "{words}");
 }

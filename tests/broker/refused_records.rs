@@ -49,19 +49,31 @@ fn run(draft: impl FnOnce(Draft) -> Draft, case: &Case) -> Ended {
     let (name, value) = case.setting;
     alter(kafka, &(case.topic)(&pipeline), name, value);
 
-    let value = if case.large { incompressible(LARGE) } else { b"x".to_vec() };
+    let value = if case.large {
+        incompressible(LARGE)
+    } else {
+        b"x".to_vec()
+    };
     let keys: Vec<String> = (0..MATES).map(|number| format!("ok-{number}")).collect();
-    let small = || keys.iter().map(|key| (Some(key.as_bytes()), Some(key.as_bytes())));
+    let small = || {
+        keys.iter()
+            .map(|key| (Some(key.as_bytes()), Some(key.as_bytes())))
+    };
     let refused = (case.key.map(str::as_bytes), Some(value.as_slice()));
     let records: Vec<_> = small().chain([refused]).chain(small()).collect();
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 
     let output = pipeline.output.as_ref().unwrap().as_str();
     let dead = pipeline.dead_letter.name.as_str();
-    eventually("every record has its fate", || kafka.read(output).len() + kafka.read(dead).len() > 2 * MATES);
+    eventually("every record has its fate", || {
+        kafka.read(output).len() + kafka.read(dead).len() > 2 * MATES
+    });
     process.end().expect("a clean end");
-    let ended =
-        Ended { output: kafka.read(output), dead: kafka.read(dead), source: pipeline.source.to_string() };
+    let ended = Ended {
+        output: kafka.read(output),
+        dead: kafka.read(dead),
+        source: pipeline.source.to_string(),
+    };
     ended.each_has_one_fate();
     ended
 }
@@ -70,17 +82,31 @@ impl Ended {
     fn each_has_one_fate(&self) {
         let mut fates: BTreeMap<&str, usize> = BTreeMap::new();
         for found in self.output.iter().chain(&self.dead) {
-            *fates.entry(header(found, "redrive-event-id").unwrap()).or_default() += 1;
+            *fates
+                .entry(header(found, "redrive-event-id").unwrap())
+                .or_default() += 1;
         }
         assert_eq!(fates.len(), 2 * MATES + 1, "none is lost");
-        assert!(fates.values().all(|count| *count == 1), "none is doubled: {fates:?}");
-        assert_eq!(self.output.len(), 2 * MATES, "its mates and all behind it went on");
+        assert!(
+            fates.values().all(|count| *count == 1),
+            "none is doubled: {fates:?}"
+        );
+        assert_eq!(
+            self.output.len(),
+            2 * MATES,
+            "its mates and all behind it went on"
+        );
     }
 
     /// The one dead letter.
     fn dead(&self) -> &Found {
-        let [dead] = self.dead.as_slice() else { panic!("{} dead letters", self.dead.len()) };
-        assert_eq!(header(dead, "redrive-origin-offset"), Some(MATES.to_string().as_str()));
+        let [dead] = self.dead.as_slice() else {
+            panic!("{} dead letters", self.dead.len())
+        };
+        assert_eq!(
+            header(dead, "redrive-origin-offset"),
+            Some(MATES.to_string().as_str())
+        );
         dead
     }
 }
@@ -93,21 +119,31 @@ fn header<'found>(found: &'found Found, name: &str) -> Option<&'found str> {
 /// Bytes that no codec reduces.
 pub(crate) fn incompressible(length: usize) -> Vec<u8> {
     let hasher = RandomState::new();
-    (0..length).map(|index| hasher.hash_one(index).to_be_bytes()[0]).collect()
+    (0..length)
+        .map(|index| hasher.hash_one(index).to_be_bytes()[0])
+        .collect()
 }
 
 /// Sets one setting of a topic, and resets the others.
 pub(crate) fn alter(kafka: &Kafka, topic: &str, name: &str, value: &str) {
     let admin: AdminClient<DefaultClientContext> = kafka.config().create().unwrap();
     let config = AlterConfig::new(ResourceSpecifier::Topic(topic)).set(name, value);
-    let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
-    let altered = runtime.block_on(admin.alter_configs([&config], &AdminOptions::new())).unwrap();
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .build()
+        .unwrap();
+    let altered = runtime
+        .block_on(admin.alter_configs([&config], &AdminOptions::new()))
+        .unwrap();
     assert!(altered.iter().all(Result::is_ok), "{altered:?}");
     eventually("the broker has the new setting", || {
         let resource = ResourceSpecifier::Topic(topic);
-        let found = runtime.block_on(admin.describe_configs([&resource], &AdminOptions::new())).unwrap();
+        let found = runtime
+            .block_on(admin.describe_configs([&resource], &AdminOptions::new()))
+            .unwrap();
         let found = found.into_iter().next().unwrap().unwrap();
-        found.get(name).is_some_and(|entry| entry.value.as_deref() == Some(value))
+        found
+            .get(name)
+            .is_some_and(|entry| entry.value.as_deref() == Some(value))
     });
 }
 
@@ -119,7 +155,10 @@ fn a_record_too_large_for_its_tier_is_a_dead_letter_too_large_with_its_value() {
         topic: |pipeline| pipeline.tiers[0].topic.name.to_string(),
         setting: ("max.message.bytes", NARROW),
     };
-    let ended = run(|draft| draft.tiers(&["100ms"]).fail("fails", None, "transient"), &case);
+    let ended = run(
+        |draft| draft.tiers(&["100ms"]).fail("fails", None, "transient"),
+        &case,
+    );
     let dead = ended.dead();
     assert_eq!(header(dead, "redrive-reason"), Some("too-large"));
     assert_eq!(header(dead, "redrive-class"), Some("transient"));
@@ -136,12 +175,25 @@ fn a_record_too_large_for_the_dead_letter_topic_names_its_origin_there_instead_o
         topic: |pipeline| pipeline.dead_letter.name.to_string(),
         setting: ("max.message.bytes", NARROW),
     };
-    let ended = run(|draft| draft.tiers(&[]).fail("fails", None, "permanent"), &case);
+    let ended = run(
+        |draft| draft.tiers(&[]).fail("fails", None, "permanent"),
+        &case,
+    );
     let dead = ended.dead();
-    assert_eq!(header(dead, "redrive-reason"), Some("made-up"), "why it ended stays");
+    assert_eq!(
+        header(dead, "redrive-reason"),
+        Some("made-up"),
+        "why it ended stays"
+    );
     let reference = format!("{}/0/{MATES}", ended.source);
-    assert_eq!(header(dead, "redrive-payload-ref"), Some(reference.as_str()));
-    assert_eq!((dead.key.as_deref(), &dead.value), (Some(&b"fails"[..]), &None));
+    assert_eq!(
+        header(dead, "redrive-payload-ref"),
+        Some(reference.as_str())
+    );
+    assert_eq!(
+        (dead.key.as_deref(), &dead.value),
+        (Some(&b"fails"[..]), &None)
+    );
 }
 
 #[test]
@@ -157,7 +209,10 @@ fn a_record_whose_output_is_too_large_is_a_dead_letter_that_says_so() {
     assert_eq!(header(dead, "redrive-reason"), Some("too-large"));
     assert_eq!(header(dead, "redrive-class"), Some("permanent"));
     let detail = header(dead, "redrive-detail").unwrap();
-    assert!(detail.starts_with("the output refuses it: ") && detail.contains("150008 bytes"), "{detail}");
+    assert!(
+        detail.starts_with("the output refuses it: ") && detail.contains("150008 bytes"),
+        "{detail}"
+    );
     assert_eq!(dead.value.as_ref().map(Vec::len), Some(LARGE));
 }
 

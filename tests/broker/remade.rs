@@ -10,8 +10,10 @@ use crate::topology::Draft;
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| format!("{number}")).collect();
-    let records: Vec<_> =
-        values.iter().map(|value| (Some(value.as_bytes()), Some(value.as_bytes()))).collect();
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (Some(value.as_bytes()), Some(value.as_bytes())))
+        .collect();
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 }
 
@@ -34,16 +36,23 @@ fn a_source_made_anew_while_it_is_stopped_is_read_from_its_beginning() {
         next += 1;
         outputs(kafka, pipeline).len() > 5
     });
-    eventually("all of them are", || outputs(kafka, pipeline).contains(&(next - 1)));
+    eventually("all of them are", || {
+        outputs(kafka, pipeline).contains(&(next - 1))
+    });
     process.end().expect("a clean end");
     let before = outputs(kafka, pipeline);
 
     make_source_anew(kafka, pipeline);
     write(kafka, pipeline, 1_000..1_200);
     let process = Process::start(&topology, "a");
-    eventually("the last is handled", || outputs(kafka, pipeline).contains(&1_199));
+    eventually("the last is handled", || {
+        outputs(kafka, pipeline).contains(&1_199)
+    });
     process.end().expect("a clean end");
-    assert_eq!(outputs(kafka, pipeline), before.into_iter().chain(1_000..1_200).collect::<Vec<_>>());
+    assert_eq!(
+        outputs(kafka, pipeline),
+        before.into_iter().chain(1_000..1_200).collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -53,7 +62,9 @@ fn a_source_made_anew_under_its_lane_is_read_from_its_beginning() {
     let pipeline = topology.pipelines.first().unwrap();
     write(kafka, pipeline, 0..20);
     let process = Process::start(&topology, "a");
-    eventually("the first are handled", || outputs(kafka, pipeline).len() == 20);
+    eventually("the first are handled", || {
+        outputs(kafka, pipeline).len() == 20
+    });
 
     make_source_anew(kafka, pipeline);
     // Longer at once than the old one was.
@@ -77,13 +88,17 @@ fn a_source_that_vanishes_is_told_and_read_again_when_it_is_back() {
     write(kafka, pipeline, 0..20);
     let (process, words) = Binary::heard(&draft.text(kafka), 0);
     let said = |what: &str| words.said().contains(what);
-    eventually("the first are handled", || outputs(kafka, pipeline).len() == 20);
+    eventually("the first are handled", || {
+        outputs(kafka, pipeline).len() == 20
+    });
 
     kafka.delete(pipeline.source.as_str());
     eventually("it says so", || said("the topic of a lane is gone"));
     kafka.create(pipeline.source.as_str(), 1, &[("retention.ms", "-1")]);
     write(kafka, pipeline, 20..30);
-    eventually("the new ones are handled", || outputs(kafka, pipeline).len() >= 30);
+    eventually("the new ones are handled", || {
+        outputs(kafka, pipeline).len() >= 30
+    });
     assert_eq!(process.end().code(), Some(0));
     assert_eq!(outputs(kafka, pipeline), (0..30).collect::<Vec<_>>());
 }

@@ -44,17 +44,29 @@ fn with_http(text: &str, keys: &str) -> String {
 impl Shop {
     /// With so many dead letters, and the worker that has made them.
     fn with(letters: usize) -> (Self, Binary) {
-        let (kafka, admin, mut tokens) =
-            (Kafka::shared(), Probes::somewhere(), NamedTempFile::new().unwrap());
+        let (kafka, admin, mut tokens) = (
+            Kafka::shared(),
+            Probes::somewhere(),
+            NamedTempFile::new().unwrap(),
+        );
         for (name, role) in [("vic", "viewer"), ("olga", "operator"), ("ada", "admin")] {
-            writeln!(tokens, "[{name}]\nrole = '{role}'\ntoken = '{}'", token(name)).unwrap();
+            writeln!(
+                tokens,
+                "[{name}]\nrole = '{role}'\ntoken = '{}'",
+                token(name)
+            )
+            .unwrap();
         }
-        let mended = Draft::new(kafka, 1)
-            .tiers(&["20m"])
-            .key("dead-letter", "{ mask = ['/card', 'token'], allow-edit = true }");
+        let mended = Draft::new(kafka, 1).tiers(&["20m"]).key(
+            "dead-letter",
+            "{ mask = ['/card', 'token'], allow-edit = true }",
+        );
         let broken = mended.clone().fail("k", None, "permanent");
-        let keys =
-            format!("admin-listen = '{}'\ntokens-file = '{}'", admin.address(), tokens.path().display());
+        let keys = format!(
+            "admin-listen = '{}'\ntokens-file = '{}'",
+            admin.address(),
+            tokens.path().display()
+        );
         let texts = [&broken, &mended].map(|draft| with_http(&draft.text(kafka), &keys));
         let shop = Self {
             kafka,
@@ -67,18 +79,27 @@ impl Shop {
 
         let value = json!({ "card": CARD, "item": "teapot" }).to_string();
         let headers = [("token", SECRET), ("tenant", "acme")].into_iter();
-        let headers = headers
-            .fold(OwnedHeaders::new(), |all, (key, value)| all.insert(Header { key, value: Some(value) }));
-        let records = (0..letters).map(|_| (Some(&b"k"[..]), Some(value.as_bytes()), headers.clone()));
+        let headers = headers.fold(OwnedHeaders::new(), |all, (key, value)| {
+            all.insert(Header {
+                key,
+                value: Some(value),
+            })
+        });
+        let records =
+            (0..letters).map(|_| (Some(&b"k"[..]), Some(value.as_bytes()), headers.clone()));
         kafka.produce_with_headers(&broken.source_topic(), Some(0), records);
         let worker = shop.run(&shop.texts[0]);
-        eventually("they are dead letters", || shop.post("vic", "groups", &json!({})).1["total"] == letters);
+        eventually("they are dead letters", || {
+            shop.post("vic", "groups", &json!({})).1["total"] == letters
+        });
         (shop, worker)
     }
 
     fn run(&self, text: &str) -> Binary {
         let worker = Binary::run(text, 0);
-        eventually("operations are served", || self.admin.says("/", 200, "Sign in"));
+        eventually("operations are served", || {
+            self.admin.says("/", 200, "Sign in")
+        });
         worker
     }
 
@@ -87,17 +108,31 @@ impl Shop {
         exchange(
             &self.admin,
             &what,
-            &format!("Host: {}\r\nContent-Type: application/json\r\n{headers}", self.admin.address()),
+            &format!(
+                "Host: {}\r\nContent-Type: application/json\r\n{headers}",
+                self.admin.address()
+            ),
             body,
         )
     }
 
     fn post(&self, who: &str, path: &str, body: &Value) -> (u16, Value) {
-        self.call("POST", path, &format!("Authorization: Bearer {}\r\n", token(who)), &body.to_string())
+        self.call(
+            "POST",
+            path,
+            &format!("Authorization: Bearer {}\r\n", token(who)),
+            &body.to_string(),
+        )
     }
 
     fn get(&self, who: &str, path: &str) -> Value {
-        self.call("GET", path, &format!("Authorization: Bearer {}\r\n", token(who)), "").1
+        self.call(
+            "GET",
+            path,
+            &format!("Authorization: Bearer {}\r\n", token(who)),
+            "",
+        )
+        .1
     }
 
     fn case(&self, offset: u32) -> String {
@@ -112,14 +147,19 @@ impl Shop {
                 ["by", "what", "result"].map(|field| line[field].as_str().unwrap().to_owned());
             format!("{by} {} {result}", what.split(' ').next().unwrap())
         };
-        audits(self.kafka, &self.topology, &self.topology.pipelines[0]).into_iter().map(told).collect()
+        audits(self.kafka, &self.topology, &self.topology.pipelines[0])
+            .into_iter()
+            .map(told)
+            .collect()
     }
 }
 
 /// As [`Probes::call`], with any `Host` and for as long as a broker may take.
 fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) {
     let (mut connection, mut answer) = (TcpStream::connect(at.address()).unwrap(), String::new());
-    connection.set_read_timeout(Some(crate::size::patience())).unwrap();
+    connection
+        .set_read_timeout(Some(crate::size::patience()))
+        .unwrap();
     let request = format!(
         "{what} HTTP/1.1\r\n{headers}Connection: close\r\nContent-Length: {}\r\n\r\n{body}",
         body.len()
@@ -128,47 +168,85 @@ fn exchange(at: &Probes, what: &str, headers: &str, body: &str) -> (u16, Value) 
     // A body that is too long is not read, and then the answer is followed by a reset.
     drop(connection.read_to_string(&mut answer));
     let (head, body) = answer.split_once("\r\n\r\n").expect("an answer");
-    (head.split(' ').nth(1).unwrap().parse().unwrap(), serde_json::from_str(body).expect(body))
+    (
+        head.split(' ').nth(1).unwrap().parse().unwrap(),
+        serde_json::from_str(body).expect(body),
+    )
 }
 
 #[test]
 fn without_tokens_only_loopback_is_served_and_a_file_with_a_mistake_serves_nothing() {
     let kafka = Kafka::shared();
-    let (text, admin) = (Draft::new(kafka, 1).tiers(&["20m"]).text(kafka), Probes::somewhere());
+    let (text, admin) = (
+        Draft::new(kafka, 1).tiers(&["20m"]).text(kafka),
+        Probes::somewhere(),
+    );
     let mut tokens = NamedTempFile::new().unwrap();
     writeln!(tokens, "[ada]\nrole = 'boss'").unwrap();
     let taken = TcpListener::bind("127.0.0.1:0").unwrap();
     let failures = [
-        (Binary::fails(&with_http(&text, "admin-listen = '0.0.0.0:0'")), 2, "anybody could read"),
         (
-            Binary::fails(&with_http(&text, &format!("tokens-file = '{}'", tokens.path().display()))),
+            Binary::fails(&with_http(&text, "admin-listen = '0.0.0.0:0'")),
+            2,
+            "anybody could read",
+        ),
+        (
+            Binary::fails(&with_http(
+                &text,
+                &format!("tokens-file = '{}'", tokens.path().display()),
+            )),
             2,
             "line 2: `ada` has an unknown `role`",
         ),
         (
-            Binary::fails(&with_http(&text, &format!("admin-listen = '{}'", taken.local_addr().unwrap()))),
+            Binary::fails(&with_http(
+                &text,
+                &format!("admin-listen = '{}'", taken.local_addr().unwrap()),
+            )),
             1,
             "cannot listen",
         ),
     ];
     for ((code, said), expected, why) in failures {
-        assert!(code == Some(expected) && said.contains(why), "{code:?}: {said}");
+        assert!(
+            code == Some(expected) && said.contains(why),
+            "{code:?}: {said}"
+        );
     }
     let (code, _, said) = redrive(&text, &["page", "--admin-listen", "0.0.0.0:0"]);
-    assert!(code == Some(2) && said.contains("anybody could read"), "{code:?}: {said}");
+    assert!(
+        code == Some(2) && said.contains("anybody could read"),
+        "{code:?}: {said}"
+    );
 
     let probes = Probes::somewhere();
-    let _page =
-        Binary::page(&with_http(&text, &format!("admin-listen = '{}'", admin.address())), probes.address());
-    eventually("operations are served", || admin.says("/session", 200, r#""role":"operator""#));
+    let _page = Binary::page(
+        &with_http(&text, &format!("admin-listen = '{}'", admin.address())),
+        probes.address(),
+    );
+    eventually("operations are served", || {
+        admin.says("/session", 200, r#""role":"operator""#)
+    });
     for path in ["/session", "/lag", "/events", "/dlq/p/jobs"] {
-        let (status, answer) = exchange(&admin, &format!("GET {path}"), "Host: rebound.example\r\n", "");
+        let (status, answer) = exchange(
+            &admin,
+            &format!("GET {path}"),
+            "Host: rebound.example\r\n",
+            "",
+        );
         assert!(
-            status == 403 && answer["error"].as_str().unwrap().contains("only this machine"),
+            status == 403
+                && answer["error"]
+                    .as_str()
+                    .unwrap()
+                    .contains("only this machine"),
             "{path}: {answer}"
         );
     }
-    assert!(probes.says("/session", 404, "") && admin.says("/metrics", 404, ""), "the listeners are apart");
+    assert!(
+        probes.says("/session", 404, "") && admin.says("/metrics", 404, ""),
+        "the listeners are apart"
+    );
 }
 
 #[test]
@@ -176,10 +254,17 @@ fn a_process_that_finds_the_usual_address_taken_says_so_and_goes_on() {
     // Where this fails, another process has it.
     let _taken = TcpListener::bind("127.0.0.1:9401");
     let (kafka, probes) = (Kafka::shared(), Probes::somewhere());
-    let text = Draft::new(kafka, 1).tiers(&["20m"]).listen(probes.address()).text_for("127.0.0.1:1");
+    let text = Draft::new(kafka, 1)
+        .tiers(&["20m"])
+        .listen(probes.address())
+        .text_for("127.0.0.1:1");
     let (mut worker, words) = Binary::heard_with(&text, 0, "info", &[]);
     eventually("it has tried", || words.said().contains("127.0.0.1:9401"));
-    assert!(worker.runs() && probes.says("/live", 200, ""), "{}", words.said());
+    assert!(
+        worker.runs() && probes.says("/live", 200, ""),
+        "{}",
+        words.said()
+    );
 }
 
 #[test]
@@ -193,11 +278,21 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
         ("ada", "unmask", json!(true), 4),
     ];
     for (who, flag, value, sees) in sights {
-        for (path, body) in [("ls", json!({ flag: value })), ("show", json!({ "case": case, flag: value }))] {
+        for (path, body) in [
+            ("ls", json!({ flag: value })),
+            ("show", json!({ "case": case, flag: value })),
+        ] {
             let (status, answer) = shop.post(who, path, &body);
             let all = ["teapot", "acme", CARD, SECRET];
-            let seen: Vec<_> = all.into_iter().filter(|text| answer.to_string().contains(text)).collect();
-            assert_eq!((status, seen.as_slice()), (200, &all[..sees]), "{who} {body}: {answer}");
+            let seen: Vec<_> = all
+                .into_iter()
+                .filter(|text| answer.to_string().contains(text))
+                .collect();
+            assert_eq!(
+                (status, seen.as_slice()),
+                (200, &all[..sees]),
+                "{who} {body}: {answer}"
+            );
         }
     }
     let mut expected = vec!["ada ls obeyed".to_owned(), "ada show obeyed".to_owned()];
@@ -211,12 +306,48 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
             403,
             "seeing values takes the role `operator`, and `vic` is `viewer`",
         ),
-        ("vic", "groups", json!({ "filter": { "header": ["tenant=acme"] } }), 403, "hidden values"),
-        ("vic", "claim", json!({ "filter": one, "yes": true }), 403, "changing a case"),
-        ("vic", "replay", json!({ "filter": one, "ticket": "T", "yes": true }), 403, "replaying"),
-        ("olga", "show", json!({ "case": case, "unmask": true }), 403, "unmasking takes the role `admin`"),
-        ("olga", "ls", json!({ "filter": { "header": [format!("token={SECRET}")] } }), 403, "hidden values"),
-        ("olga", "edit", json!({ "case": case, "value": "{}", "ticket": "T", "yes": true }), 403, "editing"),
+        (
+            "vic",
+            "groups",
+            json!({ "filter": { "header": ["tenant=acme"] } }),
+            403,
+            "hidden values",
+        ),
+        (
+            "vic",
+            "claim",
+            json!({ "filter": one, "yes": true }),
+            403,
+            "changing a case",
+        ),
+        (
+            "vic",
+            "replay",
+            json!({ "filter": one, "ticket": "T", "yes": true }),
+            403,
+            "replaying",
+        ),
+        (
+            "olga",
+            "show",
+            json!({ "case": case, "unmask": true }),
+            403,
+            "unmasking takes the role `admin`",
+        ),
+        (
+            "olga",
+            "ls",
+            json!({ "filter": { "header": [format!("token={SECRET}")] } }),
+            403,
+            "hidden values",
+        ),
+        (
+            "olga",
+            "edit",
+            json!({ "case": case, "value": "{}", "ticket": "T", "yes": true }),
+            403,
+            "editing",
+        ),
         (
             "olga",
             "replay",
@@ -224,13 +355,43 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
             403,
             "forcing",
         ),
-        ("olga", "replay", json!({ "filter": one, "yes": true }), 409, "no ticket"),
-        ("olga", "claim", json!({ "filter": { "reason": "other" }, "yes": true }), 409, "nothing matches"),
-        ("olga", "claim", json!({ "filter": one, "claim-version": 1, "yes": true }), 200, ""),
+        (
+            "olga",
+            "replay",
+            json!({ "filter": one, "yes": true }),
+            409,
+            "no ticket",
+        ),
+        (
+            "olga",
+            "claim",
+            json!({ "filter": { "reason": "other" }, "yes": true }),
+            409,
+            "nothing matches",
+        ),
+        (
+            "olga",
+            "claim",
+            json!({ "filter": one, "claim-version": 1, "yes": true }),
+            200,
+            "",
+        ),
         ("ada", "close", close.clone(), 409, "claimed by `olga`"),
         ("olga", "close", close, 200, ""),
-        ("olga", "reopen", json!({ "filter": one, "claim-version": 1, "yes": true }), 409, "has changed"),
-        ("olga", "reopen", json!({ "filter": one, "yes": true }), 200, ""),
+        (
+            "olga",
+            "reopen",
+            json!({ "filter": one, "claim-version": 1, "yes": true }),
+            409,
+            "has changed",
+        ),
+        (
+            "olga",
+            "reopen",
+            json!({ "filter": one, "yes": true }),
+            200,
+            "",
+        ),
     ];
     for (who, path, body, wanted, why) in actions {
         let (status, answer) = shop.post(who, path, &body);
@@ -238,14 +399,24 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
             status == wanted && answer["error"].as_str().unwrap_or_default().contains(why),
             "{who} {path} {body}: {status} {answer}"
         );
-        expected.push(format!("{who} {path} {}", if status == 200 { "obeyed" } else { "refused" }));
+        expected.push(format!(
+            "{who} {path} {}",
+            if status == 200 { "obeyed" } else { "refused" }
+        ));
     }
 
     let claim = json!({ "filter": one, "yes": true }).to_string();
-    let foreign = format!("Cookie: redrive-test={}\r\nOrigin: http://evil.example\r\n", token("ada"));
+    let foreign = format!(
+        "Cookie: redrive-test={}\r\nOrigin: http://evil.example\r\n",
+        token("ada")
+    );
     for (headers, wanted, why) in [
         ("", 401, "no token"),
-        ("Authorization: Bearer guessed-and-guessed-wrong\r\n", 401, "not known"),
+        (
+            "Authorization: Bearer guessed-and-guessed-wrong\r\n",
+            401,
+            "not known",
+        ),
         (&foreign, 403, "cross-site"),
     ] {
         let (status, answer) = shop.call("POST", "claim", headers, &claim);
@@ -257,20 +428,45 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
     }
 
     // Neither a dry run nor what is not understood is an action.
-    assert_eq!(shop.post("olga", "claim", &json!({ "filter": one })).1["matched"], 1);
-    assert_eq!(shop.post("olga", "ls", &json!({ "filter": { "detail-matches": "(" } })).0, 400);
-    assert_eq!(shop.post("olga", "ls", &json!({ "ticket": "x".repeat(66_000) })).0, 413);
-    assert_eq!(shop.post("vic", "show", &json!({ "case": case })).1["state"], "open");
+    assert_eq!(
+        shop.post("olga", "claim", &json!({ "filter": one })).1["matched"],
+        1
+    );
+    assert_eq!(
+        shop.post(
+            "olga",
+            "ls",
+            &json!({ "filter": { "detail-matches": "(" } })
+        )
+        .0,
+        400
+    );
+    assert_eq!(
+        shop.post("olga", "ls", &json!({ "ticket": "x".repeat(66_000) }))
+            .0,
+        413
+    );
+    assert_eq!(
+        shop.post("vic", "show", &json!({ "case": case })).1["state"],
+        "open"
+    );
     assert!(shop.admin.says("/lag", 401, "no token"));
-    eventually("the audit is whole", || shop.audit().len() >= expected.len());
+    eventually("the audit is whole", || {
+        shop.audit().len() >= expected.len()
+    });
     assert_eq!(shop.audit(), expected);
 }
 
 #[test]
-fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_recovers_the_cases() {
+fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_recovers_the_cases()
+{
     let mut browser = Browser::start();
     let (shop, worker) = Shop::with(4);
-    let mut does = |orders: &[(&str, &str)]| orders.iter().for_each(|(verb, what)| browser.order(verb, what));
+    let mut does = |orders: &[(&str, &str)]| {
+        orders
+            .iter()
+            .for_each(|(verb, what)| browser.order(verb, what))
+    };
     does(&[
         ("open", &format!("http://{}/", shop.admin.address())),
         ("fill", &format!("Token={}", token("olga"))),
@@ -318,7 +514,12 @@ fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_r
     ]);
     browser.close();
     assert_eq!(shop.get("vic", "jobs")["jobs"][0]["success"], true);
-    assert_eq!(shop.kafka.read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str()).len(), 4);
+    assert_eq!(
+        shop.kafka
+            .read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str())
+            .len(),
+        4
+    );
     assert_eq!(
         shop.audit(),
         ["claim", "replay", "job", "job", "go-on", "end"].map(|what| format!("olga {what} obeyed"))
@@ -330,8 +531,10 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
     let mut browser = Browser::start();
     let (shop, _worker) = Shop::with(52);
     let probes = Probes::somewhere();
-    let _page =
-        Binary::page(&with_http(&shop.without_admin, "admin-listen = '127.0.0.1:0'"), probes.address());
+    let _page = Binary::page(
+        &with_http(&shop.without_admin, "admin-listen = '127.0.0.1:0'"),
+        probes.address(),
+    );
     eventually("the lag page is served", || probes.says("/", 200, ""));
     let orders = [
         ("open", &*format!("http://{}/", probes.address())),
@@ -357,13 +560,25 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         ("click", "Claim 49"),
         ("see", "Claimed 49 cases"),
     ];
-    orders.iter().for_each(|(verb, what)| browser.order(verb, what));
+    orders
+        .iter()
+        .for_each(|(verb, what)| browser.order(verb, what));
     browser.close();
-    let closed = shop.post("vic", "ls", &json!({ "filter": { "state": "closed" } })).1;
-    let closed: Vec<_> = closed["letters"].as_array().unwrap().iter().map(|it| it["case"].clone()).collect();
+    let closed = shop
+        .post("vic", "ls", &json!({ "filter": { "state": "closed" } }))
+        .1;
+    let closed: Vec<_> = closed["letters"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|it| it["case"].clone())
+        .collect();
     assert_eq!(closed, [51, 1, 0].map(|offset| json!(shop.case(offset))));
 
-    let exported = shop.post("olga", "export", &json!({ "values": true })).1.to_string();
+    let exported = shop
+        .post("olga", "export", &json!({ "values": true }))
+        .1
+        .to_string();
     assert!(exported.contains("teapot") && !exported.contains(CARD) && !exported.contains(SECRET));
 
     let topic = shop.topology.pipelines[0].dead_letter.name.as_str();
@@ -374,7 +589,9 @@ fn the_web_ui_pages_through_a_list_and_exports_claims_and_closes_a_selection() {
         json!(["open-transaction", topic, 0])
     );
     writer.abort_transaction(PATIENCE).unwrap();
-    eventually("the warning ends", || shop.post("vic", "groups", &json!({})).1["warnings"].is_null());
+    eventually("the warning ends", || {
+        shop.post("vic", "groups", &json!({})).1["warnings"].is_null()
+    });
 }
 
 #[test]
@@ -388,10 +605,16 @@ fn a_request_with_a_digest_acts_only_on_the_cases_of_its_preview() {
     let requests = [
         ("replay", json!({ "filter": filter, "ticket": "T" })),
         ("claim", json!({ "filter": filter })),
-        ("close", json!({ "filter": filter, "as": "wont-fix", "note": "test" })),
+        (
+            "close",
+            json!({ "filter": filter, "as": "wont-fix", "note": "test" }),
+        ),
     ];
     let previewed = |(verb, mut body): (&'static str, Value)| {
-        (body["digest"], body["yes"]) = (shop.post("olga", verb, &body).1["digest"].take(), json!(true));
+        (body["digest"], body["yes"]) = (
+            shop.post("olga", verb, &body).1["digest"].take(),
+            json!(true),
+        );
         (verb, body)
     };
     by_ada("claim", 0);
@@ -401,12 +624,19 @@ fn a_request_with_a_digest_acts_only_on_the_cases_of_its_preview() {
     by_ada("claim", 1);
     for (verb, body) in stale {
         let (status, refusal) = shop.post("olga", verb, &body);
-        assert!(status == 409 && refusal.to_string().contains("selection has changed"), "{verb}: {refusal}");
+        assert!(
+            status == 409 && refusal.to_string().contains("selection has changed"),
+            "{verb}: {refusal}"
+        );
     }
 
     let [.., (verb, body)] = requests.map(previewed);
     let (status, closed) = shop.post("olga", verb, &body);
-    assert_eq!((status, &closed["counts"]), (200, &json!({ "obeyed": 1 })), "{closed}");
+    assert_eq!(
+        (status, &closed["counts"]),
+        (200, &json!({ "obeyed": 1 })),
+        "{closed}"
+    );
     assert_eq!(closed["responses"][0]["subject"], shop.case(0));
 }
 
@@ -419,20 +649,42 @@ fn an_edit_is_replayed_and_a_job_is_given_another_rate_and_cancelled() {
         assert_eq!(answer.0, 202, "{}", answer.1);
         format!("jobs/{}", answer.1["id"].as_str().unwrap())
     };
-    let outputs = || shop.kafka.read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str());
+    let outputs = || {
+        shop.kafka
+            .read(shop.topology.pipelines[0].output.as_ref().unwrap().as_str())
+    };
 
     let edit = json!({ "case": shop.case(0), "value": "mended", "ticket": "T", "yes": true });
     let edit = job(shop.post("ada", "edit", &edit));
-    eventually("the edit is recovered", || shop.get("vic", &edit)["success"] == true);
+    eventually("the edit is recovered", || {
+        shop.get("vic", &edit)["success"] == true
+    });
     assert_eq!(outputs().remove(0).value.unwrap(), b"mended");
 
     let replay = json!({ "options": { "all": true, "rate": "1/1m" }, "ticket": "T", "yes": true });
     let replay = job(shop.post("olga", "replay", &replay));
-    assert_eq!(shop.post("olga", &format!("{replay}/rate"), &json!({ "rate": "1/10s" })).0, 200);
-    eventually("it has that rate", || shop.get("vic", &replay)["rate"] == 0.1);
-    assert_eq!(shop.post("olga", &format!("{replay}/cancel"), &json!({})).0, 200);
-    eventually("it is cancelled", || shop.get("vic", &replay)["state"] == "cancelled");
+    assert_eq!(
+        shop.post(
+            "olga",
+            &format!("{replay}/rate"),
+            &json!({ "rate": "1/10s" })
+        )
+        .0,
+        200
+    );
+    eventually("it has that rate", || {
+        shop.get("vic", &replay)["rate"] == 0.1
+    });
+    assert_eq!(
+        shop.post("olga", &format!("{replay}/cancel"), &json!({})).0,
+        200
+    );
+    eventually("it is cancelled", || {
+        shop.get("vic", &replay)["state"] == "cancelled"
+    });
     let sent = shop.get("vic", &replay)["sent"].as_u64().unwrap();
     assert!(sent < 19);
-    eventually("what was sent is handled", || u64::try_from(outputs().len()) == Ok(1 + sent));
+    eventually("what was sent is handled", || {
+        u64::try_from(outputs().len()) == Ok(1 + sent)
+    });
 }

@@ -18,24 +18,44 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
         .tiers(&["300ms", "2s"])
         .key("due", "{ header = \"deliver-at\" }")
         .key("expires-after", "\"1h\"")
-        .key("failure", r#"[{ status = [409], class = "transient", reason = "locked", tiers = ["2s"] }]"#);
+        .key(
+            "failure",
+            r#"[{ status = [409], class = "transient", reason = "locked", tiers = ["2s"] }]"#,
+        );
     let (payments, source) = (Payments::of(&draft), draft.source_topic());
     let send = |value: &str, timestamp, headers| {
-        let record = RawRecord { timestamp, key: None, value: Some(value.into()), headers };
+        let record = RawRecord {
+            timestamp,
+            key: None,
+            value: Some(value.into()),
+            headers,
+        };
         format!("{source}/0/{}", produce_raw(kafka, &source, 0, &record))
     };
     let process = payments.run(0);
-    let (old, locked) = (send(SOUND, now() - 2 * HOUR, vec![]), send(CONFLICTS, now(), vec![]));
+    let (old, locked) = (
+        send(SOUND, now() - 2 * HOUR, vec![]),
+        send(CONFLICTS, now(), vec![]),
+    );
     eventually("it is at work", || payments.fates() > 0);
     // Further away than the longest tier.
     let due = now() + 5_000;
-    let later = send(SOUND, now(), vec![("deliver-at".into(), Some(due.to_string().into()))]);
+    let later = send(
+        SOUND,
+        now(),
+        vec![("deliver-at".into(), Some(due.to_string().into()))],
+    );
     eventually("every record has its fate", || payments.fates() == 3);
     assert_eq!(process.end().code(), Some(0));
 
     let all = bank.look(|books| books.calls.clone());
-    let calls = |id: &str| all.iter().filter(|call| call.operation == id).collect::<Vec<_>>();
-    let (&[], &[on_time], &[failed, again]) = (&calls(&old)[..], &calls(&later)[..], &calls(&locked)[..])
+    let calls = |id: &str| {
+        all.iter()
+            .filter(|call| call.operation == id)
+            .collect::<Vec<_>>()
+    };
+    let (&[], &[on_time], &[failed, again]) =
+        (&calls(&old)[..], &calls(&later)[..], &calls(&locked)[..])
     else {
         panic!("{all:?}");
     };
@@ -44,10 +64,15 @@ fn a_record_waits_for_its_due_time_or_in_the_tier_of_its_rule_and_an_old_one_exp
         on_time.at - due,
         again.at - failed.at
     );
-    assert!(on_time.at >= due && on_time.attempt == Some(1), "due at {due}: {on_time:?}");
+    assert!(
+        on_time.at >= due && on_time.attempt == Some(1),
+        "due at {due}: {on_time:?}"
+    );
     assert!(again.at - failed.at >= 2_000);
     let reasons = |found: Vec<Found>, id: &str| -> Vec<String> {
-        let own = found.iter().filter(|found| found.text("redrive-event-id") == id);
+        let own = found
+            .iter()
+            .filter(|found| found.text("redrive-event-id") == id);
         own.map(|found| found.text("redrive-reason")).collect()
     };
     assert!(reasons(payments.copies(0), &locked).is_empty());

@@ -18,7 +18,8 @@ use crate::unauthorised::strict;
 /// JSON of at least this size that every codec reduces to less than a tenth.
 fn compressible(name: &str, bytes: usize) -> Vec<u8> {
     let text = "a line of an invoice, ".repeat(40);
-    let lines = (0..=bytes / text.len()).map(|line| format!(r#"{{"{name}":{line},"text":"{text}"}}"#));
+    let lines =
+        (0..=bytes / text.len()).map(|line| format!(r#"{{"{name}":{line},"text":"{text}"}}"#));
     format!("[{}]", lines.collect::<Vec<_>>().join(",")).into_bytes()
 }
 
@@ -35,14 +36,19 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
     let (kafka, limit) = (Kafka::shared(), size::either(100_000, 1_048_588));
     let source = kafka.name("compressed");
     kafka.create(&source, 1, &[("max.message.bytes", &limit.to_string())]);
-    let working = Draft::new(kafka, 1).source(&source).tiers(&["1s"]).order("while-retrying = \"park\"\n");
+    let working = Draft::new(kafka, 1)
+        .source(&source)
+        .tiers(&["1s"])
+        .order("while-retrying = \"park\"\n");
     let failing = working.clone().fail("", None, "transient");
     let pipeline = failing.made(kafka).pipelines.remove(0);
     let output = pipeline.output.as_ref().unwrap().as_str();
     alter(kafka, output, "max.message.bytes", &limit.to_string());
     let values = ["gzip", "snappy", "lz4", "zstd"].map(|codec| {
         let mut config = kafka.config();
-        config.set("compression.type", codec).set("message.max.bytes", "100000000");
+        config
+            .set("compression.type", codec)
+            .set("message.max.bytes", "100000000");
         let (producer, value): (BaseProducer, _) =
             (config.create().unwrap(), compressible(codec, limit * 10));
         producer
@@ -53,24 +59,44 @@ fn records_of_ten_times_the_limit_pass_through_tiers_hold_dead_letter_and_replay
         Some(value)
     });
     let holds_all = |topic: &str| {
-        let found: Vec<_> = kafka.read(topic).into_iter().map(|found| found.value).collect();
+        let found: Vec<_> = kafka
+            .read(topic)
+            .into_iter()
+            .map(|found| found.value)
+            .collect();
         values.iter().all(|value| found.contains(value))
     };
     assert!(holds_all(&source));
 
     let process = Binary::run(&failing.text(kafka), 0);
     let dead_letters = pipeline.dead_letter.name.as_str();
-    eventually("all are dead letters", || kafka.read(dead_letters).len() == values.len());
+    eventually("all are dead letters", || {
+        kafka.read(dead_letters).len() == values.len()
+    });
     assert_eq!(process.end().code(), Some(0));
     assert!(holds_all(pipeline.tiers[0].topic.name.as_str()) && holds_all(dead_letters));
     let held = kafka.read(pipeline.state.name.as_str());
-    assert!(held.iter().any(|entry| entry.value.as_ref().is_some_and(|value| value.len() > limit * 10)));
+    assert!(held.iter().any(|entry| {
+        entry
+            .value
+            .as_ref()
+            .is_some_and(|value| value.len() > limit * 10)
+    }));
 
     let text = working.text(kafka);
     let _process = Binary::run(&text, 0);
-    lines(&text, 0, "dlq replay --all --expect recovered=4 --ticket OPS-1 --yes");
+    lines(
+        &text,
+        0,
+        "dlq replay --all --expect recovered=4 --ticket OPS-1 --yes",
+    );
     assert!(holds_all(output));
-    let topics = [pipeline.tiers[0].topic.name.as_str(), pipeline.replay.name.as_str(), dead_letters, output];
+    let topics = [
+        pipeline.tiers[0].topic.name.as_str(),
+        pipeline.replay.name.as_str(),
+        dead_letters,
+        output,
+    ];
     assert_eq!(topics.map(codec), ["zstd", "zstd", "gzip", "gzip"]);
 }
 
@@ -79,16 +105,33 @@ fn after_the_source_limit_is_raised_run_warns_and_apply_raises_the_own_topics() 
     let kafka = Kafka::shared();
     let draft = Draft::new(kafka, 1).tiers(&["1m"]);
     let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
-    alter(kafka, pipeline.source.as_str(), "max.message.bytes", "5000000");
+    alter(
+        kafka,
+        pipeline.source.as_str(),
+        "max.message.bytes",
+        "5000000",
+    );
 
     let (process, log) = Binary::heard(&text, 0);
-    kafka.produce(pipeline.source.as_str(), None, &[(Some(b"key"), Some(b"value"))]);
+    kafka.produce(
+        pipeline.source.as_str(),
+        None,
+        &[(Some(b"key"), Some(b"value"))],
+    );
     eventually("it runs", || kafka.read(&draft.output_topic()).len() == 1);
-    assert!(log.said().contains("`redrive topics apply` raises it to 5065536"), "{}", log.said());
+    assert!(
+        log.said()
+            .contains("`redrive topics apply` raises it to 5065536"),
+        "{}",
+        log.said()
+    );
     assert_eq!(process.end().code(), Some(0));
 
     let (plan, _) = ends(&text, 1, "topics plan");
-    assert!(plan.contains("max.message.bytes 1114124 -> 5065536") && plan.contains("4 to raise"), "{plan}");
+    assert!(
+        plan.contains("max.message.bytes 1114124 -> 5065536") && plan.contains("4 to raise"),
+        "{plan}"
+    );
     ends(&text, 0, "topics apply");
     // This also checks that the other settings of those topics have not changed.
     ends(&text, 0, "topics plan");
@@ -110,13 +153,20 @@ fn a_missing_acl_for_topic_settings_is_named() {
     take(kafka, Right::DescribeTopicConfigs, source);
     plan_says(&text, 0, "without the ACL DESCRIBE_CONFIGS");
     let with_new_tier = draft.clone().tiers(&["1m", "2m"]).text(kafka);
-    plan_says(&with_new_tier, 2, &format!("grant DESCRIBE_CONFIGS on `{source}`"));
+    plan_says(
+        &with_new_tier,
+        2,
+        &format!("grant DESCRIBE_CONFIGS on `{source}`"),
+    );
     give_back(kafka, Right::DescribeTopicConfigs, source);
 
     take(kafka, Right::DescribeTopicConfigs, dead_letters);
     plan_says(&text, 2, "grant DESCRIBE_CONFIGS on the topic");
     let (_, log) = Binary::fails(&text);
-    assert!(log.contains("DESCRIBE_CONFIGS") && !log.contains("`unknown`"), "{log}");
+    assert!(
+        log.contains("DESCRIBE_CONFIGS") && !log.contains("`unknown`"),
+        "{log}"
+    );
     give_back(kafka, Right::DescribeTopicConfigs, dead_letters);
 
     take(kafka, Right::AlterTopicConfigs, dead_letters);

@@ -10,12 +10,22 @@ use crate::topology::Draft;
 #[test]
 fn a_record_produced_after_ready_survives_an_immediate_kill() {
     let (probes, folder) = (Probes::somewhere(), tempfile::tempdir().unwrap());
-    let draft = Draft::new(Kafka::shared(), 4).start("\"latest\"").workers("static-membership", "true");
+    let draft = Draft::new(Kafka::shared(), 4)
+        .start("\"latest\"")
+        .workers("static-membership", "true");
     let mut payments = Payments::of(&draft.listen(probes.address()));
     let pause = folder.path().join("pause");
-    let process = Binary::run_to(&payments.text, 0, &format!("before-committed=park({})", pause.display()));
+    let process = Binary::run_to(
+        &payments.text,
+        0,
+        &format!("before-committed=park({})", pause.display()),
+    );
     eventually("the first task looks for its offsets", || pause.exists());
-    assert!(probes.says("/ready", 503, "start offsets"), "{:?}", probes.ask("/ready"));
+    assert!(
+        probes.says("/ready", 503, "start offsets"),
+        "{:?}",
+        probes.ask("/ready")
+    );
 
     std::fs::remove_file(pause).unwrap();
     eventually("it is ready", || probes.are_good());

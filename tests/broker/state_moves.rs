@@ -25,32 +25,59 @@ struct Growing {
 
 impl Growing {
     fn new(draft: &Draft, partitioner: [&'static str; 2], keys: usize) -> Self {
-        Self { topology: draft.made(Kafka::shared()), text: draft.text(Kafka::shared()), partitioner, keys }
+        Self {
+            topology: draft.made(Kafka::shared()),
+            text: draft.text(Kafka::shared()),
+            partitioner,
+            keys,
+        }
     }
 
     fn send(&self, versions: &[&str]) {
-        let producer: BaseProducer =
-            Kafka::shared().config().set("partitioner", self.partitioner[1]).create().unwrap();
+        let producer: BaseProducer = Kafka::shared()
+            .config()
+            .set("partitioner", self.partitioner[1])
+            .create()
+            .unwrap();
         for version in versions {
             for id in 0..self.keys {
-                let (key, value) = (format!("ké{id}"), format!(r#"{{"id":"{id}","rev":{version}}}"#));
-                let headers = OwnedHeaders::new().insert(Header { key: "rev", value: Some(*version) });
+                let (key, value) = (
+                    format!("ké{id}"),
+                    format!(r#"{{"id":"{id}","rev":{version}}}"#),
+                );
+                let headers = OwnedHeaders::new().insert(Header {
+                    key: "rev",
+                    value: Some(*version),
+                });
                 let record = BaseRecord::to(pipeline(&self.topology).source.as_str());
-                producer.send(record.key(&key).payload(&value).headers(headers)).unwrap();
+                producer
+                    .send(record.key(&key).payload(&value).headers(headers))
+                    .unwrap();
             }
         }
         producer.flush(Duration::from_secs(60)).unwrap();
     }
 
     fn outputs(&self, version: &str) -> usize {
-        let (all, end) = (output(Kafka::shared(), &self.topology), format!(":{version}}}"));
-        all.iter().filter(|found| found.value.as_ref().unwrap().ends_with(end.as_bytes())).count()
+        let (all, end) = (
+            output(Kafka::shared(), &self.topology),
+            format!(":{version}}}"),
+        );
+        all.iter()
+            .filter(|found| found.value.as_ref().unwrap().ends_with(end.as_bytes()))
+            .count()
     }
 
     fn work_to(&self, version: &str) {
         let (process, words) = Binary::heard(&self.text, 0);
-        eventually("every key has the version", || self.outputs(version) == self.keys);
-        assert!(!words.said().contains("held records are lost"), "{}", words.said());
+        eventually("every key has the version", || {
+            self.outputs(version) == self.keys
+        });
+        assert!(
+            !words.said().contains("held records are lost"),
+            "{}",
+            words.said()
+        );
         self.tells(&[], 2, "has members");
         assert_eq!(process.end().code(), Some(0));
     }
@@ -62,24 +89,44 @@ impl Growing {
     }
 
     fn grow_source(&self, to: usize) {
-        grow(Kafka::shared(), pipeline(&self.topology).source.as_str(), to);
+        grow(
+            Kafka::shared(),
+            pipeline(&self.topology).source.as_str(),
+            to,
+        );
         let seen = format!("\"source_partitions\": {to}");
-        eventually("it has grown", || self.run(&["--dry-run", "--output", "json"], None).1.contains(&seen));
+        eventually("it has grown", || {
+            self.run(&["--dry-run", "--output", "json"], None)
+                .1
+                .contains(&seen)
+        });
     }
 
     fn run(&self, args: &[&str], fail: Option<&str>) -> (Option<i32>, String) {
         let file = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&file, &self.text).unwrap();
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        command.args(["topics", "grow", "--partitioner", self.partitioner[0], "-f"]).arg(file.path());
-        let ran = command.args(args).envs(fail.map(|fail| ("REDRIVE_FAIL_POINT", fail))).output().unwrap();
-        (ran.status.code(), String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap())
+        command
+            .args(["topics", "grow", "--partitioner", self.partitioner[0], "-f"])
+            .arg(file.path());
+        let ran = command
+            .args(args)
+            .envs(fail.map(|fail| ("REDRIVE_FAIL_POINT", fail)))
+            .output()
+            .unwrap();
+        (
+            ran.status.code(),
+            String::from_utf8([ran.stdout, ran.stderr].concat()).unwrap(),
+        )
     }
 
     #[track_caller]
     fn tells(&self, args: &[&str], code: i32, what: &str) {
         let (ended, said) = self.run(args, None);
-        assert!(ended == Some(code) && said.contains(what), "{ended:?}: {said}");
+        assert!(
+            ended == Some(code) && said.contains(what),
+            "{ended:?}: {said}"
+        );
     }
 }
 
@@ -114,7 +161,11 @@ fn a_killed_growth_starts_no_task_and_once_it_is_finished_held_records_are_relea
 fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values_are_stale() {
     let draft = draft("guard = \"latest\"\nkey = { json = \"/id\" }\nco-partitioned = true");
     let draft = draft.protocol("consumer");
-    let mut scene = Growing::new(&draft.key("decode", "\"json\""), ["librdkafka", "consistent_random"], 200);
+    let mut scene = Growing::new(
+        &draft.key("decode", "\"json\""),
+        ["librdkafka", "consistent_random"],
+        200,
+    );
     scene.send(&["4"]);
     scene.work_to("4");
     scene.send(&["6"]);
@@ -122,7 +173,14 @@ fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values
     scene.tells(&[], 2, "records of keys that move are unread");
     scene.work_to("6");
     let own = pipeline(&scene.topology);
-    for topic in [&own.tiers[0].topic, &own.dead_letter, &own.state, &own.control, &own.cases, &own.replay] {
+    for topic in [
+        &own.tiers[0].topic,
+        &own.dead_letter,
+        &own.state,
+        &own.control,
+        &own.cases,
+        &own.replay,
+    ] {
         grow(Kafka::shared(), topic.name.as_str(), 3);
     }
     scene.worker_says("is new, and other tasks have its keys", 1);
@@ -152,10 +210,20 @@ fn a_new_partition_is_read_from_its_beginning_though_the_offsets_of_the_group_ar
 
 #[test]
 fn retries_of_keys_that_stay_are_in_the_way_of_no_growth() {
-    let (kafka, scene) =
-        (Kafka::shared(), Growing::new(&draft("guard = \"latest\""), ["librdkafka", "consistent_random"], 0));
+    let (kafka, scene) = (
+        Kafka::shared(),
+        Growing::new(
+            &draft("guard = \"latest\""),
+            ["librdkafka", "consistent_random"],
+            0,
+        ),
+    );
     let waits = |key: &[u8]| {
-        kafka.produce(pipeline(&scene.topology).tiers[0].topic.name.as_str(), Some(0), &[(Some(key), None)])
+        kafka.produce(
+            pipeline(&scene.topology).tiers[0].topic.name.as_str(),
+            Some(0),
+            &[(Some(key), None)],
+        )
     };
     scene.grow_source(4);
     // By their CRC-32 on partitions 0 and 2 of four.

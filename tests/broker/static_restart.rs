@@ -7,7 +7,9 @@ use crate::topology::Draft;
 
 #[test]
 fn partitions_that_were_revoked_from_a_crashed_static_member_get_an_owner() {
-    let draft = Draft::new(Kafka::shared(), 4).drain("1s").workers("static-membership", "true");
+    let draft = Draft::new(Kafka::shared(), 4)
+        .drain("1s")
+        .workers("static-membership", "true");
     let mut payments = Payments::of(&draft);
     let mut first = Binary::run_to(&payments.text, 0, "revoked=kill");
     payments.send(20, |_| "before");

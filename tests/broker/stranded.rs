@@ -21,7 +21,9 @@ fn a_worker_goes_on_behind_metadata_without_brokers() {
     scene.send(100, Plan::mixed);
     scene.drain();
     let faulted = proxy.fault(&scene.pipeline.group, Fault::NoBrokers);
-    eventually("clients are told that there is no broker", || faulted.met() >= CLIENTS);
+    eventually("clients are told that there is no broker", || {
+        faulted.met() >= CLIENTS
+    });
     drop(faulted);
     scene.send(100, Plan::mixed);
     scene.drain();

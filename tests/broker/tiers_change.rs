@@ -13,7 +13,8 @@ const RECORDS: usize = 40;
 
 /// The topology as another version of its file says, on the topics of the first.
 fn version(draft: &Draft, kafka: &Kafka) -> Topology {
-    Topology::compile(&draft.text(kafka), "test.toml", &Environment).unwrap_or_else(|told| panic!("{told}"))
+    Topology::compile(&draft.text(kafka), "test.toml", &Environment)
+        .unwrap_or_else(|told| panic!("{told}"))
 }
 
 fn output(topology: &Topology) -> &str {
@@ -21,9 +22,13 @@ fn output(topology: &Topology) -> &str {
 }
 
 fn send(kafka: &Kafka, topology: &Topology, prefix: &str) {
-    let values: Vec<String> = (0..RECORDS).map(|number| format!("{prefix}-{number}")).collect();
-    let records: Vec<_> =
-        values.iter().map(|value| (Some(value.as_bytes()), Some(value.as_bytes()))).collect();
+    let values: Vec<String> = (0..RECORDS)
+        .map(|number| format!("{prefix}-{number}"))
+        .collect();
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (Some(value.as_bytes()), Some(value.as_bytes())))
+        .collect();
     kafka.produce(topology.pipelines[0].source.as_str(), None, &records);
 }
 
@@ -38,16 +43,26 @@ fn let_them_wait(kafka: &Kafka, topology: &Topology) {
 
 /// When each record of a tier is due, by its value.
 fn due(kafka: &Kafka, tier: &str) -> Vec<(Option<Vec<u8>>, i64)> {
-    kafka.read(tier).iter().map(|found| (found.value.clone(), found.number("redrive-due"))).collect()
+    kafka
+        .read(tier)
+        .iter()
+        .map(|found| (found.value.clone(), found.number("redrive-due")))
+        .collect()
 }
 
 /// Waits for every record in the output: each once, none before it was due.
 fn all_come_out(kafka: &Kafka, topology: &Topology, due: &[(Option<Vec<u8>>, i64)]) {
-    eventually("every record is delivered", || kafka.read(output(topology)).len() >= RECORDS);
+    eventually("every record is delivered", || {
+        kafka.read(output(topology)).len() >= RECORDS
+    });
     let outputs = kafka.read(output(topology));
     assert_eq!(outputs.len(), RECORDS);
     for (value, due) in due {
-        let [output] = &*outputs.iter().filter(|output| output.value == *value).collect::<Vec<_>>() else {
+        let [output] = &*outputs
+            .iter()
+            .filter(|output| output.value == *value)
+            .collect::<Vec<_>>()
+        else {
             panic!("{value:?} comes out once")
         };
         assert!(output.timestamp.unwrap() >= *due, "{value:?} is early");
@@ -63,11 +78,10 @@ fn plan(draft: &Draft, kafka: &Kafka) -> String {
 #[test]
 fn what_waits_in_a_tier_that_was_taken_out_is_delivered_when_due_and_nothing_new_waits_there() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2).tiers(&["6s", "10m"]).fail("old", Some(1), "transient").fail(
-        "new",
-        None,
-        "transient",
-    );
+    let draft = Draft::new(kafka, 2)
+        .tiers(&["6s", "10m"])
+        .fail("old", Some(1), "transient")
+        .fail("new", None, "transient");
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     send(kafka, &before, "old");
@@ -83,18 +97,31 @@ fn what_waits_in_a_tier_that_was_taken_out_is_delivered_when_due_and_nothing_new
     send(kafka, &after, "new");
     all_come_out(kafka, &after, &due);
     eventually("the new wait in the tier that is left", || {
-        kafka.read(after.pipelines[0].tiers[0].topic.name.as_str()).len() == RECORDS
+        kafka
+            .read(after.pipelines[0].tiers[0].topic.name.as_str())
+            .len()
+            == RECORDS
     });
     process.end().expect("a clean end");
 
-    assert_eq!(kafka.read(tier.as_str()).len(), RECORDS, "nothing is written to it");
-    assert!(kafka.read(after.pipelines[0].dead_letter.name.as_str()).is_empty());
+    assert_eq!(
+        kafka.read(tier.as_str()).len(),
+        RECORDS,
+        "nothing is written to it"
+    );
+    assert!(
+        kafka
+            .read(after.pipelines[0].dead_letter.name.as_str())
+            .is_empty()
+    );
 }
 
 #[test]
 fn what_waits_in_a_tier_is_delivered_when_due_under_a_topology_that_has_a_further_one() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2).tiers(&["6s"]).fail("old", Some(1), "transient");
+    let draft = Draft::new(kafka, 2)
+        .tiers(&["6s"])
+        .fail("old", Some(1), "transient");
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     send(kafka, &before, "old");
@@ -103,8 +130,14 @@ fn what_waits_in_a_tier_is_delivered_when_due_under_a_topology_that_has_a_furthe
 
     let draft = draft.tiers(&["1s", "6s"]);
     let after = version(&draft, kafka);
-    let refused = Process::start(&after, "a").wait().expect_err("the tier's topic is missing").to_string();
-    assert!(refused.contains("retry.1s") && refused.contains("hint: redrive topics apply"), "{refused}");
+    let refused = Process::start(&after, "a")
+        .wait()
+        .expect_err("the tier's topic is missing")
+        .to_string();
+    assert!(
+        refused.contains("retry.1s") && refused.contains("hint: redrive topics apply"),
+        "{refused}"
+    );
     draft.apply(kafka);
     let process = Process::start(&after, "a");
     all_come_out(kafka, &after, &due);
@@ -114,7 +147,9 @@ fn what_waits_in_a_tier_is_delivered_when_due_under_a_topology_that_has_a_furthe
 #[test]
 fn a_tier_that_was_taken_out_can_be_deleted_once_it_is_empty() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2).tiers(&["1s", "10m"]).fail("old", Some(1), "transient");
+    let draft = Draft::new(kafka, 2)
+        .tiers(&["1s", "10m"])
+        .fail("old", Some(1), "transient");
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     let draft = draft.tiers(&["10m"]);
@@ -140,13 +175,26 @@ fn soon_idle(draft: &Draft, kafka: &Kafka) -> Topology {
 fn send_and_wait(kafka: &Kafka, topology: &Topology, prefix: &str) {
     let before = kafka.read(output(topology)).len();
     send(kafka, topology, prefix);
-    eventually("what was sent comes out", || kafka.read(output(topology)).len() >= before + RECORDS);
-    assert_eq!(kafka.read(output(topology)).len(), before + RECORDS, "each once");
+    eventually("what was sent comes out", || {
+        kafka.read(output(topology)).len() >= before + RECORDS
+    });
+    assert_eq!(
+        kafka.read(output(topology)).len(),
+        before + RECORDS,
+        "each once"
+    );
 }
 
 /// Works for longer than offsets are taken for fresh and changes of topics go unseen.
 fn go_on(kafka: &Kafka, topology: &Topology, rounds: &str) {
-    let last = || kafka.read(output(topology)).iter().filter_map(|found| found.timestamp).max().unwrap_or(0);
+    let last = || {
+        kafka
+            .read(output(topology))
+            .iter()
+            .filter_map(|found| found.timestamp)
+            .max()
+            .unwrap_or(0)
+    };
     let begun = last();
     let mut round = 0;
     while last() < begun + 8_000 {
@@ -169,7 +217,9 @@ fn goes_on_without(kafka: &Kafka, topology: &Topology, topic: &str) -> Process {
 #[test]
 fn a_tier_that_was_taken_out_can_be_deleted_under_processes_that_drain_it() {
     let kafka = Kafka::shared();
-    let draft = Draft::new(kafka, 2).tiers(&["1s", "10m"]).fail("old", Some(1), "transient");
+    let draft = Draft::new(kafka, 2)
+        .tiers(&["1s", "10m"])
+        .fail("old", Some(1), "transient");
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     let draft = draft.tiers(&["10m"]);

@@ -20,7 +20,11 @@ use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 
 const PARENT: &str = "00-4bf92f3577b34da6a3ce929d0e0e4736-00f067aa0ba902b7-01";
-const TRACED: [(&str, &str); 3] = [("traceparent", "older"), ("tracestate", "a=1"), ("traceparent", PARENT)];
+const TRACED: [(&str, &str); 3] = [
+    ("traceparent", "older"),
+    ("tracestate", "a=1"),
+    ("traceparent", PARENT),
+];
 const MALFORMED: [(&str, &str); 2] = [("traceparent", "00-\r\n"), ("tracestate", "a=1")];
 
 #[test]
@@ -28,23 +32,40 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
     let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
     let collector = runtime.block_on(Server::saying(bytes(200, &[], b"")));
     let handler = runtime.block_on(Server::start(|seen| ready(reply(&seen))));
-    let draft = Draft::new(kafka, 1).tiers(&["100ms"]).retry("in-place.executions", "1").uncounted();
-    let draft =
-        draft.http_with(&handler.url, "2m", &["headers.x-process = { env = 'PROCESS', default = '' }"]);
+    let draft = Draft::new(kafka, 1)
+        .tiers(&["100ms"])
+        .retry("in-place.executions", "1")
+        .uncounted();
+    let draft = draft.http_with(
+        &handler.url,
+        "2m",
+        &["headers.x-process = { env = 'PROCESS', default = '' }"],
+    );
     let pipeline = draft.made(kafka).pipelines.remove(0);
-    let (tier, dead) = (pipeline.tiers[0].topic.name.as_str(), pipeline.dead_letter.name.as_str());
+    let (tier, dead) = (
+        pipeline.tiers[0].topic.name.as_str(),
+        pipeline.dead_letter.name.as_str(),
+    );
     send(&draft, "secret-good", &TRACED);
     send(&draft, "secret-dead", &MALFORMED);
     let text = exporting(&draft, &collector.url) + "headers.authorization = { env = 'KEY' }";
     let run = |name| Binary::heard_with(&text, 0, "warn", &[("PROCESS", name), ("KEY", "a%20b")]).0;
 
     let first = run("first");
-    eventually("both fail once", || kafka.read(tier).len() == 2 && spans(&collector).len() >= 2);
-    let first_attempts =
-        || handler.seen().iter().filter(|call| call.header("redrive-attempt") == Some("1")).count();
-    eventually("those of an aborted transaction are not taken for them", || {
-        spans(&collector).len() >= first_attempts()
+    eventually("both fail once", || {
+        kafka.read(tier).len() == 2 && spans(&collector).len() >= 2
     });
+    let first_attempts = || {
+        handler
+            .seen()
+            .iter()
+            .filter(|call| call.header("redrive-attempt") == Some("1"))
+            .count()
+    };
+    eventually(
+        "those of an aborted transaction are not taken for them",
+        || spans(&collector).len() >= first_attempts(),
+    );
     first.kill();
     let second = run("second");
     let output = draft.output_topic();
@@ -56,24 +77,42 @@ fn spans_link_to_the_record_and_to_the_attempt_of_another_process_and_copies_kee
     let [failed, done] = ["1", "2"].map(|attempt| span(&collector, "process", "0", attempt));
     assert_eq!(
         (links(&failed), links(&done)),
-        (vec![PARENT.to_owned()], vec![PARENT.to_owned(), id(&failed)])
+        (
+            vec![PARENT.to_owned()],
+            vec![PARENT.to_owned(), id(&failed)]
+        )
     );
     assert_eq!(context(&done.trace_id, &done.parent_span_id), PARENT);
     assert_eq!(done.name, format!("process {}", pipeline.source));
     assert_eq!(attribute(&done.attributes, "redrive.lane"), "retry.100ms");
-    assert_eq!([&failed, &done].map(|span| attribute(&span.attributes, "error.type")), ["http-503", ""]);
+    assert_eq!(
+        [&failed, &done].map(|span| attribute(&span.attributes, "error.type")),
+        ["http-503", ""]
+    );
     assert!(was_told(&handler, &failed) && was_told(&handler, &done));
-    assert_eq!(foreign(&kafka.read(&output)[0]), [("traceparent", &*id(&done)), ("tracestate", "a=1")]);
+    assert_eq!(
+        foreign(&kafka.read(&output)[0]),
+        [("traceparent", &*id(&done)), ("tracestate", "a=1")]
+    );
 
     let [root, next] = ["1", "2"].map(|attempt| span(&collector, "process", "1", attempt));
     assert!(root.parent_span_id.is_empty() && root.links.is_empty() && root.trace_state.is_empty());
-    assert_eq!((links(&next), &next.trace_id), (vec![id(&root)], &root.trace_id));
+    assert_eq!(
+        (links(&next), &next.trace_id),
+        (vec![id(&root)], &root.trace_id)
+    );
 
     assert!(kafka.read(tier).iter().any(|copy| foreign(copy) == TRACED));
     assert_eq!(foreign(&kafka.read(dead)[0]), MALFORMED);
     for export in collector.seen() {
         assert_eq!(export.header("authorization"), Some("a%20b"));
-        assert_eq!(attribute(&decoded(&export).resource.unwrap().attributes, "service.name"), "test");
+        assert_eq!(
+            attribute(
+                &decoded(&export).resource.unwrap().attributes,
+                "service.name"
+            ),
+            "test"
+        );
         assert!(!String::from_utf8_lossy(&export.body).contains("secret"));
     }
 }
@@ -92,31 +131,51 @@ fn a_verification_has_a_span_that_links_to_the_execution_in_doubt() {
     let (kafka, runtime) = (Kafka::shared(), Runtime::new().unwrap());
     let collector = runtime.block_on(Server::saying(bytes(200, &[], b"")));
     let handler = runtime.block_on(Server::start(|seen| {
-        ready(match (seen.line.starts_with("GET"), seen.header("redrive-attempt")) {
-            (true, Some("2")) => answer(200, &[], b"receipt"),
-            (true, _) => answer(404, &[], b""),
-            (false, _) => Reply::SendAndClose(Vec::new()),
-        })
+        ready(
+            match (seen.line.starts_with("GET"), seen.header("redrive-attempt")) {
+                (true, Some("2")) => answer(200, &[], b"receipt"),
+                (true, _) => answer(404, &[], b""),
+                (false, _) => Reply::SendAndClose(Vec::new()),
+            },
+        )
     }));
     let verify = format!("verify.url = '{}&id={{operation-id}}'", handler.url);
-    let draft = Draft::new(kafka, 1).tiers(&["100ms"]).retry("in-place.executions", "1");
+    let draft = Draft::new(kafka, 1)
+        .tiers(&["100ms"])
+        .retry("in-place.executions", "1");
     let draft = draft.http_with(&handler.url, "2m", &[&verify]);
     draft.made(kafka);
     send(&draft, "a", &TRACED);
 
-    let _process =
-        Binary::heard_with(&exporting(&draft, &collector.url), 0, "warn", &[("OTEL_SERVICE_NAME", "till")]);
+    let _process = Binary::heard_with(
+        &exporting(&draft, &collector.url),
+        0,
+        "warn",
+        &[("OTEL_SERVICE_NAME", "till")],
+    );
     let applied = |span: &Span| attribute(&span.attributes, "redrive.result") == "applied";
     eventually("it is applied", || {
         spans(&collector).iter().any(applied) && kafka.read(&draft.output_topic()).len() == 1
     });
 
     let asked = span(&collector, "verify", "0", "2");
-    assert_eq!(links(&asked), [PARENT.to_owned(), id(&span(&collector, "process", "0", "1"))]);
-    assert!(was_told(&handler, &asked));
-    assert_eq!(kafka.read(&draft.output_topic())[0].text("traceparent"), id(&asked));
     assert_eq!(
-        attribute(&decoded(&collector.seen()[0]).resource.unwrap().attributes, "service.name"),
+        links(&asked),
+        [
+            PARENT.to_owned(),
+            id(&span(&collector, "process", "0", "1"))
+        ]
+    );
+    assert!(was_told(&handler, &asked));
+    assert_eq!(
+        kafka.read(&draft.output_topic())[0].text("traceparent"),
+        id(&asked)
+    );
+    assert_eq!(
+        attribute(
+            &decoded(&collector.seen()[0]).resource.unwrap().attributes,
+            "service.name"
+        ),
         "till"
     );
 }
@@ -126,7 +185,12 @@ fn without_export_an_output_that_a_handler_has_built_gets_the_context_of_its_rec
     struct Bare;
     impl Handler for Bare {
         async fn handle(&self, _: Delivery) -> Outcome {
-            Outcome::Done(vec![Output { to: OutputName::Main, key: None, value: None, headers: Vec::new() }])
+            Outcome::Done(vec![Output {
+                to: OutputName::Main,
+                key: None,
+                value: None,
+                headers: Vec::new(),
+            }])
         }
     }
     let kafka = Kafka::shared();
@@ -152,7 +216,9 @@ fn the_log_follows_the_level_of_the_file_names_the_trace_and_tells_of_a_dead_col
     for (round, log) in ["", "[log]\nlevel = 'debug'", ""].into_iter().enumerate() {
         if round > 0 {
             process.reload(&format!("{text}{log}"));
-            eventually("it is reloaded", || lines(&words, "is reloaded").len() == round);
+            eventually("it is reloaded", || {
+                lines(&words, "is reloaded").len() == round
+            });
         }
         send(&draft, "a", &TRACED);
         eventually("a dead letter", || kafka.read(dead.as_str()).len() > round);
@@ -162,20 +228,32 @@ fn the_log_follows_the_level_of_the_file_names_the_trace_and_tells_of_a_dead_col
 
     let failed = lines(&words, "execution failed");
     let origin = format!("{}/0/1", draft.source_topic());
-    assert!(!failed.is_empty() && failed.iter().all(|line| line["origin"] == origin), "{failed:?}");
+    assert!(
+        !failed.is_empty() && failed.iter().all(|line| line["origin"] == origin),
+        "{failed:?}"
+    );
     assert_eq!(failed[0]["trace_id"], PARENT[3..35]);
     assert!(lines(&words, "needs a restart").is_empty());
     let lost = lines(&words, "spans are lost");
-    assert!(lost[0]["detail"].as_str().unwrap().contains("refused"), "{lost:?}");
+    assert!(
+        lost[0]["detail"].as_str().unwrap().contains("refused"),
+        "{lost:?}"
+    );
 }
 
 fn exporting(draft: &Draft, endpoint: &str) -> String {
-    format!("{}\n[tracing]\nendpoint = '{endpoint}'\n", draft.text(Kafka::shared()))
+    format!(
+        "{}\n[tracing]\nendpoint = '{endpoint}'\n",
+        draft.text(Kafka::shared())
+    )
 }
 
 /// Writes a record with this text as its key and its value.
 fn send(draft: &Draft, text: &str, headers: &[(&str, &str)]) {
-    let headers = headers.iter().map(|&(name, value)| (name.into(), Some(value.into()))).collect();
+    let headers = headers
+        .iter()
+        .map(|&(name, value)| (name.into(), Some(value.into())))
+        .collect();
     let record = RawRecord {
         timestamp: crate::handler::now(),
         key: Some(text.into()),
@@ -186,21 +264,41 @@ fn send(draft: &Draft, text: &str, headers: &[(&str, &str)]) {
 }
 
 fn foreign(found: &Found) -> Vec<(&str, &str)> {
-    let foreign = found.headers.iter().filter(|(name, _)| !name.starts_with("redrive-"));
-    foreign.map(|(name, value)| (name.as_str(), str::from_utf8(value.as_ref().unwrap()).unwrap())).collect()
+    let foreign = found
+        .headers
+        .iter()
+        .filter(|(name, _)| !name.starts_with("redrive-"));
+    foreign
+        .map(|(name, value)| {
+            (
+                name.as_str(),
+                str::from_utf8(value.as_ref().unwrap()).unwrap(),
+            )
+        })
+        .collect()
 }
 
 /// The whole lines of a log that have these words in their message. Every line must be JSON.
 fn lines(words: &Words, message: &str) -> Vec<Value> {
     let said = words.said();
-    let whole = said.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+    let whole = said
+        .split_inclusive('\n')
+        .filter(|line| line.ends_with('\n'));
     let lines = whole.map(|line| serde_json::from_str::<Value>(line).expect(line));
-    lines.filter(|line| line["message"].as_str().unwrap().contains(message)).collect()
+    lines
+        .filter(|line| line["message"].as_str().unwrap().contains(message))
+        .collect()
 }
 
 fn decoded(export: &Seen) -> ResourceSpans {
-    assert_eq!(export.header("content-type"), Some("application/x-protobuf"));
-    ExportTraceServiceRequest::decode(&*export.body).unwrap().resource_spans.remove(0)
+    assert_eq!(
+        export.header("content-type"),
+        Some("application/x-protobuf")
+    );
+    ExportTraceServiceRequest::decode(&*export.body)
+        .unwrap()
+        .resource_spans
+        .remove(0)
 }
 
 fn spans(collector: &Server) -> Vec<Span> {
@@ -214,15 +312,27 @@ fn spans(collector: &Server) -> Vec<Span> {
 
 /// The last one: after a transaction that is aborted there may be several.
 fn span(collector: &Server, operation: &str, offset: &str, attempt: &str) -> Span {
-    let keys = ["messaging.operation.name", "messaging.kafka.offset", "redrive.attempt"];
-    let is_it =
-        |span: &Span| keys.map(|key| attribute(&span.attributes, key)) == [operation, offset, attempt];
-    spans(collector).into_iter().rfind(is_it).expect("a span of that call")
+    let keys = [
+        "messaging.operation.name",
+        "messaging.kafka.offset",
+        "redrive.attempt",
+    ];
+    let is_it = |span: &Span| {
+        keys.map(|key| attribute(&span.attributes, key)) == [operation, offset, attempt]
+    };
+    spans(collector)
+        .into_iter()
+        .rfind(is_it)
+        .expect("a span of that call")
 }
 
 /// Empty where there is none.
 fn attribute(attributes: &[KeyValue], key: &str) -> String {
-    match attributes.iter().find(|pair| pair.key == key).and_then(|pair| pair.value.clone()?.value) {
+    match attributes
+        .iter()
+        .find(|pair| pair.key == key)
+        .and_then(|pair| pair.value.clone()?.value)
+    {
         Some(any_value::Value::StringValue(text)) => text,
         Some(any_value::Value::IntValue(number)) => number.to_string(),
         _ => String::new(),
@@ -230,7 +340,10 @@ fn attribute(attributes: &[KeyValue], key: &str) -> String {
 }
 
 fn was_told(handler: &Server, span: &Span) -> bool {
-    handler.seen().iter().any(|call| call.header("traceparent") == Some(&id(span)))
+    handler
+        .seen()
+        .iter()
+        .any(|call| call.header("traceparent") == Some(&id(span)))
 }
 
 fn id(span: &Span) -> String {
@@ -238,10 +351,17 @@ fn id(span: &Span) -> String {
 }
 
 fn links(span: &Span) -> Vec<String> {
-    span.links.iter().map(|link| context(&link.trace_id, &link.span_id)).collect()
+    span.links
+        .iter()
+        .map(|link| context(&link.trace_id, &link.span_id))
+        .collect()
 }
 
 fn context(trace: &[u8], span: &[u8]) -> String {
     let (trace, span) = (trace.try_into().unwrap(), span.try_into().unwrap());
-    format!("00-{:032x}-{:016x}-01", u128::from_be_bytes(trace), u64::from_be_bytes(span))
+    format!(
+        "00-{:032x}-{:016x}-01",
+        u128::from_be_bytes(trace),
+        u64::from_be_bytes(span)
+    )
 }

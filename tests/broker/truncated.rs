@@ -19,26 +19,39 @@ use crate::topology::Draft;
 
 /// Lets little be fetched at once, so that much of what is deleted was not.
 fn short_fetches(draft: Draft) -> Draft {
-    draft.property("fetch.message.max.bytes", "10000").property("batch.num.messages", "100")
+    draft
+        .property("fetch.message.max.bytes", "10000")
+        .property("batch.num.messages", "100")
 }
 
 /// What is told on `/metrics` of records lost in a lane, by partition.
 fn lost(probes: &Probes, lane: &str) -> Vec<(i32, i64)> {
     let said = probes.ask("/metrics").expect("an answer").text;
     let lines = said.lines().filter(|line| {
-        line.starts_with("redrive_lost_records_total{") && line.contains(&format!("lane=\"{lane}\""))
+        line.starts_with("redrive_lost_records_total{")
+            && line.contains(&format!("lane=\"{lane}\""))
     });
     let number = |line: &str| {
-        let partition = line.split_once("partition=\"")?.1.split_once('"')?.0.parse().ok()?;
+        let partition = line
+            .split_once("partition=\"")?
+            .1
+            .split_once('"')?
+            .0
+            .parse()
+            .ok()?;
         Some((partition, line.rsplit_once(' ')?.1.parse().ok()?))
     };
-    lines.map(|line| number(line).unwrap_or_else(|| panic!("{line}"))).collect()
+    lines
+        .map(|line| number(line).unwrap_or_else(|| panic!("{line}")))
+        .collect()
 }
 
 fn write(kafka: &Kafka, pipeline: &Pipeline, values: std::ops::Range<usize>) {
     let values: Vec<String> = values.map(|number| number.to_string()).collect();
-    let records: Vec<_> =
-        values.iter().map(|value| (Some(value.as_bytes()), Some(value.as_bytes()))).collect();
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (Some(value.as_bytes()), Some(value.as_bytes())))
+        .collect();
     kafka.produce(pipeline.source.as_str(), Some(0), &records);
 }
 
@@ -64,18 +77,28 @@ fn held(probes: &Probes) -> (Scene, Binary, Vec<Found>) {
 
 /// The end of a partition, of which these are all records.
 fn end_of(all: &[Found], partition: i32) -> i64 {
-    i64::try_from(all.iter().filter(|found| found.partition == partition).count()).unwrap()
+    i64::try_from(
+        all.iter()
+            .filter(|found| found.partition == partition)
+            .count(),
+    )
+    .unwrap()
 }
 
 #[test]
 fn what_is_deleted_while_it_is_stopped_is_counted_once_by_lane() {
     let kafka = Kafka::shared();
     let probes = Probes::somewhere();
-    let draft = Draft::new(kafka, 1).tiers(&["10s"]).fail("", Some(1), "transient");
+    let draft = Draft::new(kafka, 1)
+        .tiers(&["10s"])
+        .fail("", Some(1), "transient");
     let draft = draft.listen(probes.address());
     let (topology, text) = (draft.made(kafka), draft.text(kafka));
     let pipeline = topology.pipelines.first().unwrap();
-    let (source, tier) = (pipeline.source.as_str(), pipeline.tiers[0].topic.name.as_str());
+    let (source, tier) = (
+        pipeline.source.as_str(),
+        pipeline.tiers[0].topic.name.as_str(),
+    );
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..100);
     eventually("all wait", || kafka.read(tier).len() == 100);
@@ -88,13 +111,18 @@ fn what_is_deleted_while_it_is_stopped_is_counted_once_by_lane() {
     delete_before(kafka, source, 0, 120);
     delete_before(kafka, tier, 0, waiting[60].offset);
     let process = Binary::run(&text, 0);
-    eventually("the rest are handled", || outputs(kafka, pipeline).len() >= 70);
+    eventually("the rest are handled", || {
+        outputs(kafka, pipeline).len() >= 70
+    });
     // Ends of transactions lie between the records of a tier, and are counted with them.
     assert_eq!(lost(&probes, "source"), [(0, 20)]);
     assert_eq!(lost(&probes, "retry.10s"), [(0, waiting[60].offset - from)]);
     assert_eq!(process.end().code(), Some(0));
     let kept: BTreeSet<usize> = (120..150).chain(waiting[60..].iter().map(number)).collect();
-    assert_eq!(outputs(kafka, pipeline), kept.into_iter().collect::<Vec<_>>());
+    assert_eq!(
+        outputs(kafka, pipeline),
+        kept.into_iter().collect::<Vec<_>>()
+    );
 }
 
 #[test]
@@ -107,14 +135,20 @@ fn what_is_deleted_to_the_end_while_it_is_stopped_is_counted_once_though_nothing
     let pipeline = topology.pipelines.first().unwrap();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 0..10);
-    eventually("the first are handled", || outputs(kafka, pipeline).len() == 10);
+    eventually("the first are handled", || {
+        outputs(kafka, pipeline).len() == 10
+    });
     assert_eq!(process.end().code(), Some(0));
 
     write(kafka, pipeline, 10..40);
     delete_before(kafka, pipeline.source.as_str(), 0, 40);
     let process = Binary::run(&text, 0);
-    eventually("it is counted", || probes.are_good() && lost(&probes, "source") == [(0, 30)]);
-    eventually("the lane stands behind it", || offset_of(kafka, pipeline, Lane::Source) == 40);
+    eventually("it is counted", || {
+        probes.are_good() && lost(&probes, "source") == [(0, 30)]
+    });
+    eventually("the lane stands behind it", || {
+        offset_of(kafka, pipeline, Lane::Source) == 40
+    });
     process.kill();
     let process = Binary::run(&text, 0);
     write(kafka, pipeline, 40..41);
@@ -124,7 +158,10 @@ fn what_is_deleted_to_the_end_while_it_is_stopped_is_counted_once_though_nothing
 }
 
 fn number(found: &Found) -> usize {
-    String::from_utf8(found.value.clone().unwrap()).unwrap().parse().unwrap()
+    String::from_utf8(found.value.clone().unwrap())
+        .unwrap()
+        .parse()
+        .unwrap()
 }
 
 #[test]
@@ -134,24 +171,50 @@ fn what_is_deleted_from_the_source_under_its_lanes_is_counted_by_partition() {
     let source = scene.pipeline.source.to_string();
     let partitions: BTreeSet<i32> = all.iter().map(|found| found.partition).collect();
     for partition in &partitions {
-        delete_before(scene.kafka, &source, *partition, end_of(&all, *partition) - 10);
+        delete_before(
+            scene.kafka,
+            &source,
+            *partition,
+            end_of(&all, *partition) - 10,
+        );
     }
     scene.handler.release();
     let last = |found: &&Found| found.offset + 1 == end_of(&all, found.partition);
-    let last: BTreeSet<_> = all.iter().filter(last).map(|found| found.value.clone()).collect();
-    let handled =
-        || -> BTreeSet<_> { scene.kafka.read(scene.output()).into_iter().map(|found| found.value).collect() };
-    eventually("the last of each partition is handled", || handled().is_superset(&last));
+    let last: BTreeSet<_> = all
+        .iter()
+        .filter(last)
+        .map(|found| found.value.clone())
+        .collect();
+    let handled = || -> BTreeSet<_> {
+        scene
+            .kafka
+            .read(scene.output())
+            .into_iter()
+            .map(|found| found.value)
+            .collect()
+    };
+    eventually("the last of each partition is handled", || {
+        handled().is_superset(&last)
+    });
     let handled = handled();
     let missing = |partition: i32| {
         let own = all.iter().filter(|found| found.partition == partition);
         i64::try_from(own.filter(|found| !handled.contains(&found.value)).count()).unwrap()
     };
-    let missing: Vec<(i32, i64)> =
-        partitions.iter().map(|partition| (*partition, missing(*partition))).collect();
-    assert!(missing.iter().all(|(_, count)| *count > 0), "something is deleted unread: {missing:?}");
+    let missing: Vec<(i32, i64)> = partitions
+        .iter()
+        .map(|partition| (*partition, missing(*partition)))
+        .collect();
+    assert!(
+        missing.iter().all(|(_, count)| *count > 0),
+        "something is deleted unread: {missing:?}"
+    );
     assert_eq!(lost(&probes, "source"), missing);
-    assert_eq!(scene.kafka.read(scene.output()).len(), handled.len(), "none twice");
+    assert_eq!(
+        scene.kafka.read(scene.output()).len(),
+        handled.len(),
+        "none twice"
+    );
     assert_eq!(process.end().code(), Some(0));
 }
 
@@ -171,18 +234,30 @@ fn what_is_deleted_from_a_tier_under_its_lane_is_counted() {
     let kept = waiting[1_900].offset;
     delete_before(kafka, tier, 0, kept);
     let last = number(&waiting[1_999]);
-    eventually("the last is handled", || outputs(kafka, pipeline).contains(&last));
+    eventually("the last is handled", || {
+        outputs(kafka, pipeline).contains(&last)
+    });
     let handled = outputs(kafka, pipeline);
     let gone: Vec<i64> = waiting
         .iter()
         .filter(|found| handled.binary_search(&number(found)).is_err())
         .map(|found| found.offset)
         .collect();
-    let (first, before) =
-        (gone[0], waiting.iter().rfind(|found| found.offset < gone[0]).map_or(0, |f| f.offset + 1));
-    let [(0, count)] = lost(&probes, "retry.8s")[..] else { panic!("{:?}", lost(&probes, "retry.8s")) };
+    let (first, before) = (
+        gone[0],
+        waiting
+            .iter()
+            .rfind(|found| found.offset < gone[0])
+            .map_or(0, |f| f.offset + 1),
+    );
+    let [(0, count)] = lost(&probes, "retry.8s")[..] else {
+        panic!("{:?}", lost(&probes, "retry.8s"))
+    };
     // Ends of transactions count, too; whether the one before the first record was passed already is a matter of time.
-    assert!((kept - first..=kept - before).contains(&count), "{count} of {before}, {first} to {kept}");
+    assert!(
+        (kept - first..=kept - before).contains(&count),
+        "{count} of {before}, {first} to {kept}"
+    );
     assert_eq!(handled.len() + gone.len(), 2_000, "none twice");
     assert_eq!(process.end().code(), Some(0));
 }
@@ -198,13 +273,17 @@ fn what_is_deleted_to_the_end_of_the_source_is_committed_as_passed() {
     }
     scene.handler.release();
     eventually("every lane stands at the end", || {
-        let commits =
-            readback::commits(scene.kafka.bootstrap(), &scene.pipeline.group, &source, Role::Source);
+        let commits = readback::commits(
+            scene.kafka.bootstrap(),
+            &scene.pipeline.group,
+            &source,
+            Role::Source,
+        );
         let commits = commits.expect("the group's offsets");
         partitions.iter().all(|partition| {
-            commits
-                .iter()
-                .any(|commit| commit.partition == *partition && commit.offset == end_of(&all, *partition))
+            commits.iter().any(|commit| {
+                commit.partition == *partition && commit.offset == end_of(&all, *partition)
+            })
         })
     });
     let told: i64 = lost(&probes, "source").iter().map(|(_, count)| count).sum();

@@ -33,17 +33,33 @@ fn parted(kind: impl FnOnce(Draft) -> Draft) -> Parted {
     let &[(first_ended, status)] = ends.as_slice() else {
         panic!("both end: {} {}", first_words.said(), second_words.said());
     };
-    let (survivor, words): (Binary, Words) =
-        if first_ended { (second, first_words) } else { (first, second_words) };
+    let (survivor, words): (Binary, Words) = if first_ended {
+        (second, first_words)
+    } else {
+        (first, second_words)
+    };
     assert_eq!(status.code(), Some(3), "{}", words.said());
-    Parted { scene, first_ended, words: words.said(), survivor }
+    Parted {
+        scene,
+        first_ended,
+        words: words.said(),
+        survivor,
+    }
 }
 
 /// The other one goes on with everything.
 fn goes_on(parted: Parted) {
-    let Parted { mut scene, mut survivor, words, .. } = parted;
+    let Parted {
+        mut scene,
+        mut survivor,
+        words,
+        ..
+    } = parted;
     assert!(words.contains("another process"), "{words}");
-    assert!(words.contains("give each process an instance of its own"), "{words}");
+    assert!(
+        words.contains("give each process an instance of its own"),
+        "{words}"
+    );
     scene.send(size::records(1_000), Plan::mixed);
     scene.drain();
     eventually("one has everything", || scene.writers().len() == 1);
@@ -78,13 +94,18 @@ fn with_the_protocol_consumer_the_later_of_two_ends_and_the_other_goes_on() {
 
 #[test]
 fn with_the_protocol_consumer_the_later_of_two_static_members_ends_and_the_other_goes_on() {
-    let parted = parted(|draft| draft.protocol("consumer").workers("static-membership", "true"));
+    let parted = parted(|draft| {
+        draft
+            .protocol("consumer")
+            .workers("static-membership", "true")
+    });
     assert!(!parted.first_ended, "{}", parted.words);
     goes_on(parted);
 }
 
 #[test]
-fn a_later_process_that_is_started_again_and_again_never_ends_the_first_however_little_there_is_to_do() {
+fn a_later_process_that_is_started_again_and_again_never_ends_the_first_however_little_there_is_to_do()
+ {
     let mut scene = Scene::with(|draft| draft.tiers(&["500ms"]));
     let (mut first, words) = scene.run_heard(0);
     scene.at_work("the first is settled", |scene| scene.transactions() > 12);
@@ -99,7 +120,11 @@ fn a_later_process_that_is_started_again_and_again_never_ends_the_first_however_
             assert_eq!(first.ended(), None, "life {life}: {}", words.said());
             later.ended().is_some()
         });
-        assert!(later_words.said().contains("another process"), "{}", later_words.said());
+        assert!(
+            later_words.said().contains("another process"),
+            "{}",
+            later_words.said()
+        );
     }
     scene.drain();
     assert_eq!(first.end().code(), Some(0));

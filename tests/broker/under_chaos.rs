@@ -11,7 +11,14 @@ use crate::cluster::Cluster;
 const SEED: u64 = 4;
 
 fn size(records: usize, kills: usize) -> Size {
-    Size { records, kills, freezes: 0, node_kills: 0, node_stops: 0, rolls: 0 }
+    Size {
+        records,
+        kills,
+        freezes: 0,
+        node_kills: 0,
+        node_stops: 0,
+        rolls: 0,
+    }
 }
 
 fn play(subject: &Subject, size: Size) -> Outcome {
@@ -29,18 +36,35 @@ fn play(subject: &Subject, size: Size) -> Outcome {
         tell: &|what| println!("{what}"),
     };
     let outcome = round.play().unwrap();
-    println!("{} records in {} s; {:?}", outcome.done.records, outcome.took.as_secs(), outcome.gave_up);
+    println!(
+        "{} records in {} s; {:?}",
+        outcome.done.records,
+        outcome.took.as_secs(),
+        outcome.gave_up
+    );
     outcome
 }
 
 #[test]
 fn six_processes_and_a_node_are_killed_and_nothing_is_lost_doubled_or_early() {
     let records = 30_000;
-    let faults = Size { freezes: 1, node_kills: 1, rolls: 1, ..size(records, 6) };
+    let faults = Size {
+        freezes: 1,
+        node_kills: 1,
+        rolls: 1,
+        ..size(records, 6)
+    };
 
     let outcome = play(&Subject::Redrive, faults);
 
-    let all = Done { records, kills: 6, freezes: 1, node_kills: 1, node_stops: 0, rolls: 1 };
+    let all = Done {
+        records,
+        kills: 6,
+        freezes: 1,
+        node_kills: 1,
+        node_stops: 0,
+        rolls: 1,
+    };
     assert_eq!(outcome.done, all);
     assert!(
         outcome.is_clean(),
@@ -49,7 +73,10 @@ fn six_processes_and_a_node_are_killed_and_nothing_is_lost_doubled_or_early() {
         outcome.books.differences,
         outcome.surprises
     );
-    assert!(outcome.books.repeated > 0, "what was under way at a kill is done again");
+    assert!(
+        outcome.books.repeated > 0,
+        "what was under way at a kill is done again"
+    );
 }
 
 #[test]
@@ -64,6 +91,9 @@ fn offsets_committed_apart_from_the_transaction_double_records_and_the_ledger_se
 fn soak() -> PathBuf {
     let own = std::env::current_exe().unwrap();
     let soak = own.ancestors().nth(2).unwrap().join("examples/soak");
-    assert!(soak.exists(), "build it first: cargo build --features broker-tests --example soak");
+    assert!(
+        soak.exists(),
+        "build it first: cargo build --features broker-tests --example soak"
+    );
     soak
 }

@@ -11,7 +11,11 @@ use crate::topology::Draft;
 
 /// Every fifth is applied and has no whole answer.
 fn faulty(number: usize) -> &'static str {
-    if number.is_multiple_of(5) { [HANGS, RESETS, CUTS][number % 3] } else { SOUND }
+    if number.is_multiple_of(5) {
+        [HANGS, RESETS, CUTS][number % 3]
+    } else {
+        SOUND
+    }
 }
 
 /// With every chance to call again: in place, and from a tier.
@@ -29,12 +33,22 @@ fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
     let (bank, kills) = (Bank::open(), size::either(3, 20));
     let mut payments = Payments::of(&draft(&bank, &[&bank.verify()]));
     let (bystander, mut victim, took) = (payments.run(0), payments.run(1), Stopwatch::start());
-    eventually("both have tasks", || share(Kafka::shared(), &payments.pipeline.group, 2));
+    eventually("both have tasks", || {
+        share(Kafka::shared(), &payments.pipeline.group, 2)
+    });
     for _ in 0..kills {
         // Some that have no answer are not applied: verify must tell them from the others.
-        payments.send(BETWEEN_KILLS, |number| if number % 50 == 1 { DROPS } else { faulty(number) });
+        payments.send(BETWEEN_KILLS, |number| {
+            if number % 50 == 1 {
+                DROPS
+            } else {
+                faulty(number)
+            }
+        });
         // More than half, so the victim is at work; what is applied behind a call that hangs is not committed yet.
-        eventually("most of them are applied", || bank.applied() > payments.sent - BETWEEN_KILLS / 5);
+        eventually("most of them are applied", || {
+            bank.applied() > payments.sent - BETWEEN_KILLS / 5
+        });
         victim.kill();
         victim = payments.run(1);
     }
@@ -42,7 +56,10 @@ fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
     let report = payments.close([bystander, victim]);
 
     let confirmed = bank.look(|books| books.confirmed.clone());
-    let answered = confirmed.iter().filter(|value| value.starts_with(SOUND)).count();
+    let answered = confirmed
+        .iter()
+        .filter(|value| value.starts_with(SOUND))
+        .count();
     println!(
         "{} records, {kills} kills, {:.0} s: verify found {} applied, {answered} of which a process had not lived to commit",
         payments.sent,
@@ -51,7 +68,10 @@ fn with_verify_every_effect_is_there_once_although_processes_are_killed() {
     );
     bank.assert_applied_once(payments.sent);
     assert_eq!(report.output, payments.sent, "{report}");
-    assert!(answered > kills, "the kills did not come between calls and their commit");
+    assert!(
+        answered > kills,
+        "the kills did not come between calls and their commit"
+    );
 }
 
 #[test]
@@ -63,12 +83,24 @@ fn without_verify_an_unknown_outcome_is_a_dead_letter_and_never_called_again() {
     payments.drain();
     payments.close([process]);
 
-    let (dead, calls) = (payments.dead_letters(), bank.look(|books| books.calls.len()));
-    println!("{} records: {calls} calls, {} dead letters", payments.sent, dead.len());
+    let (dead, calls) = (
+        payments.dead_letters(),
+        bank.look(|books| books.calls.len()),
+    );
+    println!(
+        "{} records: {calls} calls, {} dead letters",
+        payments.sent,
+        dead.len()
+    );
     // On a busy machine a sound call may time out too, even before it has reached the bank.
     bank.assert_applied_once(calls);
-    let faulty = dead.iter().filter(|found| !found.value.as_ref().unwrap().starts_with(SOUND.as_bytes()));
+    let faulty = dead
+        .iter()
+        .filter(|found| !found.value.as_ref().unwrap().starts_with(SOUND.as_bytes()));
     assert_eq!(faulty.count(), payments.sent / 5);
     assert!(dead.len() < payments.sent / 2);
-    assert!(dead.iter().all(|found| found.text("redrive-class") == "unknown"));
+    assert!(
+        dead.iter()
+            .all(|found| found.text("redrive-class") == "unknown")
+    );
 }

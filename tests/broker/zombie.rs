@@ -16,19 +16,28 @@ fn stands_still(kind: impl FnOnce(Draft) -> Draft) {
     // It has calls that are answered while it stands still, and results that it could commit when it goes on.
     scene.handler.hold();
     scene.send(500, Plan::mixed);
-    eventually("a record of each key is in flight, of both", || scene.handler.unanswered() == KEYS);
+    eventually("a record of each key is in flight, of both", || {
+        scene.handler.unanswered() == KEYS
+    });
     zombie.freeze();
     scene.handler.release();
-    scene.at_work("the other has everything", |scene| scene.writers().len() == 1);
+    scene.at_work("the other has everything", |scene| {
+        scene.writers().len() == 1
+    });
     zombie.thaw();
 
-    scene.at_work("it has rejoined by itself", |scene| scene.writers().len() == 2);
+    scene.at_work("it has rejoined by itself", |scene| {
+        scene.writers().len() == 2
+    });
     scene.drain();
     assert_eq!(zombie.end().code(), Some(0));
     assert_eq!(other.end().code(), Some(0));
     let report = scene.audit();
     assert!(report.is_clean(), "{report}");
-    assert!(report.repeated > 0, "what it had was called again by the other");
+    assert!(
+        report.repeated > 0,
+        "what it had was called again by the other"
+    );
 }
 
 #[test]

@@ -30,11 +30,15 @@ struct Empty;
 
 impl Environment for Empty {
     fn variable(&self, _: &str) -> Result<String, Unreadable> {
-        Err(Unreadable { why: "not set".to_owned() })
+        Err(Unreadable {
+            why: "not set".to_owned(),
+        })
     }
 
     fn file(&self, _: &Path) -> Result<String, Unreadable> {
-        Err(Unreadable { why: "not found".to_owned() })
+        Err(Unreadable {
+            why: "not found".to_owned(),
+        })
     }
 }
 
@@ -46,7 +50,9 @@ fn compile(file: &Path) -> Topology {
 
 /// Every setting of each frozen topology, as `path = value`.
 pub(crate) fn settings(baseline: &Path) -> BTreeMap<String, BTreeSet<String>> {
-    let files = std::fs::read_dir(baseline.join("topology")).unwrap().map(|entry| entry.unwrap());
+    let files = std::fs::read_dir(baseline.join("topology"))
+        .unwrap()
+        .map(|entry| entry.unwrap());
     let settings = files.map(|file| {
         let mut lines = flatten(&format!("{:#?}", compile(&file.path())));
         // The only private field of `Topology`.
@@ -66,11 +72,21 @@ fn flatten(debug: &str) -> BTreeSet<String> {
     let (mut lines, mut stack) = (BTreeSet::new(), Vec::<Open<'_>>::new());
     for line in debug.lines().map(|line| line.trim().trim_end_matches(',')) {
         if matches!(line, "}" | "]" | ")") {
-            let Open { path, head, children } = stack.pop().unwrap();
+            let Open {
+                path,
+                head,
+                children,
+            } = stack.pop().unwrap();
             // Unlike a struct, a list or a map must not grow.
-            let length =
-                if matches!(head, "[" | "{") { format!(" {children} entries") } else { String::new() };
-            lines.insert(format!("{path} = {}{length}", head.trim_end_matches([' ', '{', '[', '('])));
+            let length = if matches!(head, "[" | "{") {
+                format!(" {children} entries")
+            } else {
+                String::new()
+            };
+            lines.insert(format!(
+                "{path} = {}{length}",
+                head.trim_end_matches([' ', '{', '[', '('])
+            ));
             continue;
         }
         let (path, value) = match stack.last_mut() {
@@ -84,7 +100,11 @@ fn flatten(debug: &str) -> BTreeSet<String> {
             }
         };
         if value.ends_with(['{', '[', '(']) {
-            stack.push(Open { path, head: value, children: 0 });
+            stack.push(Open {
+                path,
+                head: value,
+                children: 0,
+            });
         } else {
             lines.insert(format!("{path} = {value}"));
         }
@@ -99,7 +119,8 @@ pub(crate) fn decoded(baseline: &Path) -> Vec<String> {
     for file in RECORDS {
         for (number, stored) in (1..).zip(records::read(&baseline.join(file))) {
             lines.extend(
-                decode(&stored, &topology).map(|text| format!("{file}:{number} {} {text}", stored.topic)),
+                decode(&stored, &topology)
+                    .map(|text| format!("{file}:{number} {} {text}", stored.topic)),
             );
         }
     }
@@ -107,8 +128,10 @@ pub(crate) fn decoded(baseline: &Path) -> Vec<String> {
 }
 
 fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
-    let header =
-        |(name, value): &(String, _)| Header { name: HeaderName::new(name), value: Clone::clone(value) };
+    let header = |(name, value): &(String, _)| Header {
+        name: HeaderName::new(name),
+        value: Clone::clone(value),
+    };
     let record = Record {
         offset: Offset(stored.offset),
         timestamp: Timestamp::from_millis(stored.timestamp),
@@ -120,8 +143,10 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
     };
     if stored.topic == OFFSETS {
         let metadata = str::from_utf8(record.value.as_ref().unwrap()).unwrap();
-        let is_source =
-            topology.pipelines.iter().any(|it| record.key.as_deref() == Some(it.source.as_str().as_bytes()));
+        let is_source = topology
+            .pipelines
+            .iter()
+            .any(|it| record.key.as_deref() == Some(it.source.as_str().as_bytes()));
         return Some(if is_source {
             format!("{:?}", metadata.parse::<CommitMark>().unwrap())
         } else {
@@ -132,14 +157,27 @@ fn decode(stored: &Stored, topology: &Topology) -> Option<String> {
     topology.pipelines.iter().find_map(|pipeline| {
         if let Some(tier) = pipeline.tiers.iter().find(|tier| tier.topic.name == topic) {
             let longest = tier.delay.max(Duration::from_secs(24 * 60 * 60));
-            Some(format!("{:?}", headers::read_waiting(&record, &pipeline.source, longest).unwrap()))
+            Some(format!(
+                "{:?}",
+                headers::read_waiting(&record, &pipeline.source, longest).unwrap()
+            ))
         } else if topic == pipeline.dead_letter.name {
-            let case = record.headers.iter().find(|header| header.name == name::CASE).unwrap();
+            let case = record
+                .headers
+                .iter()
+                .find(|header| header.name == name::CASE)
+                .unwrap();
             let case = str::from_utf8(case.value.as_ref().unwrap()).unwrap();
             let case = case.parse::<redrive::core::case::CaseId>().unwrap();
-            Some(format!("{case:?} {:?}", headers::read_held(&record).unwrap()))
+            Some(format!(
+                "{case:?} {:?}",
+                headers::read_held(&record).unwrap()
+            ))
         } else if topic == pipeline.replay.name {
-            Some(format!("{:?}", headers::read_copy(&record, &pipeline.policy).unwrap()))
+            Some(format!(
+                "{:?}",
+                headers::read_copy(&record, &pipeline.policy).unwrap()
+            ))
         } else if topic == pipeline.control.name {
             let (head, command) = control::read(&record);
             Some(format!("{head:?} {:?}", command.unwrap()))
@@ -159,21 +197,33 @@ fn case_entry(record: &Record) -> String {
     if let Some((id, answer)) = Answer::read(key, value) {
         return format!("{id:?} {:?}", answer.unwrap());
     }
-    let receipt = REPLAYS.iter().find_map(|id| Receipt::read(&id.parse().unwrap(), key, value));
-    format!("{:?}", receipt.unwrap_or_else(|| panic!("unreadable entry of the cases topic: {record:?}")))
+    let receipt = REPLAYS
+        .iter()
+        .find_map(|id| Receipt::read(&id.parse().unwrap(), key, value));
+    format!(
+        "{:?}",
+        receipt.unwrap_or_else(|| panic!("unreadable entry of the cases topic: {record:?}"))
+    )
 }
 
 fn state_entry(record: &Record) -> String {
     let (key, value) = (record.key.as_deref(), record.value.as_deref());
     let entry = StateEntry::read(key, value).unwrap();
-    if let StateEntry::Held { held: Some(held), .. } = &entry {
-        return format!("{entry:?} {:?}", held.envelope(record.headers.clone()).unwrap());
+    if let StateEntry::Held {
+        held: Some(held), ..
+    } = &entry
+    {
+        return format!(
+            "{entry:?} {:?}",
+            held.envelope(record.headers.clone()).unwrap()
+        );
     }
     if entry != StateEntry::Unknown {
         return format!("{entry:?}");
     }
     // The remaining kinds have readers of their own.
-    let (mut withdrawn, mut gate, mut census) = (Withdrawn::default(), Gate::default(), Census::default());
+    let (mut withdrawn, mut gate, mut census) =
+        (Withdrawn::default(), Gate::default(), Census::default());
     withdrawn.take(key, value);
     gate.take(key, value);
     census.take(Partition(0), key.unwrap(), value, Vec::new);

@@ -12,7 +12,9 @@ const ENUMERATED: [&str; 3] = ["state", "result", "class"];
 pub(crate) type Facts = BTreeMap<String, BTreeSet<String>>;
 
 pub(crate) fn baseline(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/compat/baseline").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/compat/baseline")
+        .join(name)
 }
 
 pub(crate) fn load(name: &str) -> Facts {
@@ -28,7 +30,11 @@ pub(crate) fn assert_kept(released: &Facts, current: &Facts) {
         let lost = facts.difference(current.get(subject).unwrap_or(&none));
         missing.extend(lost.map(|fact| format!("{subject}: {fact}")));
     }
-    assert!(missing.is_empty(), "released, but now missing or changed:\n{}", missing.join("\n"));
+    assert!(
+        missing.is_empty(),
+        "released, but now missing or changed:\n{}",
+        missing.join("\n")
+    );
 }
 
 /// The path and type of every field. A null may become anything, so it yields only its path.
@@ -38,17 +44,25 @@ pub(crate) fn of_json(path: &str, value: &Value, facts: &mut BTreeSet<String>) {
         Value::Bool(_) => Some("boolean"),
         Value::Number(_) => Some("number"),
         Value::String(text) => {
-            if path.rsplit('.').next().is_some_and(|name| ENUMERATED.contains(&name)) {
+            if path
+                .rsplit('.')
+                .next()
+                .is_some_and(|name| ENUMERATED.contains(&name))
+            {
                 facts.insert(format!("{path} = {text}"));
             }
             Some("string")
         }
         Value::Array(items) => {
-            items.iter().for_each(|item| of_json(&format!("{path}[]"), item, facts));
+            items
+                .iter()
+                .for_each(|item| of_json(&format!("{path}[]"), item, facts));
             Some("array")
         }
         Value::Object(fields) => {
-            fields.iter().for_each(|(name, field)| of_json(&format!("{path}.{name}"), field, facts));
+            fields
+                .iter()
+                .for_each(|(name, field)| of_json(&format!("{path}.{name}"), field, facts));
             Some("object")
         }
     };
@@ -62,8 +76,11 @@ pub(crate) fn of_metrics(scrape: &str) -> BTreeSet<String> {
     for line in scrape.lines() {
         if let Some(family) = line.strip_prefix("# TYPE ") {
             facts.insert(family.to_owned());
-        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#')) {
-            let labels = labels.split("\",").filter_map(|label| label.split_once('='));
+        } else if let Some((name, labels)) = line.split_once('{').filter(|_| !line.starts_with('#'))
+        {
+            let labels = labels
+                .split("\",")
+                .filter_map(|label| label.split_once('='));
             facts.extend(labels.map(|(label, _)| format!("{name}{{{label}}}")));
         }
     }

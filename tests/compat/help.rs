@@ -13,7 +13,11 @@ pub(crate) fn command_line(binary: &Path) -> Facts {
     let mut all = Facts::new();
     let mut commands = vec!["redrive".to_owned()];
     while let Some(command) = commands.pop() {
-        let output = Command::new(binary).args(command.split(' ').skip(1)).arg("-h").output().unwrap();
+        let output = Command::new(binary)
+            .args(command.split(' ').skip(1))
+            .arg("-h")
+            .output()
+            .unwrap();
         assert!(output.status.success(), "{command} -h: {output:?}");
         let (mut facts, mut positionals) = (BTreeSet::new(), 0);
         for (section, entry) in entries(&String::from_utf8(output.stdout).unwrap()) {
@@ -51,7 +55,10 @@ fn entries(help: &str) -> Vec<(&str, String)> {
 }
 
 fn flag(head: &str, description: &str) -> Vec<String> {
-    let names: Vec<_> = head.split([' ', ',', '[']).filter(|word| word.starts_with('-')).collect();
+    let names: Vec<_> = head
+        .split([' ', ',', '['])
+        .filter(|word| word.starts_with('-'))
+        .collect();
     let long = names.last().unwrap();
     let value = if head.contains(" <") { " VALUE" } else { "" };
     let mut facts: Vec<_> = names.iter().map(|name| format!("{name}{value}")).collect();
@@ -59,7 +66,9 @@ fn flag(head: &str, description: &str) -> Vec<String> {
     let note = |opening, closing| Some(description.split_once(opening)?.1.split_once(closing)?.0);
     facts.extend(note("[env: ", '=').map(|variable| format!("{long} reads {variable}")));
     facts.extend(note("[default: ", ']').map(|default| format!("{long} defaults to {default}")));
-    let values = note("[possible values: ", ']').into_iter().flat_map(|values| values.split(", "));
+    let values = note("[possible values: ", ']')
+        .into_iter()
+        .flat_map(|values| values.split(", "));
     facts.extend(values.map(|value| format!("{long} accepts {value}")));
     facts
 }

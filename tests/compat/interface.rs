@@ -41,7 +41,10 @@ const QUERIES: [(i32, &str); 32] = [
     (0, "versions gap late whole --pipeline accounts"),
     (0, "versions ls --held --pipeline accounts"),
     (0, "versions verify --pipeline accounts"),
-    (2, "topics grow --pipeline accounts --partitioner java --dry-run"),
+    (
+        2,
+        "topics grow --pipeline accounts --partitioner java --dry-run",
+    ),
     (1, "dlq show shop-orders/0/999#1 --pipeline orders"),
     (1, "dlq jobs show missing --pipeline orders"),
     (2, "dlq ls"),
@@ -69,14 +72,38 @@ const ADMIN: [(u16, &str, &str); 16] = [
     (200, "GET /lag", ""),
     (200, "HEAD /events", ""),
     (200, "GET /session", ""),
-    (200, "POST /session", r#"{"token": "compatibility-test-token"}"#),
+    (
+        200,
+        "POST /session",
+        r#"{"token": "compatibility-test-token"}"#,
+    ),
     (200, "DELETE /session", ""),
-    (200, "POST /dlq/orders/ls", r#"{"filter": {"state": "any"}, "rows": 20, "values": true}"#),
+    (
+        200,
+        "POST /dlq/orders/ls",
+        r#"{"filter": {"state": "any"}, "rows": 20, "values": true}"#,
+    ),
     (200, "POST /dlq/orders/groups", r#"{"filter": {}}"#),
-    (200, "POST /dlq/orders/show", r#"{"case": "@0", "values": true}"#),
-    (200, "POST /dlq/orders/claim", r#"{"filter": {"cases": ["@7"]}, "lease": "1h"}"#),
-    (200, "POST /dlq/orders/replay", r#"{"filter": {"cases": ["@7"]}, "options": {"rate": "20/s"}}"#),
-    (200, "POST /dlq/orders/edit", r#"{"case": "@7", "value": "corrected"}"#),
+    (
+        200,
+        "POST /dlq/orders/show",
+        r#"{"case": "@0", "values": true}"#,
+    ),
+    (
+        200,
+        "POST /dlq/orders/claim",
+        r#"{"filter": {"cases": ["@7"]}, "lease": "1h"}"#,
+    ),
+    (
+        200,
+        "POST /dlq/orders/replay",
+        r#"{"filter": {"cases": ["@7"]}, "options": {"rate": "20/s"}}"#,
+    ),
+    (
+        200,
+        "POST /dlq/orders/edit",
+        r#"{"case": "@7", "value": "corrected"}"#,
+    ),
     (200, "GET /dlq/orders/jobs", ""),
     (200, "GET /dlq/orders/jobs/finished", ""),
     (404, "GET /dlq/orders/jobs/missing", ""),
@@ -85,7 +112,11 @@ const ADMIN: [(u16, &str, &str); 16] = [
 
 /// Runs the whole scenario. A query is repeated until it shows the `released` facts, or for all rounds when there are
 /// none yet. `snapshot` is called twice, at points where the topics and offsets hold the most kinds of state.
-pub(crate) fn exercise(scenario: &Scenario, released: Option<&Facts>, mut snapshot: impl FnMut()) -> Facts {
+pub(crate) fn exercise(
+    scenario: &Scenario,
+    released: Option<&Facts>,
+    mut snapshot: impl FnMut(),
+) -> Facts {
     let worker = scenario.start_worker(0);
     scenario.process_first_records();
     scenario.work_on_cases();
@@ -94,15 +125,26 @@ pub(crate) fn exercise(scenario: &Scenario, released: Option<&Facts>, mut snapsh
     change_cases(scenario, &worker.admin);
     let pause = scenario.run(0, "pause orders --ticket OPS-3 --yes");
 
-    let export = scenario.command("dlq export @7 --pipeline orders --show-values").output().unwrap();
-    std::fs::write(scenario.directory.path().join("export.jsonl"), export.stdout).unwrap();
+    let export = scenario
+        .command("dlq export @7 --pipeline orders --show-values")
+        .output()
+        .unwrap();
+    std::fs::write(
+        scenario.directory.path().join("export.jsonl"),
+        export.stdout,
+    )
+    .unwrap();
     std::fs::write(scenario.directory.path().join("value.txt"), "corrected").unwrap();
     query(scenario, &worker, released);
     snapshot();
 
-    let request = pause[0]["answers"][0]["request"].as_str().expect("the id of a request");
-    let answer =
-        scenario.command(&format!("answer {request} --pipeline orders --output json")).output().unwrap();
+    let request = pause[0]["answers"][0]["request"]
+        .as_str()
+        .expect("the id of a request");
+    let answer = scenario
+        .command(&format!("answer {request} --pipeline orders --output json"))
+        .output()
+        .unwrap();
     assert!(answer.status.success(), "{answer:?}");
     scenario.note_json("answer", &String::from_utf8(answer.stdout).unwrap());
     scenario.run(0, "resume orders --yes");
@@ -124,13 +166,27 @@ fn change_cases(scenario: &Scenario, admin: &Probes) {
             scenario.run(0, "dlq release @8 --pipeline orders --yes");
         });
         scope.spawn(|| {
-            scenario.run(0, "dlq close @9 --pipeline orders --as failed --note mistake --yes");
+            scenario.run(
+                0,
+                "dlq close @9 --pipeline orders --as failed --note mistake --yes",
+            );
             scenario.run(0, "dlq reopen @9 --pipeline orders --yes");
         });
         let close = r#""as": "failed", "note": "mistake", "#;
-        for (action, more) in [("claim", ""), ("release", ""), ("close", close), ("reopen", "")] {
+        for (action, more) in [
+            ("claim", ""),
+            ("release", ""),
+            ("close", close),
+            ("reopen", ""),
+        ] {
             let body = format!(r#"{{"filter": {{"cases": ["@10"]}}, {more}"yes": true}}"#);
-            request(scenario, admin, 200, &format!("POST /dlq/orders/{action}"), &body);
+            request(
+                scenario,
+                admin,
+                200,
+                &format!("POST /dlq/orders/{action}"),
+                &body,
+            );
         }
     });
 }
@@ -138,7 +194,13 @@ fn change_cases(scenario: &Scenario, admin: &Probes) {
 fn steer_job(scenario: &Scenario, admin: &Probes) {
     let job = "POST /dlq/orders/jobs/unfinished";
     scenario.run(0, "dlq jobs rate unfinished 1/2m --pipeline orders");
-    request(scenario, admin, 200, &format!("{job}/rate"), r#"{"rate": "1/3m"}"#);
+    request(
+        scenario,
+        admin,
+        200,
+        &format!("{job}/rate"),
+        r#"{"rate": "1/3m"}"#,
+    );
     scenario.run(0, "dlq jobs resume unfinished --pipeline orders");
     request(scenario, admin, 200, &format!("{job}/pause"), "{}");
     request(scenario, admin, 200, &format!("{job}/resume"), "{}");
@@ -153,14 +215,22 @@ fn query(scenario: &Scenario, worker: &Worker, released: Option<&Facts>) {
             None => matches!(subject, "lag" | "status") || subject.starts_with("GET /"),
             Some(released) => {
                 let seen = scenario.facts.lock().unwrap();
-                released.get(subject).is_some_and(|facts| !facts.is_subset(&seen[subject]))
+                released
+                    .get(subject)
+                    .is_some_and(|facts| !facts.is_subset(&seen[subject]))
             }
         };
         let commands: Vec<_> = QUERIES.iter().filter(|(_, line)| is_open(line)).collect();
-        let public = PUBLIC.iter().map(|&(status, line)| (&worker.public, status, line, ""));
-        let admin = ADMIN.iter().map(|&(status, line, body)| (&worker.admin, status, line, body));
-        let requests: Vec<_> =
-            public.chain(admin).filter(|(.., line, body)| is_open(&subject(line, body))).collect();
+        let public = PUBLIC
+            .iter()
+            .map(|&(status, line)| (&worker.public, status, line, ""));
+        let admin = ADMIN
+            .iter()
+            .map(|&(status, line, body)| (&worker.admin, status, line, body));
+        let requests: Vec<_> = public
+            .chain(admin)
+            .filter(|(.., line, body)| is_open(&subject(line, body)))
+            .collect();
         if commands.is_empty() && requests.is_empty() {
             return;
         }
@@ -173,7 +243,9 @@ fn query(scenario: &Scenario, worker: &Worker, released: Option<&Facts>) {
                 let share = commands.iter().skip(first).step_by(THREADS);
                 scope.spawn(move || share.for_each(|(code, line)| drop(scenario.run(*code, line))));
             }
-            requests.iter().for_each(|(to, status, line, body)| request(scenario, to, *status, line, body));
+            requests
+                .iter()
+                .for_each(|(to, status, line, body)| request(scenario, to, *status, line, body));
         });
     }
 }
@@ -184,13 +256,25 @@ fn subject(line: &str, body: &str) -> String {
 
 fn request(scenario: &Scenario, listener: &Probes, status: u16, line: &str, body: &str) {
     let headers = format!("Authorization: Bearer {TOKEN}\r\nContent-Type: application/json\r\n");
-    let response = listener.call(line, &headers, &scenario.expand(body)).expect(line);
+    let response = listener
+        .call(line, &headers, &scenario.expand(body))
+        .expect(line);
     let subject = subject(line, body);
-    assert_eq!(response.status, status, "status of `{subject}`: {}", response.text);
+    assert_eq!(
+        response.status, status,
+        "status of `{subject}`: {}",
+        response.text
+    );
     if response.text.starts_with('{') {
         scenario.note_json(&subject, &response.text);
     } else if line.contains("/metrics") {
-        scenario.facts.lock().unwrap().entry(subject).or_default().extend(facts::of_metrics(&response.text));
+        scenario
+            .facts
+            .lock()
+            .unwrap()
+            .entry(subject)
+            .or_default()
+            .extend(facts::of_metrics(&response.text));
     }
 }
 
@@ -200,10 +284,21 @@ fn note_stored(scenario: &Scenario) {
         scenario.note_json("audit topic", str::from_utf8(&line.value.unwrap()).unwrap());
     }
     let orders = scenario.pipeline("orders");
-    let topics = [("output", orders.output.as_ref().unwrap()), ("dead letter", &orders.dead_letter.name)];
+    let topics = [
+        ("output", orders.output.as_ref().unwrap()),
+        ("dead letter", &orders.dead_letter.name),
+    ];
     for (kind, topic) in topics {
-        let headers = scenario.kafka.read(topic.as_str()).into_iter().flat_map(|record| record.headers);
+        let headers = scenario
+            .kafka
+            .read(topic.as_str())
+            .into_iter()
+            .flat_map(|record| record.headers);
         let names: BTreeSet<_> = headers.map(|(name, _)| name).collect();
-        scenario.facts.lock().unwrap().insert(format!("{kind} headers"), names);
+        scenario
+            .facts
+            .lock()
+            .unwrap()
+            .insert(format!("{kind} headers"), names);
     }
 }

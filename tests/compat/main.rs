@@ -1,6 +1,14 @@
 //! Runs the released binary on a real Kafka. `scripts/compat` builds that binary and starts this program.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may panic")]
-#![allow(dead_code, reason = "the support modules are shared with other test targets")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
+#![allow(
+    dead_code,
+    reason = "the support modules are shared with other test targets"
+)]
 
 use redrive_ledger as ledger;
 

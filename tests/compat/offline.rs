@@ -21,7 +21,10 @@ fn released_subcommands_and_flags_still_exist() {
 
 #[test]
 fn released_topologies_compile_to_the_same_settings() {
-    assert_kept(&facts::load("settings.json"), &decode::settings(&baseline("")));
+    assert_kept(
+        &facts::load("settings.json"),
+        &decode::settings(&baseline("")),
+    );
 }
 
 #[test]
@@ -40,11 +43,20 @@ fn records_written_by_the_release_are_read_with_the_same_values() {
 fn released_metrics_are_still_documented_with_their_types_and_labels() {
     let metrics = |file: &Path| -> Facts {
         let text = read_to_string(file).unwrap();
-        let rows = text.lines().filter(|line| line.starts_with("| `")).map(|row| {
-            let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
-            let labels = cells[3].split(", ").filter(|label| !label.is_empty());
-            (cells[1].to_owned(), labels.chain([cells[2]]).map(str::to_owned).collect())
-        });
+        let rows = text
+            .lines()
+            .filter(|line| line.starts_with("| `"))
+            .map(|row| {
+                let cells: Vec<_> = row
+                    .split('|')
+                    .map(|cell| cell.trim_matches([' ', '`']))
+                    .collect();
+                let labels = cells[3].split(", ").filter(|label| !label.is_empty());
+                (
+                    cells[1].to_owned(),
+                    labels.chain([cells[2]]).map(str::to_owned).collect(),
+                )
+            });
         rows.collect()
     };
     let current = Path::new(env!("CARGO_MANIFEST_DIR")).join("docs/metrics.md");

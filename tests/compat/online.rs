@@ -14,5 +14,8 @@ fn released_routes_exit_codes_json_fields_and_metrics_still_exist() {
     let released = facts::load("interface.json");
     let binary = Path::new(env!("CARGO_BIN_EXE_redrive"));
     let scenario = Scenario::new(binary, &Kafka::shared().name("compat"), "1h");
-    facts::assert_kept(&released, &interface::exercise(&scenario, Some(&released), || ()));
+    facts::assert_kept(
+        &released,
+        &interface::exercise(&scenario, Some(&released), || ()),
+    );
 }

@@ -20,7 +20,14 @@ pub(crate) struct Stored {
 }
 
 pub(crate) fn read(file: &Path) -> Vec<Stored> {
-    let bytes = |text: &Value| Some(text.as_str()?.chars().map(|c| u8::try_from(c).unwrap()).collect());
+    let bytes = |text: &Value| {
+        Some(
+            text.as_str()?
+                .chars()
+                .map(|c| u8::try_from(c).unwrap())
+                .collect(),
+        )
+    };
     let record = |line| {
         let line: Value = serde_json::from_str(line).unwrap();
         let headers = line["headers"].as_array().unwrap().iter();
@@ -31,17 +38,35 @@ pub(crate) fn read(file: &Path) -> Vec<Stored> {
             timestamp: line["timestamp"].as_i64().unwrap(),
             key: bytes(&line["key"]),
             value: bytes(&line["value"]),
-            headers: headers.map(|pair| (pair[0].as_str().unwrap().to_owned(), bytes(&pair[1]))).collect(),
+            headers: headers
+                .map(|pair| (pair[0].as_str().unwrap().to_owned(), bytes(&pair[1])))
+                .collect(),
         }
     };
-    std::fs::read_to_string(file).unwrap().lines().map(record).collect()
+    std::fs::read_to_string(file)
+        .unwrap()
+        .lines()
+        .map(record)
+        .collect()
 }
 
 pub(crate) fn write(file: &Path, records: &[Stored]) {
-    let text =
-        |bytes: &Option<Bytes>| Some(bytes.as_ref()?.iter().copied().map(char::from).collect::<String>());
+    let text = |bytes: &Option<Bytes>| {
+        Some(
+            bytes
+                .as_ref()?
+                .iter()
+                .copied()
+                .map(char::from)
+                .collect::<String>(),
+        )
+    };
     let line = |record: &Stored| {
-        let headers: Vec<_> = record.headers.iter().map(|(name, value)| (name, text(value))).collect();
+        let headers: Vec<_> = record
+            .headers
+            .iter()
+            .map(|(name, value)| (name, text(value)))
+            .collect();
         let line = json!({
             "topic": record.topic, "partition": record.partition, "offset": record.offset,
             "timestamp": record.timestamp, "key": text(&record.key), "value": text(&record.value), "headers": headers,

@@ -54,9 +54,15 @@ impl Scenario {
     /// Creates the topics. Each pipeline has one retry tier with the delay `tier`.
     pub(crate) fn new(binary: &Path, app: &str, tier: &str) -> Self {
         HANDLER_FIXED.store(false, Ordering::SeqCst);
-        let (kafka, runtime, directory) = (Kafka::shared(), Runtime::new().unwrap(), TempDir::new().unwrap());
+        let (kafka, runtime, directory) = (
+            Kafka::shared(),
+            Runtime::new().unwrap(),
+            TempDir::new().unwrap(),
+        );
         let text = fs::read_to_string(facts::baseline("topology/scenario.toml")).unwrap();
-        let text = text.replace("shop", app).replace("\"1h\"", &format!("{tier:?}"));
+        let text = text
+            .replace("shop", app)
+            .replace("\"1h\"", &format!("{tier:?}"));
         fs::write(directory.path().join("topology.toml"), &text).unwrap();
         fs::write(
             directory.path().join("tokens.toml"),
@@ -71,95 +77,168 @@ impl Scenario {
         }
         let handler = runtime.block_on(HttpHandler::start("/", answer)).unwrap();
         let (binary, facts) = (binary.to_owned(), Mutex::default());
-        let scenario = Self { kafka, topology, binary, handler, facts, directory, _runtime: runtime };
+        let scenario = Self {
+            kafka,
+            topology,
+            binary,
+            handler,
+            facts,
+            directory,
+            _runtime: runtime,
+        };
         scenario.run(1, "topics plan");
         scenario.run(0, "topics apply");
         scenario
     }
 
     pub(crate) fn pipeline(&self, name: &str) -> &Pipeline {
-        self.topology.pipelines.iter().find(|pipeline| pipeline.name == name).unwrap()
+        self.topology
+            .pipelines
+            .iter()
+            .find(|pipeline| pipeline.name == name)
+            .unwrap()
     }
 
     /// Replaces `shop` by the name of this scenario's app, and `@N` by the case of dead letter N.
     pub(crate) fn expand(&self, text: &str) -> String {
-        let case = |text: String, n| text.replace(&format!("@{n}"), &format!("shop-orders/0/{n}#1"));
-        (0..DEAD_LETTERS).rev().fold(text.to_owned(), case).replace("shop", &self.topology.app)
+        let case =
+            |text: String, n| text.replace(&format!("@{n}"), &format!("shop-orders/0/{n}#1"));
+        (0..DEAD_LETTERS)
+            .rev()
+            .fold(text.to_owned(), case)
+            .replace("shop", &self.topology.app)
     }
 
     pub(crate) fn command(&self, line: &str) -> Command {
         let mut command = Command::new(&self.binary);
-        command.args(self.expand(line).split(' ')).current_dir(&self.directory).stdin(Stdio::null());
-        command.env("REDRIVE_TOPOLOGY", "topology.toml").env("USER", "ada");
-        command.env("COMPAT_BOOTSTRAP", self.kafka.bootstrap()).env("COMPAT_HANDLER", &self.handler.url);
+        command
+            .args(self.expand(line).split(' '))
+            .current_dir(&self.directory)
+            .stdin(Stdio::null());
+        command
+            .env("REDRIVE_TOPOLOGY", "topology.toml")
+            .env("USER", "ada");
+        command
+            .env("COMPAT_BOOTSTRAP", self.kafka.bootstrap())
+            .env("COMPAT_HANDLER", &self.handler.url);
         command
     }
 
     /// Runs a command with `--output json`, notes its fields and returns what it printed.
     #[track_caller]
     pub(crate) fn run(&self, code: i32, line: &str) -> Vec<Value> {
-        let output = self.command(line).args(["--output", "json"]).output().unwrap();
+        let output = self
+            .command(line)
+            .args(["--output", "json"])
+            .output()
+            .unwrap();
         let stdout = String::from_utf8(output.stdout).unwrap();
         let stderr = String::from_utf8_lossy(&output.stderr);
-        assert_eq!(output.status.code(), Some(code), "exit code of `redrive {line}`\n{stdout}{stderr}");
+        assert_eq!(
+            output.status.code(),
+            Some(code),
+            "exit code of `redrive {line}`\n{stdout}{stderr}"
+        );
         self.note_json(line, &stdout)
     }
 
     pub(crate) fn note_json(&self, subject: &str, text: &str) -> Vec<Value> {
         let text = text.replace(&self.topology.app, "shop");
-        let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text).into_iter().collect();
+        let values: Result<Vec<Value>, _> = serde_json::Deserializer::from_str(&text)
+            .into_iter()
+            .collect();
         let values = values.unwrap_or_else(|error| panic!("{subject}: {error}\n{text}"));
         let mut all = self.facts.lock().unwrap();
-        values
-            .iter()
-            .for_each(|value| facts::of_json("$", value, all.entry(subject.to_owned()).or_default()));
+        values.iter().for_each(|value| {
+            facts::of_json("$", value, all.entry(subject.to_owned()).or_default())
+        });
         values
     }
 
     pub(crate) fn start_worker(&self, instance: u32) -> Worker {
         let (public, admin) = (Probes::somewhere(), Probes::somewhere());
         let mut command = self.command(&format!("run --log-level error --instance {instance}"));
-        command.env("COMPAT_LISTEN", public.address()).env("COMPAT_ADMIN_LISTEN", admin.address());
-        Worker { process: Binary::spawn(&mut command, None), public, admin }
+        command
+            .env("COMPAT_LISTEN", public.address())
+            .env("COMPAT_ADMIN_LISTEN", admin.address());
+        Worker {
+            process: Binary::spawn(&mut command, None),
+            public,
+            admin,
+        }
     }
 
     /// Sends one record per key. The handler treats it by the first word of `plan`.
-    pub(crate) fn send_orders(&self, partition: i32, plan: &str, keys: impl IntoIterator<Item = usize>) {
-        let pairs: Vec<_> =
-            keys.into_iter().map(|key| (format!("{plan}-{key}"), format!("{plan} {key}"))).collect();
+    pub(crate) fn send_orders(
+        &self,
+        partition: i32,
+        plan: &str,
+        keys: impl IntoIterator<Item = usize>,
+    ) {
+        let pairs: Vec<_> = keys
+            .into_iter()
+            .map(|key| (format!("{plan}-{key}"), format!("{plan} {key}")))
+            .collect();
         let records = pairs.iter().map(|(key, value)| {
             let headers = OwnedHeaders::new()
-                .insert(Header { key: "binary", value: Some(b"\xff\0") })
-                .insert(Header { key: "null", value: None::<&str> });
+                .insert(Header {
+                    key: "binary",
+                    value: Some(b"\xff\0"),
+                })
+                .insert(Header {
+                    key: "null",
+                    value: None::<&str>,
+                });
             (Some(key.as_bytes()), Some(value.as_bytes()), headers)
         });
-        self.kafka.produce_with_headers(self.pipeline("orders").source.as_str(), Some(partition), records);
+        self.kafka.produce_with_headers(
+            self.pipeline("orders").source.as_str(),
+            Some(partition),
+            records,
+        );
     }
 
     /// Sends records to the guarded pipeline, each as key, version and plan.
     pub(crate) fn send_versions(&self, versions: &[(&str, u32, &str)]) {
-        let values: Vec<_> =
-            versions.iter().map(|(key, version, plan)| format!("{plan} {key} {version}")).collect();
-        let records = versions.iter().zip(&values).map(|((key, version, _), value)| {
-            let headers =
-                OwnedHeaders::new().insert(Header { key: "rev", value: Some(&version.to_string()) });
-            (Some(key.as_bytes()), Some(value.as_bytes()), headers)
-        });
-        self.kafka.produce_with_headers(self.pipeline("accounts").source.as_str(), None, records);
+        let values: Vec<_> = versions
+            .iter()
+            .map(|(key, version, plan)| format!("{plan} {key} {version}"))
+            .collect();
+        let records = versions
+            .iter()
+            .zip(&values)
+            .map(|((key, version, _), value)| {
+                let headers = OwnedHeaders::new().insert(Header {
+                    key: "rev",
+                    value: Some(&version.to_string()),
+                });
+                (Some(key.as_bytes()), Some(value.as_bytes()), headers)
+            });
+        self.kafka
+            .produce_with_headers(self.pipeline("accounts").source.as_str(), None, records);
     }
 
     pub(crate) fn outputs(&self, pipeline: &str) -> usize {
-        self.kafka.read(self.pipeline(pipeline).output.as_ref().unwrap().as_str()).len()
+        self.kafka
+            .read(self.pipeline(pipeline).output.as_ref().unwrap().as_str())
+            .len()
     }
 
     /// Leaves four outputs and the dead letters in `orders`, and guard state with two held records in `accounts`.
     pub(crate) fn process_first_records(&self) {
         self.send_orders(0, "reject", 0..DEAD_LETTERS);
         self.send_orders(1, "accept", 0..4);
-        let gap = [("gap", 1, "accept"), ("gap", 3, "accept"), ("gap", 4, "accept")];
+        let gap = [
+            ("gap", 1, "accept"),
+            ("gap", 3, "accept"),
+            ("gap", 4, "accept"),
+        ];
         self.send_versions(&[&gap[..], &[("whole", 1, "accept"), ("whole", 2, "accept")]].concat());
         eventually("the first records are processed", || {
-            self.kafka.read(self.pipeline("orders").dead_letter.name.as_str()).len() == DEAD_LETTERS
+            self.kafka
+                .read(self.pipeline("orders").dead_letter.name.as_str())
+                .len()
+                == DEAD_LETTERS
                 && (self.outputs("orders"), self.outputs("accounts")) == (4, 3)
         });
         HANDLER_FIXED.store(true, Ordering::SeqCst);
@@ -168,8 +247,14 @@ impl Scenario {
     /// Claims case 0, closes case 1 and recovers case 2.
     pub(crate) fn work_on_cases(&self) {
         self.run(0, "dlq claim @0 --pipeline orders --yes");
-        self.run(0, "dlq close @1 --pipeline orders --as wont-fix --note obsolete --yes");
-        self.run(0, "dlq replay @2 --pipeline orders --replay-id finished --ticket OPS-1 --yes");
+        self.run(
+            0,
+            "dlq close @1 --pipeline orders --as wont-fix --note obsolete --yes",
+        );
+        self.run(
+            0,
+            "dlq replay @2 --pipeline orders --replay-id finished --ticket OPS-1 --yes",
+        );
     }
 
     /// Starts a replay of cases 3 to 6, and pauses it after its first record. Returns the process that runs it.
@@ -178,7 +263,9 @@ impl Scenario {
         let mut command =
             self.command("dlq replay @3 @4 @5 @6 --pipeline orders --replay-id unfinished --rate 1/1m --ticket OPS-2 --yes");
         let process = Binary::spawn(command.stdout(Stdio::null()).stderr(Stdio::null()), None);
-        eventually("the replay has recovered one record", || self.outputs("orders") > before);
+        eventually("the replay has recovered one record", || {
+            self.outputs("orders") > before
+        });
         self.run(0, "dlq jobs pause unfinished --pipeline orders --yes");
         process
     }
@@ -188,8 +275,14 @@ impl Scenario {
         self.send_orders(0, "retry", 0..2);
         self.send_orders(1, "retry", 2..4);
         self.send_versions(&[("late", 1, "retry"), ("late", 2, "accept")]);
-        let waiting = |name| self.kafka.read(self.pipeline(name).tiers[0].topic.name.as_str()).len();
-        eventually("records wait in the tiers", || (waiting("orders"), waiting("accounts")) == (4, 1));
+        let waiting = |name| {
+            self.kafka
+                .read(self.pipeline(name).tiers[0].topic.name.as_str())
+                .len()
+        };
+        eventually("records wait in the tiers", || {
+            (waiting("orders"), waiting("accounts")) == (4, 1)
+        });
     }
 }
 

@@ -21,7 +21,11 @@ pub(crate) fn current_version_finishes_the_work_of_the_release(released: &Path, 
     scenario.run(0, "pause orders --ticket OPS-3 --yes");
     scenario.send_orders(1, "accept", 4..10);
     assert_eq!(worker.process.end().code(), Some(0));
-    assert_eq!((scenario.outputs("orders"), scenario.outputs("accounts")), (6, 3), "work is left");
+    assert_eq!(
+        (scenario.outputs("orders"), scenario.outputs("accounts")),
+        (6, 3),
+        "work is left"
+    );
     let cases = case_states(&scenario);
 
     println!("compat: the current version finishes the work");
@@ -29,7 +33,9 @@ pub(crate) fn current_version_finishes_the_work_of_the_release(released: &Path, 
     let worker = scenario.start_worker(0);
     // Version 3 of `whole` is applied only if its guard state was restored. Version 2 of `gap` releases 3 and 4.
     scenario.send_versions(&[("whole", 3, "accept"), ("gap", 2, "accept")]);
-    eventually("held and waiting versions are applied", || scenario.outputs("accounts") >= 9);
+    eventually("held and waiting versions are applied", || {
+        scenario.outputs("accounts") >= 9
+    });
     assert_eq!(scenario.outputs("orders"), 6, "the pause still holds");
     assert_eq!(case_states(&scenario), cases);
 
@@ -37,12 +43,24 @@ pub(crate) fn current_version_finishes_the_work_of_the_release(released: &Path, 
     scenario.run(1, "dlq claim @0 --pipeline orders --by grace --yes");
     scenario.run(0, "dlq jobs rate unfinished 100/s --pipeline orders");
     scenario.run(0, "dlq jobs resume unfinished --pipeline orders");
-    let job = scenario.run(0, "dlq replay --replay-id unfinished --pipeline orders --yes").pop().unwrap();
-    assert_eq!((job["sent"].as_u64(), job["results"]["recovered"].as_u64()), (Some(4), Some(4)), "{job}");
+    let job = scenario
+        .run(
+            0,
+            "dlq replay --replay-id unfinished --pipeline orders --yes",
+        )
+        .pop()
+        .unwrap();
+    assert_eq!(
+        (job["sent"].as_u64(), job["results"]["recovered"].as_u64()),
+        (Some(4), Some(4)),
+        "{job}"
+    );
     scenario.run(0, "dlq replay @0 @7 --pipeline orders --ticket OPS-4 --yes");
-    eventually("the backlog and the waiting records are processed", || scenario.outputs("orders") >= 21);
-    let expected =
-        [("open", 4), ("recovered", 7), ("wont-fix", 1)].map(|(state, count)| (state.to_owned(), count));
+    eventually("the backlog and the waiting records are processed", || {
+        scenario.outputs("orders") >= 21
+    });
+    let expected = [("open", 4), ("recovered", 7), ("wont-fix", 1)]
+        .map(|(state, count)| (state.to_owned(), count));
     assert_eq!(case_states(&scenario), expected.into());
     drain(&scenario, worker);
 
@@ -77,18 +95,30 @@ pub(crate) fn both_versions_share_a_consumer_group(released: &Path, current: &Pa
             assert_eq!(leaving.end().code(), Some(0));
         }
         let all = f64::from(PARTITIONS);
-        load.send_until(&scenario, "the other version takes over", || tasks(&workers[0]) == all);
+        load.send_until(&scenario, "the other version takes over", || {
+            tasks(&workers[0]) == all
+        });
         let outputs = load.orders().0;
-        eventually("it finishes the waiting records", || scenario.outputs("orders") >= outputs);
+        eventually("it finishes the waiting records", || {
+            scenario.outputs("orders") >= outputs
+        });
         workers.push(start(&mut scenario, instance));
     }
     let (outputs, dead_letters) = load.orders();
-    eventually("every version is applied", || scenario.outputs("accounts") >= load.versions());
+    eventually("every version is applied", || {
+        scenario.outputs("accounts") >= load.versions()
+    });
     let last = workers.remove(0);
     drain(&scenario, last);
     drain(&scenario, workers.remove(0));
-    assert_eq!(audit(&scenario, "orders", &[]), (outputs + dead_letters, outputs));
-    assert_eq!(audit(&scenario, "accounts", &[]), (load.versions(), load.versions()));
+    assert_eq!(
+        audit(&scenario, "orders", &[]),
+        (outputs + dead_letters, outputs)
+    );
+    assert_eq!(
+        audit(&scenario, "accounts", &[]),
+        (load.versions(), load.versions())
+    );
 }
 
 /// Sends batches of records that succeed, are retried, become dead letters, or are held by the guard.
@@ -143,16 +173,27 @@ fn tasks(worker: &Worker) -> f64 {
 
 /// The sum over the series of `orders` that have this label.
 fn metric(worker: &Worker, name: &str, label: &str) -> f64 {
-    let scrape = worker.public.ask("/metrics/process").map(|response| response.text).unwrap_or_default();
-    let series =
-        scrape.lines().filter(|line| [name, label, "\"orders\""].iter().all(|part| line.contains(part)));
-    series.map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap()).sum()
+    let scrape = worker
+        .public
+        .ask("/metrics/process")
+        .map(|response| response.text)
+        .unwrap_or_default();
+    let series = scrape.lines().filter(|line| {
+        [name, label, "\"orders\""]
+            .iter()
+            .all(|part| line.contains(part))
+    });
+    series
+        .map(|line| line.rsplit(' ').next().unwrap().parse::<f64>().unwrap())
+        .sum()
 }
 
 fn case_states(scenario: &Scenario) -> BTreeMap<String, usize> {
     let mut counts = BTreeMap::new();
     for case in scenario.run(0, "dlq export --pipeline orders --state any") {
-        *counts.entry(case["state"].as_str().unwrap().to_owned()).or_default() += 1;
+        *counts
+            .entry(case["state"].as_str().unwrap().to_owned())
+            .or_default() += 1;
     }
     counts
 }
@@ -161,7 +202,8 @@ fn case_states(scenario: &Scenario) -> BTreeMap<String, usize> {
 fn drain(scenario: &Scenario, worker: Worker) {
     for pipeline in &scenario.topology.pipelines {
         let topics = readback::topics(pipeline).unwrap();
-        readback::committed_to_the_ends(scenario.kafka.bootstrap(), &pipeline.group, &topics).unwrap();
+        readback::committed_to_the_ends(scenario.kafka.bootstrap(), &pipeline.group, &topics)
+            .unwrap();
     }
     eventually("the worker is up", || worker.public.says("/live", 200, ""));
     assert_eq!(worker.process.end().code(), Some(0));
@@ -176,18 +218,34 @@ fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (usize, usize)
     let mut starts = scenario.handler.starts();
     starts.retain(|start| start.event_id.starts_with(&format!("{}/", pipeline.source)));
     let topics = readback::topics(pipeline).unwrap();
-    let mut history =
-        readback::history(scenario.kafka.bootstrap(), &pipeline.group, &topics, Some(starts)).unwrap();
+    let mut history = readback::history(
+        scenario.kafka.bootstrap(),
+        &pipeline.group,
+        &topics,
+        Some(starts),
+    )
+    .unwrap();
 
     let value = |seen: &Seen| String::from_utf8(seen.value.clone().unwrap_or_default()).unwrap();
-    let is_replayed = |seen: &mut Seen| seen.role == Role::Output && value(seen).starts_with("reject");
-    let mut recovered: Vec<_> =
-        history.records.extract_if(.., is_replayed).map(|seen| value(&seen)).collect();
+    let is_replayed =
+        |seen: &mut Seen| seen.role == Role::Output && value(seen).starts_with("reject");
+    let mut recovered: Vec<_> = history
+        .records
+        .extract_if(.., is_replayed)
+        .map(|seen| value(&seen))
+        .collect();
     recovered.sort();
-    assert_eq!(recovered, replayed, "each replayed dead letter has one output");
+    assert_eq!(
+        recovered, replayed,
+        "each replayed dead letter has one output"
+    );
 
     // The ledger expects the key `a/ID` for the answer to a request. Redrive writes both parts with a length prefix.
-    for seen in history.records.iter_mut().filter(|seen| seen.role == Role::Cases) {
+    for seen in history
+        .records
+        .iter_mut()
+        .filter(|seen| seen.role == Role::Cases)
+    {
         if let Some([0, 0, 0, 1, b'a', _, _, _, _, id @ ..]) = seen.key.as_deref() {
             seen.key = Some([b"a/", id].concat());
         }
@@ -198,13 +256,25 @@ fn audit(scenario: &Scenario, name: &str, replayed: &[String]) -> (usize, usize)
         // The guard orders by version, not by arrival.
         rules.order = Order::Unchecked;
         let mut applied = BTreeMap::new();
-        for output in scenario.kafka.read(pipeline.output.as_ref().unwrap().as_str()) {
-            let last = applied.insert(output.key.clone(), output.number("rev")).unwrap_or(0);
-            assert_eq!(output.number("rev"), last + 1, "versions are applied in order: {output:?}");
+        for output in scenario
+            .kafka
+            .read(pipeline.output.as_ref().unwrap().as_str())
+        {
+            let last = applied
+                .insert(output.key.clone(), output.number("rev"))
+                .unwrap_or(0);
+            assert_eq!(
+                output.number("rev"),
+                last + 1,
+                "versions are applied in order: {output:?}"
+            );
         }
     }
     let report = ledger::audit(&rules, &history);
     println!("{}.{name}:\n{report}", scenario.topology.app);
-    assert!(report.is_clean() && report.balances(), "the ledger of `{name}` has findings");
+    assert!(
+        report.is_clean() && report.balances(),
+        "the ledger of `{name}` has findings"
+    );
     (report.source, report.emitted)
 }

@@ -53,7 +53,14 @@ impl<'a> Act<'a> {
         processes: Vec<Process>,
         watching: Option<&'a Watching>,
     ) -> Self {
-        Self { handler, load, stage, processes, watching, kill: Kill::Ahead }
+        Self {
+            handler,
+            load,
+            stage,
+            processes,
+            watching,
+            kill: Kill::Ahead,
+        }
     }
 
     /// Until every record has its fate; says how long that took from the first call on.
@@ -65,7 +72,10 @@ impl<'a> Act<'a> {
     ) -> Result<Option<Duration>> {
         let fates = found::reader(
             bootstrap,
-            &[self.stage.topic(Role::Output)?, self.stage.topic(Role::DeadLetter)?],
+            &[
+                self.stage.topic(Role::Output)?,
+                self.stage.topic(Role::DeadLetter)?,
+            ],
             Isolation::Committed,
         )?;
         let (mut output, mut dead) = (0, 0);
@@ -116,13 +126,18 @@ impl<'a> Act<'a> {
     /// Tells both processes to stop and waits until they have drained.
     pub(crate) fn stop(&mut self) -> Result<()> {
         self.processes.iter().try_for_each(Process::tell_to_stop)?;
-        self.processes.iter_mut().try_for_each(|process| process.ended(STOPS_WITHIN))
+        self.processes
+            .iter_mut()
+            .try_for_each(|process| process.ended(STOPS_WITHIN))
     }
 
     /// At how many cuts the ledger was right so far; the first at which it was not ends the run.
     fn proved(&self) -> Result<u32> {
         let found = self.watching.map(Watching::found).unwrap_or_default();
-        found.findings.first().map_or(Ok(found.cuts), |finding| bail!("while it ran: {finding}"))
+        found
+            .findings
+            .first()
+            .map_or(Ok(found.cuts), |finding| bail!("while it ran: {finding}"))
     }
 
     /// Takes what became visible since the last look, and waits for it a little.
@@ -130,7 +145,9 @@ impl<'a> Act<'a> {
         let until = Instant::now() + LOOK;
         while let Some(left) = until.checked_duration_since(Instant::now()) {
             match fates.poll(left) {
-                Some(Ok(record)) if record.topic() == self.stage.topic(Role::Output)? => *output += 1,
+                Some(Ok(record)) if record.topic() == self.stage.topic(Role::Output)? => {
+                    *output += 1
+                }
                 Some(Ok(_)) => *dead += 1,
                 Some(Err(KafkaError::PartitionEOF(_))) | None => {}
                 Some(Err(error)) => return Err(error).context("watching the output"),
@@ -140,7 +157,9 @@ impl<'a> Act<'a> {
     }
 
     fn kill_one(&mut self, calls: u64, progress: &Progress) -> Result<()> {
-        let Some(victim) = self.processes.last_mut() else { bail!("no process is there to be killed") };
+        let Some(victim) = self.processes.last_mut() else {
+            bail!("no process is there to be killed")
+        };
         match self.kill {
             Kill::Ahead if !self.load.calm && calls >= u64::from(self.load.records) * 2 / 5 => {
                 victim.kill()?;

@@ -16,17 +16,31 @@ pub(crate) struct Broker {
 impl Broker {
     pub(crate) fn start(folder: PathBuf, keep: bool) -> Result<Self> {
         // Made before anything runs: an interrupted start is wiped too.
-        let mut broker = Self { bootstrap: String::new(), folder, keep: false };
+        let mut broker = Self {
+            bootstrap: String::new(),
+            folder,
+            keep: false,
+        };
         let mut command = broker.script("start");
         if !keep {
             // Where the demo is killed, the script's own watch takes over.
             command.args(["--owner", &std::process::id().to_string(), "--wipe"]);
         }
-        let output = command.stderr(Stdio::inherit()).output().context("running scripts/kafka")?;
-        ensure!(output.status.success(), "scripts/kafka start failed ({})", output.status);
+        let output = command
+            .stderr(Stdio::inherit())
+            .output()
+            .context("running scripts/kafka")?;
+        ensure!(
+            output.status.success(),
+            "scripts/kafka start failed ({})",
+            output.status
+        );
         let text = String::from_utf8_lossy(&output.stdout);
         broker.bootstrap = text.lines().last().unwrap_or_default().trim().to_owned();
-        ensure!(!broker.bootstrap.is_empty(), "scripts/kafka start printed no bootstrap address");
+        ensure!(
+            !broker.bootstrap.is_empty(),
+            "scripts/kafka start printed no bootstrap address"
+        );
         broker.keep = keep;
         Ok(broker)
     }
@@ -43,7 +57,10 @@ impl Drop for Broker {
         if !self.keep
             && let Err(error) = self.script("wipe").status()
         {
-            eprintln!("demo: Kafka in `{}` could not be stopped: {error}", self.folder.display());
+            eprintln!(
+                "demo: Kafka in `{}` could not be stopped: {error}",
+                self.folder.display()
+            );
         }
     }
 }

@@ -17,7 +17,10 @@ pub(crate) fn answer(attempt: u32, order: Bytes) -> Answer {
             told(StatusCode::INTERNAL_SERVER_ERROR, "try later")
         }
         Some(Plan::FailsForEver) => told(StatusCode::INTERNAL_SERVER_ERROR, "still failing"),
-        Some(Plan::Broken) => told(StatusCode::UNPROCESSABLE_ENTITY, "an order that nobody can fill"),
+        Some(Plan::Broken) => told(
+            StatusCode::UNPROCESSABLE_ENTITY,
+            "an order that nobody can fill",
+        ),
         Some(Plan::Succeeds | Plan::Fails { .. }) => {
             (StatusCode::OK, [(CONTENT_TYPE, "application/json")], order)
         }

@@ -73,11 +73,17 @@ impl Load {
     }
 
     fn plan(self, order: u32) -> Plan {
-        if self.calm { Plan::Succeeds } else { Plan::of(order) }
+        if self.calm {
+            Plan::Succeeds
+        } else {
+            Plan::of(order)
+        }
     }
 
     fn count(self, wanted: impl Fn(Plan) -> bool) -> usize {
-        (0..self.records).filter(|order| wanted(self.plan(*order))).count()
+        (0..self.records)
+            .filter(|order| wanted(self.plan(*order)))
+            .count()
     }
 
     pub(crate) fn send(self, bootstrap: &str, stage: &Stage) -> Result<()> {
@@ -95,12 +101,20 @@ impl Load {
                 order % 300
             );
             let id = format!("order-{order:07}");
-            let mut headers =
-                OwnedHeaders::new().insert(Header { key: "content-type", value: Some("application/json") });
+            let mut headers = OwnedHeaders::new().insert(Header {
+                key: "content-type",
+                value: Some("application/json"),
+            });
             if let Some(name) = &stage.rules.event_id {
-                headers = headers.insert(Header { key: name, value: Some(&id) });
+                headers = headers.insert(Header {
+                    key: name,
+                    value: Some(&id),
+                });
             }
-            let mut record = BaseRecord::to(stage.source()).key(&key).payload(&value).headers(headers);
+            let mut record = BaseRecord::to(stage.source())
+                .key(&key)
+                .payload(&value)
+                .headers(headers);
             while let Err((error, refused)) = producer.send(record) {
                 ensure!(
                     error == KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull),
@@ -118,19 +132,33 @@ impl Load {
         let broken = self.count(|plan| plan == Plan::Broken);
         let for_ever = self.count(|plan| plan == Plan::FailsForEver);
         let all = usize::try_from(self.records).unwrap_or(usize::MAX);
-        let mut dead = BTreeMap::from([("exhausted".to_owned(), for_ever), ("http-422".to_owned(), broken)]);
+        let mut dead = BTreeMap::from([
+            ("exhausted".to_owned(), for_ever),
+            ("http-422".to_owned(), broken),
+        ]);
         dead.retain(|_, count| *count > 0);
         let mut found = Vec::new();
         let mut compare = |what: &str, planned: usize, counted: usize| {
             if planned != counted {
-                found.push(format!("{what}: `{planned}` were planned, `{counted}` counted"));
+                found.push(format!(
+                    "{what}: `{planned}` were planned, `{counted}` counted"
+                ));
             }
         };
         compare("in", all, report.source);
         compare("output", all - for_ever - broken, report.output);
-        for reason in dead.keys().chain(report.dead.keys().filter(|reason| !dead.contains_key(*reason))) {
+        for reason in dead.keys().chain(
+            report
+                .dead
+                .keys()
+                .filter(|reason| !dead.contains_key(*reason)),
+        ) {
             let of = |counts: &BTreeMap<String, usize>| counts.get(reason).copied().unwrap_or(0);
-            compare(&format!("dead letters `{reason}`"), of(&dead), of(&report.dead));
+            compare(
+                &format!("dead letters `{reason}`"),
+                of(&dead),
+                of(&report.dead),
+            );
         }
         found
     }
@@ -138,13 +166,20 @@ impl Load {
 
 impl fmt::Display for Load {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let counted =
-            |wanted: Plan| grouped(u64::try_from(self.count(|plan| plan == wanted)).unwrap_or(u64::MAX));
+        let counted = |wanted: Plan| {
+            grouped(u64::try_from(self.count(|plan| plan == wanted)).unwrap_or(u64::MAX))
+        };
         if self.calm {
             return f.write_str("none fails");
         }
-        let (once, twice) = (counted(Plan::Fails { times: 1 }), counted(Plan::Fails { times: 2 }));
+        let (once, twice) = (
+            counted(Plan::Fails { times: 1 }),
+            counted(Plan::Fails { times: 2 }),
+        );
         let (for_ever, broken) = (counted(Plan::FailsForEver), counted(Plan::Broken));
-        write!(f, "{once} fail once, {twice} twice, {for_ever} for ever, {broken} are broken")
+        write!(
+            f,
+            "{once} fail once, {twice} twice, {for_ever} for ever, {broken} are broken"
+        )
     }
 }

@@ -28,18 +28,34 @@ impl Process {
         let listen = TcpListener::bind("127.0.0.1:0")
             .and_then(|socket| socket.local_addr())
             .context("finding a port")?;
-        let mut process = Self { instance, listen, log, child: None };
+        let mut process = Self {
+            instance,
+            listen,
+            log,
+            child: None,
+        };
         process.start_again(stage)?;
         Ok(process)
     }
 
     /// With the same identity, port and log.
     pub(crate) fn start_again(&mut self, stage: &Stage) -> Result<()> {
-        let log = File::options().create(true).append(true).open(&self.log).context("opening a log")?;
-        let mut command =
-            stage.redrive(&["run", "-f", Stage::FILE, "--instance", &self.instance.to_string()])?;
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(&self.log)
+            .context("opening a log")?;
+        let mut command = stage.redrive(&[
+            "run",
+            "-f",
+            Stage::FILE,
+            "--instance",
+            &self.instance.to_string(),
+        ])?;
         command.env(Stage::LISTEN, self.listen.to_string());
-        command.stdout(log.try_clone().context("opening a log")?).stderr(log);
+        command
+            .stdout(log.try_clone().context("opening a log")?)
+            .stderr(log);
         // Out of the terminal's group: ^C is for the demo, which stops its processes in order.
         command.process_group(0);
         self.child = Some(command.spawn().context("starting redrive")?);
@@ -63,7 +79,11 @@ impl Process {
         };
         match ended {
             Some(status) => {
-                bail!("process {} ended by itself ({status})\n{}", self.instance, self.last_words())
+                bail!(
+                    "process {} ended by itself ({status})\n{}",
+                    self.instance,
+                    self.last_words()
+                )
             }
             None => Ok(()),
         }
@@ -71,29 +91,52 @@ impl Process {
 
     /// Sends SIGTERM: it finishes what runs, commits, and ends.
     pub(crate) fn tell_to_stop(&self) -> Result<()> {
-        let Some(child) = &self.child else { return Ok(()) };
+        let Some(child) = &self.child else {
+            return Ok(());
+        };
         // The standard library sends no other signal than SIGKILL.
-        let sent = Command::new("sh").args(["-c", "kill -TERM \"$0\"", &child.id().to_string()]).status();
-        ensure!(sent.context("sending SIGTERM")?.success(), "process {} is gone", self.instance);
+        let sent = Command::new("sh")
+            .args(["-c", "kill -TERM \"$0\"", &child.id().to_string()])
+            .status();
+        ensure!(
+            sent.context("sending SIGTERM")?.success(),
+            "process {} is gone",
+            self.instance
+        );
         Ok(())
     }
 
     /// Waits for its end. After `bound` it is killed, which is an error.
     pub(crate) fn ended(&mut self, bound: Duration) -> Result<()> {
-        let Some(child) = &mut self.child else { return Ok(()) };
+        let Some(child) = &mut self.child else {
+            return Ok(());
+        };
         let Some(status) = wait(child, bound)? else {
             self.kill()?;
-            bail!("process {} did not stop within {} s of SIGTERM", self.instance, bound.as_secs());
+            bail!(
+                "process {} did not stop within {} s of SIGTERM",
+                self.instance,
+                bound.as_secs()
+            );
         };
         self.child = None;
-        ensure!(status.success(), "process {} stopped with {status}\n{}", self.instance, self.last_words());
+        ensure!(
+            status.success(),
+            "process {} stopped with {status}\n{}",
+            self.instance,
+            self.last_words()
+        );
         Ok(())
     }
 
     fn last_words(&self) -> String {
         let log = std::fs::read_to_string(&self.log).unwrap_or_default();
         let lines: Vec<&str> = log.lines().rev().take(15).collect();
-        lines.into_iter().rev().map(|line| format!("  | {line}\n")).collect()
+        lines
+            .into_iter()
+            .rev()
+            .map(|line| format!("  | {line}\n"))
+            .collect()
     }
 }
 

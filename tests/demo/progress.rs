@@ -26,7 +26,12 @@ impl Progress {
                 .with_style(style.unwrap_or_else(|_| ProgressStyle::default_bar()))
         });
         let begun = Instant::now();
-        Self { begun, goal: goal.into(), bar, next_line: begun }
+        Self {
+            begun,
+            goal: goal.into(),
+            bar,
+            next_line: begun,
+        }
     }
 
     /// Something happened.

@@ -30,11 +30,17 @@ pub(crate) enum Verdict {
 
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let interrupted = Interrupted::listen()?;
-    let mut folder = tempfile::Builder::new().prefix("redrive-demo-").tempdir().context("making a folder")?;
+    let mut folder = tempfile::Builder::new()
+        .prefix("redrive-demo-")
+        .tempdir()
+        .context("making a folder")?;
     let verdict = show(options, folder.path(), &interrupted);
     let failed = !matches!(verdict, Ok(Verdict::Good)) && interrupted.check().is_ok();
     if failed {
-        eprintln!("demo: what the processes logged is kept in `{}`", folder.path().display());
+        eprintln!(
+            "demo: what the processes logged is kept in `{}`",
+            folder.path().display()
+        );
     }
     folder.disable_cleanup(failed || options.keep);
     verdict
@@ -58,12 +64,26 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     load.send(&broker.bootstrap, &stage)?;
 
     let watching = (!options.calm)
-        .then(|| Watching::start(&broker.bootstrap, &stage.group, &stage.topics, stage.rules.clone()))
+        .then(|| {
+            Watching::start(
+                &broker.bootstrap,
+                &stage.group,
+                &stage.topics,
+                stage.rules.clone(),
+            )
+        })
         .transpose()?;
     let mut processes = Vec::new();
     for instance in 0..2 {
-        let process = Process::start(&stage, instance, folder.join(format!("process-{instance}.log")))?;
-        progress.tell(&format!("process {instance} started, metrics at http://{}/metrics", process.listen));
+        let process = Process::start(
+            &stage,
+            instance,
+            folder.join(format!("process-{instance}.log")),
+        )?;
+        progress.tell(&format!(
+            "process {instance} started, metrics at http://{}/metrics",
+            process.listen
+        ));
         processes.push(process);
     }
     let mut act = Act::new(load, &stage, &handler, processes, watching.as_ref());
@@ -73,7 +93,12 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
     progress.tell("both processes are stopped; reading everything back");
     progress.finish();
 
-    let history = readback::history(&broker.bootstrap, &stage.group, &stage.topics, Some(handler.starts()))?;
+    let history = readback::history(
+        &broker.bootstrap,
+        &stage.group,
+        &stage.topics,
+        Some(handler.starts()),
+    )?;
     let mut report = audit(&stage.rules, &history);
     if let Some(watching) = watching {
         report.join(&stage.rules, &watching.finish(history.starts.as_deref())?);
@@ -93,25 +118,40 @@ fn show(options: &Options, folder: &Path, interrupted: &Interrupted) -> Result<V
         && options.calm
     {
         let rate = f64::from(load.records) / took.as_secs_f64();
-        println!("  {rate:.0} records per second, from the first call to the last committed fate\n");
+        println!(
+            "  {rate:.0} records per second, from the first call to the last committed fate\n"
+        );
     }
     say_where_to_look(options, &broker, &stage)?;
-    Ok(if report.is_clean() && faults.is_empty() { Verdict::Good } else { Verdict::Bad })
+    Ok(if report.is_clean() && faults.is_empty() {
+        Verdict::Good
+    } else {
+        Verdict::Bad
+    })
 }
 
 fn say_where_to_look(options: &Options, broker: &Broker, stage: &Stage) -> Result<()> {
     println!("Where to look further:");
     if options.keep {
         let dead = stage.topic(Role::DeadLetter)?;
-        println!("  Kafka still runs: bootstrap {}, folder {}", broker.bootstrap, broker.folder.display());
+        println!(
+            "  Kafka still runs: bootstrap {}, folder {}",
+            broker.bootstrap,
+            broker.folder.display()
+        );
         println!(
             "  kcat -b {} -C -t {dead} -o beginning -e -c 3 -f '%k\\n%h\\n%s\\n\\n'   the first dead letters",
             broker.bootstrap
         );
         println!("  {}   what the topics are", stage.typed("topics plan"));
-        println!("  scripts/kafka wipe {}   stops Kafka and removes its folder", broker.folder.display());
+        println!(
+            "  scripts/kafka wipe {}   stops Kafka and removes its folder",
+            broker.folder.display()
+        );
     } else {
-        println!("  make demo DEMO=--keep    leaves Kafka running and says how to read the dead letters");
+        println!(
+            "  make demo DEMO=--keep    leaves Kafka running and says how to read the dead letters"
+        );
     }
     println!("  topology/orders.toml     what ran");
     println!("  README.md                your own topology in 10 minutes");
@@ -125,7 +165,8 @@ impl Interrupted {
     fn listen() -> Result<Self> {
         let flag = Arc::new(AtomicBool::new(false));
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&flag)).context("listening to signals")?;
+            signal_hook::flag::register(signal, Arc::clone(&flag))
+                .context("listening to signals")?;
         }
         Ok(Self(flag))
     }

@@ -34,8 +34,10 @@ impl Stage {
 
     /// Compiles the topology and makes the topics.
     pub(crate) fn set(bootstrap: &str, handler: &str, runtime: &Runtime) -> Result<Self> {
-        let variables =
-            BTreeMap::from([("KAFKA_BOOTSTRAP", bootstrap.to_owned()), ("HANDLER_URL", handler.to_owned())]);
+        let variables = BTreeMap::from([
+            ("KAFKA_BOOTSTRAP", bootstrap.to_owned()),
+            ("HANDLER_URL", handler.to_owned()),
+        ]);
         let stage = Self::of(variables)?;
         for role in [Role::Source, Role::Output] {
             let topic = stage.topic(role)?;
@@ -50,17 +52,30 @@ impl Stage {
 
     fn of(variables: BTreeMap<&'static str, String>) -> Result<Self> {
         let file = Path::new(env!("CARGO_MANIFEST_DIR")).join(Self::FILE);
-        let topology =
-            Topology::load(&file, &Variables(&variables)).map_err(|problems| anyhow!("{problems}"))?;
-        let pipeline = topology.pipelines.first().context("the topology has no pipeline")?;
+        let topology = Topology::load(&file, &Variables(&variables))
+            .map_err(|problems| anyhow!("{problems}"))?;
+        let pipeline = topology
+            .pipelines
+            .first()
+            .context("the topology has no pipeline")?;
         let topics = readback::topics(pipeline).context("the pipeline has no output")?;
-        let rules = Rules { default_id: DefaultId::Unique, ..readback::rules(pipeline) };
-        Ok(Self { rules, group: pipeline.group.clone(), topics, variables })
+        let rules = Rules {
+            default_id: DefaultId::Unique,
+            ..readback::rules(pipeline)
+        };
+        Ok(Self {
+            rules,
+            group: pipeline.group.clone(),
+            topics,
+            variables,
+        })
     }
 
     pub(crate) fn topic(&self, wanted: Role) -> Result<&str> {
         let found = self.topics.iter().find(|(role, _)| *role == wanted);
-        found.map(|(_, topic)| topic.as_str()).with_context(|| format!("there is no topic for {wanted:?}"))
+        found
+            .map(|(_, topic)| topic.as_str())
+            .with_context(|| format!("there is no topic for {wanted:?}"))
     }
 
     pub(crate) fn source(&self) -> &str {
@@ -69,40 +84,72 @@ impl Stage {
 
     /// Source and output belong to the user; the others are made by `redrive topics apply`.
     fn make_topics(&self, bootstrap: &str, runtime: &Runtime) -> Result<()> {
-        let admin: AdminClient<DefaultClientContext> =
-            found::client(bootstrap).create().context("creating an admin client")?;
+        let admin: AdminClient<DefaultClientContext> = found::client(bootstrap)
+            .create()
+            .context("creating an admin client")?;
         // −1: as many replicas as the brokers do by default.
-        let topic = |role| Ok(NewTopic::new(self.topic(role)?, PARTITIONS, TopicReplication::Fixed(-1)));
-        let wanted: Vec<NewTopic<'_>> =
-            [Role::Source, Role::Output].into_iter().map(topic).collect::<Result<_>>()?;
+        let topic = |role| {
+            Ok(NewTopic::new(
+                self.topic(role)?,
+                PARTITIONS,
+                TopicReplication::Fixed(-1),
+            ))
+        };
+        let wanted: Vec<NewTopic<'_>> = [Role::Source, Role::Output]
+            .into_iter()
+            .map(topic)
+            .collect::<Result<_>>()?;
         let options = AdminOptions::new().operation_timeout(Some(Duration::from_secs(20)));
         let made = runtime.block_on(admin.create_topics(&wanted, &options));
         for made in made.context("creating topics")? {
             made.map_err(|(topic, error)| anyhow!("creating topic `{topic}`: {error}"))?;
         }
-        let applied =
-            self.redrive(&["topics", "apply", "-f", Self::FILE])?.output().context("running redrive")?;
+        let applied = self
+            .redrive(&["topics", "apply", "-f", Self::FILE])?
+            .output()
+            .context("running redrive")?;
         let told = String::from_utf8_lossy(&applied.stderr);
-        ensure!(applied.status.success(), "redrive topics apply failed ({})\n{told}", applied.status);
+        ensure!(
+            applied.status.success(),
+            "redrive topics apply failed ({})\n{told}",
+            applied.status
+        );
         Ok(())
     }
 
     /// The redrive that was built beside this program, with the topology's variables.
     pub(crate) fn redrive(&self, arguments: &[&str]) -> Result<Command> {
         let own = std::env::current_exe().context("finding this program")?;
-        let built =
-            own.ancestors().nth(2).context("this program is not where examples are built")?.join("redrive");
-        ensure!(built.exists(), "`{}` is missing; `make demo` builds it", built.display());
+        let built = own
+            .ancestors()
+            .nth(2)
+            .context("this program is not where examples are built")?
+            .join("redrive");
+        ensure!(
+            built.exists(),
+            "`{}` is missing; `make demo` builds it",
+            built.display()
+        );
         let mut command = Command::new(built);
-        command.args(arguments).envs(&self.variables).current_dir(env!("CARGO_MANIFEST_DIR"));
+        command
+            .args(arguments)
+            .envs(&self.variables)
+            .current_dir(env!("CARGO_MANIFEST_DIR"));
         Ok(command)
     }
 
     /// A command line that people can type.
     pub(crate) fn typed(&self, arguments: &str) -> String {
-        let variables: Vec<String> =
-            self.variables.iter().map(|(name, value)| format!("{name}={value}")).collect();
-        format!("{} cargo run -q -- {arguments} -f {}", variables.join(" "), Self::FILE)
+        let variables: Vec<String> = self
+            .variables
+            .iter()
+            .map(|(name, value)| format!("{name}={value}"))
+            .collect();
+        format!(
+            "{} cargo run -q -- {arguments} -f {}",
+            variables.join(" "),
+            Self::FILE
+        )
     }
 }
 
@@ -111,7 +158,10 @@ struct Variables<'a>(&'a BTreeMap<&'static str, String>);
 
 impl Environment for Variables<'_> {
     fn variable(&self, name: &str) -> Result<String, Unreadable> {
-        self.0.get(name).cloned().map_or_else(|| Process.variable(name), Ok)
+        self.0
+            .get(name)
+            .cloned()
+            .map_or_else(|| Process.variable(name), Ok)
     }
 
     fn file(&self, path: &Path) -> Result<String, Unreadable> {

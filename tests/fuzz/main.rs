@@ -2,11 +2,19 @@
 //!
 //! `make soak` runs it. A finding in Avro is printed as an entry for `corpus.json`, which `make test` runs. Any other is printed
 //! with its seed, for `--from`.
-#![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
 
 #[path = "../memory/counted.rs"]
 mod counted;
-#[allow(dead_code, clippy::as_conversions, reason = "made for the simulation, which uses all of it")]
+#[allow(
+    dead_code,
+    clippy::as_conversions,
+    reason = "made for the simulation, which uses all of it"
+)]
 #[path = "../it/sim/random.rs"]
 mod random;
 mod target;
@@ -32,16 +40,33 @@ struct Options {
 
 #[expect(clippy::disallowed_methods, reason = "it runs for a time")]
 fn main() {
-    let Options { only, minutes, from } = Options::parse();
-    let now = || SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap().as_secs() << 20;
+    let Options {
+        only,
+        minutes,
+        from,
+    } = Options::parse();
+    let now = || {
+        SystemTime::now()
+            .duration_since(SystemTime::UNIX_EPOCH)
+            .unwrap()
+            .as_secs()
+            << 20
+    };
     let first = from.unwrap_or_else(now);
     if only.is_none() {
         let corpus = target::corpus();
-        repeat("Avro", minutes, first, |seed, totals| target::run(&corpus, seed, totals));
+        repeat("Avro", minutes, first, |seed, totals| {
+            target::run(&corpus, seed, totals)
+        });
     }
-    for parser in only.as_ref().map_or(text::Parser::value_variants(), std::slice::from_ref) {
+    for parser in only
+        .as_ref()
+        .map_or(text::Parser::value_variants(), std::slice::from_ref)
+    {
         let samples = parser.samples();
-        repeat(&format!("{parser:?}"), minutes, first, |seed, totals| parser.run(&samples, seed, totals));
+        repeat(&format!("{parser:?}"), minutes, first, |seed, totals| {
+            parser.run(&samples, seed, totals)
+        });
     }
 }
 
@@ -50,7 +75,10 @@ fn repeat<T: Debug + Default>(name: &str, minutes: u32, first: u64, run: impl Fn
     let (mut seeds, mut totals) = (first.., T::default());
     for minute in 1..=minutes {
         let begun = Instant::now();
-        for seed in seeds.by_ref().take_while(|_| begun.elapsed() < Duration::from_secs(60)) {
+        for seed in seeds
+            .by_ref()
+            .take_while(|_| begun.elapsed() < Duration::from_secs(60))
+        {
             run(seed, &mut totals);
         }
         println!("fuzz: {name}, minute {minute} of {minutes}, from seed {first}: {totals:?}");

@@ -22,7 +22,9 @@ const VALUES: usize = 32;
 const NASTY: [&[u8]; 8] = [
     &[0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
     &[0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01],
-    &[0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01],
+    &[
+        0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x80, 0x01,
+    ],
     &[0xfe, 0xff, 0xff, 0xff, 0x0f],
     &[0x80, 0x80, 0x80, 0x80, 0x10],
     &[0x01, 0x01],
@@ -47,12 +49,24 @@ pub(crate) struct Totals {
 
 /// What another implementation has written, and what is made to hurt.
 pub(crate) fn corpus() -> Vec<Entry> {
-    let files = [include_str!("../cases/avro.json"), include_str!("corpus.json")];
-    let all = files.into_iter().flat_map(|text| serde_json::from_str::<Vec<Value>>(text).unwrap());
+    let files = [
+        include_str!("../cases/avro.json"),
+        include_str!("corpus.json"),
+    ];
+    let all = files
+        .into_iter()
+        .flat_map(|text| serde_json::from_str::<Vec<Value>>(text).unwrap());
     let entry = |entry: Value| Entry {
         schema: entry["schema"].clone(),
-        references: entry["references"].as_array().into_iter().flatten().map(Value::to_string).collect(),
-        bytes: BASE64_STANDARD.decode(entry["avro"].as_str().unwrap()).unwrap(),
+        references: entry["references"]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(Value::to_string)
+            .collect(),
+        bytes: BASE64_STANDARD
+            .decode(entry["avro"].as_str().unwrap())
+            .unwrap(),
     };
     all.map(entry).collect()
 }
@@ -61,7 +75,9 @@ pub(crate) fn corpus() -> Vec<Entry> {
 pub(crate) fn run(corpus: &[Entry], seed: u64, totals: &mut Totals) {
     let mut random = Random::new(seed);
     let own = corpus.get(usize::try_from(seed).unwrap());
-    let mut entry = own.unwrap_or_else(|| &corpus[random.index(corpus.len())]).clone();
+    let mut entry = own
+        .unwrap_or_else(|| &corpus[random.index(corpus.len())])
+        .clone();
     while own.is_none() && random.chance(50) {
         let mut other = corpus[random.index(corpus.len())].schema.clone();
         let edges = [
@@ -82,14 +98,20 @@ pub(crate) fn run(corpus: &[Entry], seed: u64, totals: &mut Totals) {
         *part(&mut entry.schema, &mut random) = new;
     }
     let before: Vec<&str> = entry.references.iter().map(String::as_str).collect();
-    let Ok(schema) = stands(&entry, &[], || Schema::parse(&entry.schema.to_string(), &before)) else {
+    let Ok(schema) = stands(&entry, &[], || {
+        Schema::parse(&entry.schema.to_string(), &before)
+    }) else {
         totals.schemas_refused += 1;
         return;
     };
     let mut bytes = entry.bytes.clone();
     for _ in 0..VALUES {
         let was_read = stands(&entry, &bytes, || holds(&schema, &bytes));
-        *(if was_read { &mut totals.values_read } else { &mut totals.values_refused }) += 1;
+        *(if was_read {
+            &mut totals.values_read
+        } else {
+            &mut totals.values_refused
+        }) += 1;
         if !was_read && random.chance(70) {
             bytes.clone_from(&entry.bytes);
         }
@@ -100,13 +122,19 @@ pub(crate) fn run(corpus: &[Entry], seed: u64, totals: &mut Totals) {
 /// Whether the bytes are a value. One that is has JSON, and that JSON is written as a value again or refused.
 fn holds(schema: &Schema, bytes: &[u8]) -> bool {
     let (checked, json) = (schema.check(bytes), schema.to_json(bytes));
-    let Ok(json) =
-        json.inspect_err(|not| assert!(Err(*not) == checked || not.expected.contains("16 MiB"), "{not}"))
-    else {
+    let Ok(json) = json.inspect_err(|not| {
+        assert!(
+            Err(*not) == checked || not.expected.contains("16 MiB"),
+            "{not}"
+        )
+    }) else {
         return false;
     };
     assert_eq!(checked, Ok(()));
-    assert!(Finder::new(Vec::new()).read(&json).is_ok(), "it is rendered as no JSON");
+    assert!(
+        Finder::new(Vec::new()).read(&json).is_ok(),
+        "it is rendered as no JSON"
+    );
     let mut again = Vec::new();
     if json.len() < 100_000 && schema.write(&json, &mut again).is_ok() {
         assert_eq!(schema.check(&again), Ok(()), "what was written is no value");
@@ -114,7 +142,10 @@ fn holds(schema: &Schema, bytes: &[u8]) -> bool {
     true
 }
 
-#[expect(clippy::disallowed_methods, reason = "the bound of what a value may take")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the bound of what a value may take"
+)]
 fn stands<T>(entry: &Entry, bytes: &[u8], work: impl FnOnce() -> T) -> T {
     let (before, begun) = (count(), Instant::now());
     let ended = catch_unwind(AssertUnwindSafe(work));
@@ -128,7 +159,11 @@ fn stands<T>(entry: &Entry, bytes: &[u8], work: impl FnOnce() -> T) -> T {
 
 /// Any part of a document.
 fn part<'a>(json: &'a mut Value, random: &mut Random) -> &'a mut Value {
-    let inner = json.as_array().map(Vec::len).or(json.as_object().map(|members| members.len())).unwrap_or(0);
+    let inner = json
+        .as_array()
+        .map(Vec::len)
+        .or(json.as_object().map(|members| members.len()))
+        .unwrap_or(0);
     if inner == 0 || random.chance(15) {
         return json;
     }
@@ -136,7 +171,11 @@ fn part<'a>(json: &'a mut Value, random: &mut Random) -> &'a mut Value {
     let inner = if json.is_array() {
         &mut json[place]
     } else {
-        json.as_object_mut().unwrap().values_mut().nth(place).unwrap()
+        json.as_object_mut()
+            .unwrap()
+            .values_mut()
+            .nth(place)
+            .unwrap()
     };
     part(inner, random)
 }
@@ -149,7 +188,9 @@ fn change(bytes: &mut Vec<u8>, random: &mut Random) {
         1 => NASTY[random.index(NASTY.len())].to_vec(),
         2 => bytes[at..to].repeat(random.index(700)),
         3 => Vec::new(),
-        _ => (at..to).map(|_| u8::try_from(random.index(256)).unwrap()).collect(),
+        _ => (at..to)
+            .map(|_| u8::try_from(random.index(256)).unwrap())
+            .collect(),
     };
     bytes.splice(at..to, new);
 }

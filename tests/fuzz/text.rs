@@ -39,8 +39,9 @@ const VALUES: &str = r#"0|-1|1e400|nan|true|""|[]|{}|[[]]|[{}]|null|0xffffffffff
 "PT0.001S"|"18446744073709551615ms"|"175307616.9w"|"1,5s"|"10 MiB"|"99999999999EiB"|"2.5/min"|"0.000000001/7304484d"|"4294967295/1ms"|
 ":9400"|"[::1]:0"|"SSL://a:1,,b:2"|"OFF"|"50 %"|"5XX"|"\u0000\u001b"|"\ud800"|{ env = "1" }|{ env = "", default = 0x10 }|
 { file = "off" }|{"b64":"="}|{"masked":"x"}|"a/2147483648/-1#4294967295""#;
-const MARKS: [&str; 16] =
-    ["[", "]", "{", "}", "=", "\"", "'''", "\\", ".", ",", "\n", "\r", "\0", "\u{feff}", "😀", "_"];
+const MARKS: [&str; 16] = [
+    "[", "]", "{", "}", "=", "\"", "'''", "\\", ".", ",", "\n", "\r", "\0", "\u{feff}", "😀", "_",
+];
 
 #[derive(Clone, Copy, Debug, clap::ValueEnum)]
 pub(crate) enum Parser {
@@ -60,8 +61,16 @@ struct Echo;
 
 impl Environment for Echo {
     fn variable(&self, name: &str) -> Result<String, Unreadable> {
-        let unset = name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_');
-        if unset { Err(Unreadable { why: "it is not set".to_owned() }) } else { Ok(name.to_owned()) }
+        let unset = name
+            .bytes()
+            .all(|byte| byte.is_ascii_uppercase() || byte == b'_');
+        if unset {
+            Err(Unreadable {
+                why: "it is not set".to_owned(),
+            })
+        } else {
+            Ok(name.to_owned())
+        }
     }
 
     fn file(&self, path: &Path) -> Result<String, Unreadable> {
@@ -75,12 +84,20 @@ impl Parser {
             Self::Topology => {
                 // The bad files have every key between them; the good ones let a change get further.
                 let root = Path::new(env!("CARGO_MANIFEST_DIR"));
-                let folders = ["topology"; 30].into_iter().chain(["tests/it/topologies/bad"]);
+                let folders = ["topology"; 30]
+                    .into_iter()
+                    .chain(["tests/it/topologies/bad"]);
                 let entries = folders.flat_map(|folder| root.join(folder).read_dir().unwrap());
                 let mut paths: Vec<_> = entries.map(|entry| entry.unwrap().path()).collect();
-                paths.retain(|path| path.extension().is_some_and(|extension| extension == "toml"));
+                paths.retain(|path| {
+                    path.extension()
+                        .is_some_and(|extension| extension == "toml")
+                });
                 paths.sort();
-                paths.iter().map(|path| std::fs::read(path).unwrap()).collect()
+                paths
+                    .iter()
+                    .map(|path| std::fs::read(path).unwrap())
+                    .collect()
             }
             Self::Tokens => vec![TOKENS.into()],
             Self::Import => vec![IMPORT.into()],
@@ -88,7 +105,10 @@ impl Parser {
     }
 
     /// Tries one input. Panics, with the seed, where the parser panics, takes too much, or gives an unreadable refusal.
-    #[expect(clippy::disallowed_methods, reason = "the bound of what an input may take")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the bound of what an input may take"
+    )]
     pub(crate) fn run(self, samples: &[Vec<u8>], seed: u64, totals: &mut Totals) {
         let mut random = Random::new(seed);
         let mut input = random.pick(samples).clone();
@@ -97,13 +117,17 @@ impl Parser {
         }
         if matches!(self, Self::Import) && random.chance(20) {
             let bytes = *random.pick(&[u16::to_le_bytes, u16::to_be_bytes]);
-            input = String::from_utf8_lossy(&input).encode_utf16().flat_map(bytes).collect();
+            input = String::from_utf8_lossy(&input)
+                .encode_utf16()
+                .flat_map(bytes)
+                .collect();
             input.truncate(input.len().saturating_sub(usize::from(random.chance(10))));
         }
         let (before, begun) = (count(), Instant::now());
         let ended = catch_unwind(|| self.parse(&input));
         let (memory, took) = (count().peak - before.bytes, begun.elapsed());
-        let fail = |why: &str| -> ! { panic!("{self:?}, seed {seed}: {why}\n{}", input.escape_ascii()) };
+        let fail =
+            |why: &str| -> ! { panic!("{self:?}, seed {seed}: {why}\n{}", input.escape_ascii()) };
         if memory > MOST_BYTES || took > LONGEST {
             fail(&format!("{took:?} and {memory} bytes"));
         }
@@ -118,7 +142,9 @@ impl Parser {
     fn parse(self, input: &[u8]) -> Result<(), String> {
         let text = String::from_utf8_lossy(input);
         match self {
-            Self::Topology => Topology::compile(&text, "f", &Echo).map(drop).map_err(|told| told.to_string()),
+            Self::Topology => Topology::compile(&text, "f", &Echo)
+                .map(drop)
+                .map_err(|told| told.to_string()),
             Self::Tokens => fuzz::tokens(&text),
             Self::Import => fuzz::import(input).map(drop),
         }
@@ -129,9 +155,16 @@ impl Parser {
         let fits = |line: &str| {
             line.chars().count() <= WIDEST && !line.contains(|c: char| c.is_control() && c != '\t')
         };
-        let place = if matches!(self, Self::Topology) { "--> f:" } else { "line " };
+        let place = if matches!(self, Self::Topology) {
+            "--> f:"
+        } else {
+            "line "
+        };
         // A change may make a token the name of a person, which is shown in backticks.
-        let shows_secret = refusal.split('`').step_by(2).any(|part| part.contains(SECRET));
+        let shows_secret = refusal
+            .split('`')
+            .step_by(2)
+            .any(|part| part.contains(SECRET));
         (refusal.contains(place) || refusal.contains("the limit of"))
             && refusal.lines().count() <= MOST_LINES
             && refusal.lines().all(fits)
@@ -142,13 +175,22 @@ impl Parser {
 fn change(input: &mut Vec<u8>, samples: &[Vec<u8>], random: &mut Random) {
     let at = random.index(input.len() + 1);
     let next = |from: usize, marks: &[u8]| {
-        input[from..].iter().position(|byte| marks.contains(byte)).map_or(input.len(), |found| from + found)
+        input[from..]
+            .iter()
+            .position(|byte| marks.contains(byte))
+            .map_or(input.len(), |found| from + found)
     };
     let short = at..(at + random.index(8)).min(input.len());
     let (range, new) = match random.index(10) {
         0 => (short, Vec::new()),
         1 => (short, vec![u8::try_from(random.index(256)).unwrap()]),
-        2 => (at..at, random.pick(&MARKS).repeat(*random.pick(&[1, 1, 1, 2, 300])).into_bytes()),
+        2 => (
+            at..at,
+            random
+                .pick(&MARKS)
+                .repeat(*random.pick(&[1, 1, 1, 2, 300]))
+                .into_bytes(),
+        ),
         3 => (short.clone(), input[short].repeat(random.index(1_000))),
         4 => (short.clone(), input[short].to_ascii_uppercase()),
         5 | 6 => {
@@ -157,11 +199,17 @@ fn change(input: &mut Vec<u8>, samples: &[Vec<u8>], random: &mut Random) {
             (end..end, [b"\n", *random.pick(&lines)].concat())
         }
         _ => {
-            let (opens, closes): (&[u8], &[u8]) =
-                if input.starts_with(b"{") { (b":,", b",]}") } else { (b"=", b"\n") };
+            let (opens, closes): (&[u8], &[u8]) = if input.starts_with(b"{") {
+                (b":,", b",]}")
+            } else {
+                (b"=", b"\n")
+            };
             let start = (next(at, opens) + 1).min(input.len());
             let values: Vec<&str> = VALUES.split('|').map(str::trim).collect();
-            (start..next(start, closes), random.pick(&values).as_bytes().to_vec())
+            (
+                start..next(start, closes),
+                random.pick(&values).as_bytes().to_vec(),
+            )
         }
     };
     input.splice(range, new);

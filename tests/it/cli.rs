@@ -27,9 +27,13 @@ const FAIL_POINT: &str = "REDRIVE_FAIL_POINT";
 fn redrive(arguments: &[&str]) -> Command {
     let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
     command.args(arguments).stdin(Stdio::null());
-    for name in
-        ["REDRIVE_TOPOLOGY", "REDRIVE_INSTANCE", "REDRIVE_LOG_LEVEL", "REDRIVE_LOG_FORMAT", FAIL_POINT]
-    {
+    for name in [
+        "REDRIVE_TOPOLOGY",
+        "REDRIVE_INSTANCE",
+        "REDRIVE_LOG_LEVEL",
+        "REDRIVE_LOG_FORMAT",
+        FAIL_POINT,
+    ] {
         command.env_remove(name);
     }
     command
@@ -37,7 +41,11 @@ fn redrive(arguments: &[&str]) -> Command {
 
 /// Exit code, stdout, stderr.
 fn ended(command: &mut Command) -> (i32, String, String) {
-    let Output { status, stdout, stderr } = command.output().unwrap();
+    let Output {
+        status,
+        stdout,
+        stderr,
+    } = command.output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();
     (status.code().unwrap(), text(stdout), text(stderr))
 }
@@ -45,15 +53,21 @@ fn ended(command: &mut Command) -> (i32, String, String) {
 fn file(text: &str) -> (TempDir, PathBuf) {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("topology.toml");
-    std::fs::File::create(&path).unwrap().write_all(text.as_bytes()).unwrap();
+    std::fs::File::create(&path)
+        .unwrap()
+        .write_all(text.as_bytes())
+        .unwrap();
     (folder, path)
 }
 
 #[test]
 fn what_cannot_be_parsed_ends_with_2_and_says_nothing_on_stdout() {
-    for arguments in
-        [&[][..], &["frobnicate"], &["run", "--instance", "first"], &["check", "--output", "xml"]]
-    {
+    for arguments in [
+        &[][..],
+        &["frobnicate"],
+        &["run", "--instance", "first"],
+        &["check", "--output", "xml"],
+    ] {
         let (code, stdout, stderr) = ended(&mut redrive(arguments));
         assert_eq!((code, stdout.as_str()), (2, ""), "{arguments:?}");
         assert!(!stderr.is_empty(), "{arguments:?}");
@@ -65,18 +79,33 @@ fn a_failure_is_explained_for_every_pipeline_or_the_one_that_is_named() {
     let example = concat!(env!("CARGO_MANIFEST_DIR"), "/topology/payments.toml");
     let explain = |more: &[&str]| ended(redrive(&["check", "-f", example, "--explain"]).args(more));
     let (code, stdout, _) = explain(&["status=429 retry-after=90"]);
-    assert_eq!((code, stdout.matches("class        throttled").count()), (0, 2), "{stdout}");
+    assert_eq!(
+        (code, stdout.matches("class        throttled").count()),
+        (0, 2),
+        "{stdout}"
+    );
     let (_, stdout, _) = explain(&["success", "--pipeline", "receipts"]);
-    assert_eq!(stdout, "pipeline receipts\n  success      the record is done\n");
+    assert_eq!(
+        stdout,
+        "pipeline receipts\n  success      the record is done\n"
+    );
     for bad in [&["status=soon"][..], &["timeout", "--pipeline", "none"]] {
         let (code, stdout, stderr) = explain(bad);
-        assert_eq!((code, stdout.as_str(), stderr.contains("\nhint: ")), (2, "", true), "{stderr}");
+        assert_eq!(
+            (code, stdout.as_str(), stderr.contains("\nhint: ")),
+            (2, "", true),
+            "{stderr}"
+        );
     }
 }
 
 #[test]
 fn help_is_data() {
-    for arguments in [&["--help"][..], &["run", "--help"], &["topics", "apply", "--help"]] {
+    for arguments in [
+        &["--help"][..],
+        &["run", "--help"],
+        &["topics", "apply", "--help"],
+    ] {
         let (code, stdout, stderr) = ended(&mut redrive(arguments));
         assert_eq!((code, stderr.as_str()), (0, ""), "{arguments:?}");
         assert!(stdout.contains("--file <FILE>"), "{stdout}");
@@ -86,7 +115,10 @@ fn help_is_data() {
 #[test]
 fn version_tells_what_the_kafka_client_can_do() {
     let (code, stdout, _) = ended(&mut redrive(&["version"]));
-    assert_eq!((code, stdout), (0, format!("redrive {}\n", env!("CARGO_PKG_VERSION"))));
+    assert_eq!(
+        (code, stdout),
+        (0, format!("redrive {}\n", env!("CARGO_PKG_VERSION")))
+    );
 
     let (code, stdout, _) = ended(&mut redrive(&["version", "--features"]));
     assert_eq!(code, 0);
@@ -99,7 +131,10 @@ fn version_tells_what_the_kafka_client_can_do() {
         false => "oauthbearer-oidc no (built without feature `oidc`)",
     });
     for line in expected {
-        assert!(stdout.lines().any(|found| found == line), "`{line}` in\n{stdout}");
+        assert!(
+            stdout.lines().any(|found| found == line),
+            "`{line}` in\n{stdout}"
+        );
     }
 }
 
@@ -108,7 +143,10 @@ fn a_command_needs_a_topology_file() {
     for command in [&["check"][..], &["run"], &["topics", "plan"]] {
         let (code, stdout, stderr) = ended(&mut redrive(command));
         assert_eq!((code, stdout.as_str()), (2, ""), "{command:?}");
-        assert_eq!(stderr, "error: no topology file is named\nhint: -f FILE, or REDRIVE_TOPOLOGY\n");
+        assert_eq!(
+            stderr,
+            "error: no topology file is named\nhint: -f FILE, or REDRIVE_TOPOLOGY\n"
+        );
     }
 }
 
@@ -134,7 +172,10 @@ fn a_bad_file_ends_every_command_with_2_and_its_problems_on_stderr() {
     for command in [&["check"][..], &["run"], &["topics", "plan"]] {
         let (code, stdout, stderr) = ended(redrive(command).env("REDRIVE_TOPOLOGY", path));
         assert_eq!((code, stdout.as_str()), (2, ""), "{command:?}");
-        assert!(stderr.contains("strat") && stderr.contains("topology.toml:"), "{stderr}");
+        assert!(
+            stderr.contains("strat") && stderr.contains("topology.toml:"),
+            "{stderr}"
+        );
     }
 }
 
@@ -144,11 +185,23 @@ fn run_refuses_what_it_cannot_run_before_it_connects() {
     let path = path.to_str().unwrap();
     let (code, stdout, stderr) = ended(&mut redrive(&["run", "-f", path]));
     assert_eq!((code, stdout.as_str()), (2, ""));
-    assert!(stderr.contains("error: no handler is registered as `payments`\nhint: "), "{stderr}");
+    assert!(
+        stderr.contains("error: no handler is registered as `payments`\nhint: "),
+        "{stderr}"
+    );
 
-    let (code, _, stderr) = ended(&mut redrive(&["run", "-f", path, "--log-level", "loud=very"]));
+    let (code, _, stderr) = ended(&mut redrive(&[
+        "run",
+        "-f",
+        path,
+        "--log-level",
+        "loud=very",
+    ]));
     assert_eq!(code, 2);
-    assert!(stderr.starts_with("error: `loud=very` is no log level: "), "{stderr}");
+    assert!(
+        stderr.starts_with("error: `loud=very` is no log level: "),
+        "{stderr}"
+    );
 }
 
 #[test]
@@ -156,17 +209,32 @@ fn a_log_in_json_ends_with_its_error_in_json() {
     let (_folder, path) = file(TOPOLOGY);
     let (code, _, stderr) = ended(redrive(&["run", "--log-format", "json", "-f"]).arg(path));
     let line: serde_json::Value = serde_json::from_str(&stderr).expect(&stderr);
-    assert_eq!((code, line["level"].as_str(), line["exit_code"].as_i64()), (2, Some("ERROR"), Some(2)));
-    assert!(line["detail"].as_str().unwrap().starts_with("no handler is registered"), "{line}");
+    assert_eq!(
+        (code, line["level"].as_str(), line["exit_code"].as_i64()),
+        (2, Some("ERROR"), Some(2))
+    );
+    assert!(
+        line["detail"]
+            .as_str()
+            .unwrap()
+            .starts_with("no handler is registered"),
+        "{line}"
+    );
 }
 
 #[test]
 fn a_reader_that_has_seen_enough_is_no_failure() {
-    let mut child =
-        redrive(&["version", "--features"]).stdout(Stdio::piped()).stderr(Stdio::piped()).spawn().unwrap();
+    let mut child = redrive(&["version", "--features"])
+        .stdout(Stdio::piped())
+        .stderr(Stdio::piped())
+        .spawn()
+        .unwrap();
     drop(child.stdout.take());
     let output = child.wait_with_output().unwrap();
-    assert_eq!((output.status.code(), output.stderr.as_slice()), (Some(0), &b""[..]));
+    assert_eq!(
+        (output.status.code(), output.stderr.as_slice()),
+        (Some(0), &b""[..])
+    );
 }
 
 #[test]
@@ -175,7 +243,8 @@ fn an_order_at_a_fail_point_that_is_none_is_refused_and_without_fail_points_nobo
     let mut command = redrive(&["run", "-f"]);
     let (code, _, stderr) = ended(command.arg(path).env(FAIL_POINT, "after-beginn:3=kill"));
     assert_eq!(code, 2, "{stderr}");
-    let refused = stderr.contains("there is no fail point `after-beginn`") && stderr.contains("after-begin,");
+    let refused =
+        stderr.contains("there is no fail point `after-beginn`") && stderr.contains("after-begin,");
     assert_eq!(refused, cfg!(feature = "fail-points"), "{stderr}");
     assert_eq!(stderr.contains(FAIL_POINT), refused, "{stderr}");
 }
@@ -185,12 +254,37 @@ fn what_resume_cannot_ask_ends_with_2_and_says_why() {
     let (_folder, path) = file(TOPOLOGY);
     let path = path.to_str().unwrap();
     for (arguments, why) in [
-        (&["--accept-repeats", "payments/0/9"][..], "no `topic/partition/from-to`"),
-        (&["--accept-repeats", "payments/0/9-9"], "no `topic/partition/from-to`"),
-        (&["--accept-repeats", "orders/0/0-9"], "`payments` reads `payments`, `shop.payments.control`"),
-        (&["refunds", "--accept-repeats", "payments/0/0-9"], "there is no pipeline `refunds`"),
-        (&["--accept-repeats", "payments/0/0-9", "--by", ""], "`--by` takes"),
-        (&["--accept-repeats", "payments/0/0-9", "--by", "ada", "--ticket", "a\tb"], "`--ticket` takes"),
+        (
+            &["--accept-repeats", "payments/0/9"][..],
+            "no `topic/partition/from-to`",
+        ),
+        (
+            &["--accept-repeats", "payments/0/9-9"],
+            "no `topic/partition/from-to`",
+        ),
+        (
+            &["--accept-repeats", "orders/0/0-9"],
+            "`payments` reads `payments`, `shop.payments.control`",
+        ),
+        (
+            &["refunds", "--accept-repeats", "payments/0/0-9"],
+            "there is no pipeline `refunds`",
+        ),
+        (
+            &["--accept-repeats", "payments/0/0-9", "--by", ""],
+            "`--by` takes",
+        ),
+        (
+            &[
+                "--accept-repeats",
+                "payments/0/0-9",
+                "--by",
+                "ada",
+                "--ticket",
+                "a\tb",
+            ],
+            "`--ticket` takes",
+        ),
         (&["--accept-repeats", "payments/0/0-9"], "no operator name"),
         (&[], "no operator name"),
         (&["--accept-repeats"], "--accept-repeats"),
@@ -205,7 +299,12 @@ fn what_resume_cannot_ask_ends_with_2_and_says_why() {
 #[test]
 fn resume_says_what_it_would_ask_and_touches_no_broker_until_it_is_told_yes() {
     let (_folder, path) = file(TOPOLOGY);
-    let ranges = ["--accept-repeats", "payments/1/0-9", "--accept-repeats", "shop.payments.retry.5s/0/3-4"];
+    let ranges = [
+        "--accept-repeats",
+        "payments/1/0-9",
+        "--accept-repeats",
+        "shop.payments.retry.5s/0/3-4",
+    ];
     let arguments = [&["resume", "-f", path.to_str().unwrap()][..], &ranges].concat();
     let (code, stdout, stderr) = ended(redrive(&arguments).env("USER", "ada"));
     assert_eq!((code, stderr.as_str()), (0, ""));
@@ -229,7 +328,9 @@ fn the_dry_run_of_pause_and_resume_ends_with_the_whole_command() {
     let (_folder, path) = file(TOPOLOGY);
     let path = path.to_str().unwrap();
     for command in ["pause", "resume"] {
-        let told = ended(&mut redrive(&[command, "-f", path, "--by", "ada l", "--ticket", "OPS-1"]));
+        let told = ended(&mut redrive(&[
+            command, "-f", path, "--by", "ada l", "--ticket", "OPS-1",
+        ]));
         let expected = format!(
             "every task of `payments` would be asked: {command}  (by ada l)\n\
              next: redrive {command} payments --by='ada l' --ticket=OPS-1 -f {path} --yes\n"
@@ -266,18 +367,46 @@ fn what_versions_cannot_look_for_ends_with_2_and_says_why() {
     let order = "[pipeline.payments.order]\nguard = \"latest\"\nversion = { header = \"rev\" }\n";
     let (_third_folder, latest) = file(&format!("{TOPOLOGY}{order}"));
     for (path, arguments, why) in [
-        (&plain, &["order-7"][..], "`payments` keeps nothing of keys\nhint: `guard`"),
+        (
+            &plain,
+            &["order-7"][..],
+            "`payments` keeps nothing of keys\nhint: `guard`",
+        ),
         (&plain, &["verify"], "keeps nothing of keys"),
-        (&counting, &["order-7", "--pipeline", "refunds"], "there is no pipeline `refunds`"),
+        (
+            &counting,
+            &["order-7", "--pipeline", "refunds"],
+            "there is no pipeline `refunds`",
+        ),
         (&counting, &["%%", "--base64"], "`%%` is no base64"),
         (&counting, &[], "<KEY>"),
         (&counting, &["skip", "order-7"], "--to"),
         (&counting, &["skip", "order-7", "--to", "x"], "--to"),
-        (&counting, &["skip", "order-7", "--to", "7", "--by", ""], "`--by` takes"),
-        (&latest, &["skip", "order-7", "--to", "7", "--by", "ada"], "`payments` counts no versions\nhint: "),
-        (&counting, &["ls"], "which keys are to be listed is not said"),
-        (&counting, &["--pipeline", "refunds", "ls", "--held"], "there is no pipeline `refunds`"),
-        (&counting, &["ls", "--held", "--pipeline", "refunds"], "there is no pipeline `refunds`"),
+        (
+            &counting,
+            &["skip", "order-7", "--to", "7", "--by", ""],
+            "`--by` takes",
+        ),
+        (
+            &latest,
+            &["skip", "order-7", "--to", "7", "--by", "ada"],
+            "`payments` counts no versions\nhint: ",
+        ),
+        (
+            &counting,
+            &["ls"],
+            "which keys are to be listed is not said",
+        ),
+        (
+            &counting,
+            &["--pipeline", "refunds", "ls", "--held"],
+            "there is no pipeline `refunds`",
+        ),
+        (
+            &counting,
+            &["ls", "--held", "--pipeline", "refunds"],
+            "there is no pipeline `refunds`",
+        ),
     ] {
         let start = ["versions", "-f", path.to_str().unwrap()];
         let (code, stdout, stderr) = ended(&mut redrive(&[&start[..], arguments].concat()));
@@ -289,7 +418,17 @@ fn what_versions_cannot_look_for_ends_with_2_and_says_why() {
 #[test]
 fn a_time_without_a_zone_is_noted_as_utc() {
     // The note comes before the topology is read, so no broker is needed.
-    let said = |time| ended(&mut redrive(&["dlq", "ls", "-f", "missing.toml", "--until", time])).2;
+    let said = |time| {
+        ended(&mut redrive(&[
+            "dlq",
+            "ls",
+            "-f",
+            "missing.toml",
+            "--until",
+            time,
+        ]))
+        .2
+    };
     let note = "note: --until has no time zone; assuming UTC: 2026-12-26T10:00:00.000Z\n";
     assert!(said("2026-12-26 10:00").starts_with(note));
     assert!(!said("2026-12-26 10:00 UTC").contains("note:"));
@@ -297,6 +436,12 @@ fn a_time_without_a_zone_is_noted_as_utc() {
 
 #[test]
 fn a_value_out_of_a_list_may_have_any_letter_case() {
-    let (code, out, _) = ended(&mut redrive(&["check", "-f", "topology/minimal.toml", "--output", "JSON"]));
+    let (code, out, _) = ended(&mut redrive(&[
+        "check",
+        "-f",
+        "topology/minimal.toml",
+        "--output",
+        "JSON",
+    ]));
     assert_eq!((code, out.starts_with('{')), (0, true), "{out}");
 }

@@ -40,7 +40,9 @@ impl Rule {
             }
             Self::FileTooLong => "a Rust file has at most 500 lines",
             Self::MachinePath => "no absolute path of somebody's machine is shipped",
-            Self::LeftOpen => "nothing is shipped that is marked as unfinished, and no test is switched off",
+            Self::LeftOpen => {
+                "nothing is shipped that is marked as unfinished, and no test is switched off"
+            }
         }
     }
 }
@@ -56,7 +58,14 @@ struct Breach {
 
 impl fmt::Display for Breach {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}:{}: {}\n  rule: {}", self.path, self.line, self.what, self.rule.text())
+        write!(
+            f,
+            "{}:{}: {}\n  rule: {}",
+            self.path,
+            self.line,
+            self.what,
+            self.rule.text()
+        )
     }
 }
 
@@ -66,7 +75,10 @@ type Tree = BTreeMap<String, String>;
 fn breaches(tree: &Tree) -> Vec<Breach> {
     let mut found = Vec::new();
     for (path, text) in tree {
-        if let Some(module_path) = path.strip_prefix("src/").and_then(|path| path.strip_suffix(".rs")) {
+        if let Some(module_path) = path
+            .strip_prefix("src/")
+            .and_then(|path| path.strip_suffix(".rs"))
+        {
             let tokens = token::tokens(text);
             direction::check(path, module_path, &tokens, &mut found);
             client::check(path, module_path, &tokens, &mut found);
@@ -80,7 +92,10 @@ fn breaches(tree: &Tree) -> Vec<Breach> {
 #[test]
 fn the_tree_keeps_its_rules() {
     let tree = shipped::read(Path::new(env!("CARGO_MANIFEST_DIR")));
-    assert!(tree.contains_key("src/lib.rs") && tree.contains_key("Cargo.toml"), "the tree was not read");
+    assert!(
+        tree.contains_key("src/lib.rs") && tree.contains_key("Cargo.toml"),
+        "the tree was not read"
+    );
     let found: Vec<String> = breaches(&tree).iter().map(Breach::to_string).collect();
     assert!(found.is_empty(), "\n{}\n", found.join("\n"));
 }
@@ -88,32 +103,60 @@ fn the_tree_keeps_its_rules() {
 /// The rules that a planted file breaks.
 fn broken_by(path: &str, text: &str) -> Vec<Rule> {
     let tree = Tree::from([(path.to_owned(), text.to_owned())]);
-    breaches(&tree).into_iter().map(|breach| breach.rule).collect()
+    breaches(&tree)
+        .into_iter()
+        .map(|breach| breach.rule)
+        .collect()
 }
 
 #[test]
 fn an_import_from_the_left_is_a_breach() {
     let planted = [
         ("src/core/gate.rs", "use crate::topology::model::Topology;"),
-        ("src/core/gate.rs", "use crate::{core::time::Now, runtime::clock};"),
+        (
+            "src/core/gate.rs",
+            "use crate::{core::time::Now, runtime::clock};",
+        ),
         (
             "src/core/gate.rs",
             "use crate::{\n    core::{time::Now, record},\n    kafka::{convert, source},\n};",
         ),
-        ("src/core/gate.rs", "fn now() { crate::runtime::clock::now() }"),
-        ("src/core/processor/tests.rs", "use crate::handler::Handler;"),
-        ("src/core/gate.rs", "pub(crate) use crate::telemetry::event;"),
+        (
+            "src/core/gate.rs",
+            "fn now() { crate::runtime::clock::now() }",
+        ),
+        (
+            "src/core/processor/tests.rs",
+            "use crate::handler::Handler;",
+        ),
+        (
+            "src/core/gate.rs",
+            "pub(crate) use crate::telemetry::event;",
+        ),
         ("src/core/mod.rs", "use super::topology;"),
-        ("src/core/processor/tests.rs", "use super::super::super::topology::model;"),
-        ("src/core/mod.rs", "fn f() {}\nmod tests { fn f() {} use super::super::topology; }"),
-        ("src/core/mod.rs", "mod tests { fn f() {} }\nuse super::topology;"),
+        (
+            "src/core/processor/tests.rs",
+            "use super::super::super::topology::model;",
+        ),
+        (
+            "src/core/mod.rs",
+            "fn f() {}\nmod tests { fn f() {} use super::super::topology; }",
+        ),
+        (
+            "src/core/mod.rs",
+            "mod tests { fn f() {} }\nuse super::topology;",
+        ),
         ("src/topology/mod.rs", "use redrive::telemetry::metrics;"),
         ("src/kafka/source.rs", "use crate::runtime::worker::Worker;"),
         ("src/telemetry/event.rs", "use crate::kafka::admin;"),
         ("src/runtime/worker.rs", "use crate::cli::run;"),
     ];
     for (path, text) in planted {
-        assert_eq!(broken_by(path, text), [Rule::ImportDirection], "{path}: {text}");
+        assert_eq!(
+            broken_by(path, text),
+            [Rule::ImportDirection],
+            "{path}: {text}"
+        );
     }
 }
 
@@ -124,7 +167,11 @@ fn an_import_from_a_sibling_is_a_breach() {
         ("src/handler/http.rs", "use crate::codec::json;"),
         ("src/lag/mod.rs", "use crate::dlq::browse;"),
     ] {
-        assert_eq!(broken_by(path, text), [Rule::ImportDirection], "{path}: {text}");
+        assert_eq!(
+            broken_by(path, text),
+            [Rule::ImportDirection],
+            "{path}: {text}"
+        );
     }
 }
 
@@ -132,10 +179,22 @@ fn an_import_from_a_sibling_is_a_breach() {
 fn an_import_from_the_right_or_from_its_own_module_is_none() {
     for (path, text) in [
         ("src/main.rs", "use redrive::cli;"),
-        ("src/cli/run.rs", "use crate::{cli::exit, core::time::Now, runtime::worker::Worker};"),
-        ("src/kafka/source.rs", "use crate::core::record::Record;\nuse super::settings;"),
-        ("src/core/processor/tests.rs", "use super::super::time::Now;\nuse super::*;"),
-        ("src/cli/mod.rs", "fn f() {}\nmod tests { use super::*; mod deep { use super::super::run; } }"),
+        (
+            "src/cli/run.rs",
+            "use crate::{cli::exit, core::time::Now, runtime::worker::Worker};",
+        ),
+        (
+            "src/kafka/source.rs",
+            "use crate::core::record::Record;\nuse super::settings;",
+        ),
+        (
+            "src/core/processor/tests.rs",
+            "use super::super::time::Now;\nuse super::*;",
+        ),
+        (
+            "src/cli/mod.rs",
+            "fn f() {}\nmod tests { use super::*; mod deep { use super::super::run; } }",
+        ),
         (
             "src/core/gate.rs",
             "//! See [`crate::runtime::clock`].\n/* crate::cli */ const TEXT: &str = \"crate::cli\";",
@@ -144,7 +203,10 @@ fn an_import_from_the_right_or_from_its_own_module_is_none() {
             "src/core/gate.rs",
             "const RAW: &str = r#\"a \" crate::cli\"#; fn f<'a>(c: &'a str) -> char { '\"' }",
         ),
-        ("src/lib.rs", "pub use crate::core::processor::Processor;\npub mod core;"),
+        (
+            "src/lib.rs",
+            "pub use crate::core::processor::Processor;\npub mod core;",
+        ),
     ] {
         assert_eq!(broken_by(path, text), [], "{path}: {text}");
     }
@@ -152,9 +214,18 @@ fn an_import_from_the_right_or_from_its_own_module_is_none() {
 
 #[test]
 fn a_module_without_a_place_and_an_import_from_the_root_are_breaches() {
-    assert_eq!(broken_by("src/common/text.rs", "fn f() {}"), [Rule::UnplacedModule]);
-    assert_eq!(broken_by("src/kafka/source.rs", "use crate::Processor;"), [Rule::ImportFromItsModule]);
-    assert_eq!(broken_by("src/kafka/source.rs", "use crate::*;"), [Rule::ImportFromItsModule]);
+    assert_eq!(
+        broken_by("src/common/text.rs", "fn f() {}"),
+        [Rule::UnplacedModule]
+    );
+    assert_eq!(
+        broken_by("src/kafka/source.rs", "use crate::Processor;"),
+        [Rule::ImportFromItsModule]
+    );
+    assert_eq!(
+        broken_by("src/kafka/source.rs", "use crate::*;"),
+        [Rule::ImportFromItsModule]
+    );
 }
 
 #[test]
@@ -164,7 +235,11 @@ fn the_kafka_client_outside_its_home_is_a_breach() {
         "fn f(error: ::rdkafka::error::KafkaError) {}",
         "use rdkafka_sys as sys;",
     ] {
-        assert_eq!(broken_by("src/runtime/worker.rs", text), [Rule::ClientOutsideKafka], "{text}");
+        assert_eq!(
+            broken_by("src/runtime/worker.rs", text),
+            [Rule::ClientOutsideKafka],
+            "{text}"
+        );
         assert_eq!(broken_by("src/kafka/source.rs", text), [], "{text}");
     }
 }
@@ -180,7 +255,11 @@ fn the_kafka_client_in_a_public_signature_is_a_breach() {
         "use rdkafka::error::KafkaError;\npub type Error = KafkaError;",
         "use rdkafka::error::KafkaError;\npub enum Failed { Client(KafkaError) }",
     ] {
-        assert_eq!(broken_by("src/kafka/source.rs", text), [Rule::ClientInPublicSignature], "{text}");
+        assert_eq!(
+            broken_by("src/kafka/source.rs", text),
+            [Rule::ClientInPublicSignature],
+            "{text}"
+        );
     }
     for text in [
         "use rdkafka::error::KafkaError;\npub(crate) fn f(error: KafkaError) {}",
@@ -193,8 +272,14 @@ fn the_kafka_client_in_a_public_signature_is_a_breach() {
 
 #[test]
 fn a_file_over_the_limit_is_a_breach() {
-    assert_eq!(broken_by("tests/it/long.rs", &"fn f() {}\n".repeat(501)), [Rule::FileTooLong]);
-    assert_eq!(broken_by("tests/it/long.rs", &"fn f() {}\n".repeat(500)), []);
+    assert_eq!(
+        broken_by("tests/it/long.rs", &"fn f() {}\n".repeat(501)),
+        [Rule::FileTooLong]
+    );
+    assert_eq!(
+        broken_by("tests/it/long.rs", &"fn f() {}\n".repeat(500)),
+        []
+    );
     assert_eq!(broken_by("docs/long.md", &"text\n".repeat(501)), []);
 }
 
@@ -202,9 +287,19 @@ fn a_file_over_the_limit_is_a_breach() {
 fn a_path_of_a_machine_is_a_breach() {
     for home in ["root", "home", "Users", "work"] {
         let planted = format!("log = \"/{home}/somebody/log\"");
-        assert_eq!(broken_by("topology/own.toml", &planted), [Rule::MachinePath], "{planted}");
+        assert_eq!(
+            broken_by("topology/own.toml", &planted),
+            [Rule::MachinePath],
+            "{planted}"
+        );
     }
-    assert_eq!(broken_by("README.md", "https://example.org/home/page and target/work/x"), []);
+    assert_eq!(
+        broken_by(
+            "README.md",
+            "https://example.org/home/page and target/work/x"
+        ),
+        []
+    );
 }
 
 #[test]
@@ -218,8 +313,19 @@ fn what_is_marked_as_unfinished_or_switched_off_is_a_breach() {
         ["#[ig", "nore = \"slow\"]"],
     ];
     for mark in marks.map(|parts| parts.concat()) {
-        assert_eq!(broken_by("src/core/gate.rs", &format!("// {mark}\n")), [Rule::LeftOpen], "{mark}");
-        assert_eq!(broken_by("README.md", &format!("{mark}\n")), [Rule::LeftOpen], "{mark}");
+        assert_eq!(
+            broken_by("src/core/gate.rs", &format!("// {mark}\n")),
+            [Rule::LeftOpen],
+            "{mark}"
+        );
+        assert_eq!(
+            broken_by("README.md", &format!("{mark}\n")),
+            [Rule::LeftOpen],
+            "{mark}"
+        );
     }
-    assert_eq!(broken_by("README.md", "git ignores it; the method of todos\n"), []);
+    assert_eq!(
+        broken_by("README.md", "git ignores it; the method of todos\n"),
+        []
+    );
 }

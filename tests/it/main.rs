@@ -1,5 +1,10 @@
 //! What needs nothing outside: no broker, no network.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
 
 #[cfg(feature = "runtime")]
 mod admin;

@@ -1,6 +1,9 @@
 //! Properties of an order over any course of events: arrivals, failures, duplicates, aborts, restarts, replays.
 
-#![allow(clippy::as_conversions, reason = "a model in a test: where it is wrong it must fail at once")]
+#![allow(
+    clippy::as_conversions,
+    reason = "a model in a test: where it is wrong it must fail at once"
+)]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -10,8 +13,9 @@ use proptest::prelude::*;
 
 use redrive::core::guard::Version;
 use redrive::core::policy::{
-    Contiguous, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Ladder, Latest, OnExhausted,
-    OrderPolicy, Outputs, Policy, Source, TombstoneVersion, Twins, UnknownOutcome, WhileRetrying,
+    Contiguous, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Ladder, Latest,
+    OnExhausted, OrderPolicy, Outputs, Policy, Source, TombstoneVersion, Twins, UnknownOutcome,
+    WhileRetrying,
 };
 use redrive::core::position::TopicName;
 use redrive::core::record::HeaderName;
@@ -37,8 +41,7 @@ enum Step {
 }
 
 fn step() -> impl Strategy<Value = Step> {
-    let answer =
-        prop_oneof![4 => Just(Answer::Done), 3 => Just(Answer::Transient), 1 => Just(Answer::Permanent)];
+    let answer = prop_oneof![4 => Just(Answer::Done), 3 => Just(Answer::Transient), 1 => Just(Answer::Permanent)];
     let ending = prop_oneof![
         6 => Just(Ending::Committed),
         2 => Just(Ending::Aborted),
@@ -64,7 +67,11 @@ fn run(policy: Policy, steps: &[Step]) -> History {
     let mut cluster = Cluster::new(policy, PARTITIONS);
     for step in steps {
         match *step {
-            Step::Arrives { key, version, value } => cluster.arrive(key, version, value),
+            Step::Arrives {
+                key,
+                version,
+                value,
+            } => cluster.arrive(key, version, value),
             Step::Answers(which, answer) => cluster.answer(which, answer),
             Step::Ends(ending) => cluster.end(ending),
             Step::Restarts => cluster.restart(),
@@ -88,11 +95,22 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
         dead_letters: Default::default(),
         draining: Vec::new(),
         tiers: ["tier-0", "tier-1", "tier-2"].map(topic).to_vec(),
-        outputs: Outputs { main: Some(topic("out")), named: Vec::new() },
+        outputs: Outputs {
+            main: Some(topic("out")),
+            named: Vec::new(),
+        },
         identity: IdentityPolicy::default(),
         order,
-        in_place: InPlace { executions: 1, base: DAY, cap: DAY, budget: DAY },
-        ladder: Ladder { delays, last_tier_repeats: 1 },
+        in_place: InPlace {
+            executions: 1,
+            base: DAY,
+            cap: DAY,
+            budget: DAY,
+        },
+        ladder: Ladder {
+            delays,
+            last_tier_repeats: 1,
+        },
         deadline: DAY,
         unknown: UnknownOutcome::Retry,
         handler_timeout: Duration::ZERO,
@@ -120,7 +138,10 @@ fn latest(equal: Equal, aside: bool) -> OrderPolicy {
         tombstone: TombstoneVersion::DeadLetter,
         stale_output: aside.then(|| TopicName::new("stale")),
     };
-    OrderPolicy { guard: Guard::Latest(rules), ..OrderPolicy::default() }
+    OrderPolicy {
+        guard: Guard::Latest(rules),
+        ..OrderPolicy::default()
+    }
 }
 
 fn contiguous(first: First, gap_timeout: Duration, per_key: usize) -> OrderPolicy {
@@ -130,13 +151,27 @@ fn contiguous(first: First, gap_timeout: Duration, per_key: usize) -> OrderPolic
         first,
         stale_output: Some(TopicName::new("stale")),
     });
-    let held = HeldBounds { per_key, ..HeldBounds::default() };
-    OrderPolicy { guard, held, ..OrderPolicy::default() }
+    let held = HeldBounds {
+        per_key,
+        ..HeldBounds::default()
+    };
+    OrderPolicy {
+        guard,
+        held,
+        ..OrderPolicy::default()
+    }
 }
 
 fn park(on_exhausted: OnExhausted, per_key: usize) -> OrderPolicy {
-    let held = HeldBounds { per_key, ..HeldBounds::default() };
-    OrderPolicy { retrying: WhileRetrying::Park(on_exhausted), held, ..OrderPolicy::default() }
+    let held = HeldBounds {
+        per_key,
+        ..HeldBounds::default()
+    };
+    OrderPolicy {
+        retrying: WhileRetrying::Park(on_exhausted),
+        held,
+        ..OrderPolicy::default()
+    }
 }
 
 /// How often each event is among them.
@@ -149,7 +184,13 @@ fn counted<'a>(told: impl Iterator<Item = &'a Told>) -> BTreeMap<&'a str, usize>
 
 /// Every arrival and every replay has one fate: no record is lost, and none is there twice.
 fn each_has_one_fate(history: &History) -> Result<(), TestCaseError> {
-    let History { arrived, outputs, dead, aside, silent } = history;
+    let History {
+        arrived,
+        outputs,
+        dead,
+        aside,
+        silent,
+    } = history;
     let dead = dead.iter().map(|(told, _)| told);
     let silent = silent.iter().map(|(told, _)| told);
     let fates = counted(outputs.iter().chain(dead).chain(aside).chain(silent));
@@ -159,10 +200,13 @@ fn each_has_one_fate(history: &History) -> Result<(), TestCaseError> {
 
 /// The versions of each key's outputs, in the order of commits.
 fn versions_of(outputs: &[Told]) -> BTreeMap<&[u8], Vec<i64>> {
-    outputs.iter().fold(BTreeMap::new(), |mut versions: BTreeMap<&[u8], Vec<i64>>, told| {
-        versions.entry(&told.key).or_default().push(told.version);
-        versions
-    })
+    outputs.iter().fold(
+        BTreeMap::new(),
+        |mut versions: BTreeMap<&[u8], Vec<i64>>, told| {
+            versions.entry(&told.key).or_default().push(told.version);
+            versions
+        },
+    )
 }
 
 /// Whether something of a key is a dead letter.
@@ -172,9 +216,9 @@ fn was_dead(history: &History, key: &[u8]) -> bool {
 
 /// Whether a version of a key is among these, with a value of which this holds.
 fn is_among(outputs: &[Told], told: &Told, value: impl Fn(&[u8]) -> bool) -> bool {
-    outputs
-        .iter()
-        .any(|output| output.key == told.key && output.version == told.version && value(&output.value))
+    outputs.iter().any(|output| {
+        output.key == told.key && output.version == told.version && value(&output.value)
+    })
 }
 
 proptest! {
@@ -292,7 +336,11 @@ proptest! {
 /// The control: without a guard the same course of events takes a key back.
 #[test]
 fn a_late_retry_goes_back_without_a_guard_and_not_with_one() {
-    let arrives = |version| Step::Arrives { key: 1, version, value: 0 };
+    let arrives = |version| Step::Arrives {
+        key: 1,
+        version,
+        value: 0,
+    };
     let committed = [Step::Waits(10), Step::Ends(Ending::Committed)];
     let steps = [
         // The start of each task.

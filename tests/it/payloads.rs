@@ -31,7 +31,8 @@ struct Lab {
 impl Lab {
     /// Of a pipeline with these keys, and a registry with those.
     fn new(keys: &str, urls: &[&str], of_registry: &str) -> Self {
-        let registry = format!("[schema-registry]\nurls = {urls:?}\ntimeout = \"1s\"\n{of_registry}");
+        let registry =
+            format!("[schema-registry]\nurls = {urls:?}\ntimeout = \"1s\"\n{of_registry}");
         let text = format!(
             "app = \"shop\"\nkafka.bootstrap = [\"k:1\"]\n{}\n[pipeline.p]\nsource = \"s\"\nstart = \"latest\"\n\
              handler.passthrough = {{}}\nretry.tiers = [\"5s\"]\n{keys}",
@@ -39,19 +40,31 @@ impl Lab {
         );
         let topology =
             Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
-        let registry = topology.schema_registry.as_ref().map(|settings| Registry::open(settings).unwrap());
+        let registry = topology
+            .schema_registry
+            .as_ref()
+            .map(|settings| Registry::open(settings).unwrap());
         let codec = Codec::new(&topology.pipelines[0], registry.as_ref()).unwrap();
         let codec = codec.with_settings(&topology.settings(&topology.pipelines[0]));
-        Self { codec, records: Vec::new(), awaited: Awaited::default() }
+        Self {
+            codec,
+            records: Vec::new(),
+            awaited: Awaited::default(),
+        }
     }
 
     /// What becomes of the records that can be read now.
     fn turn(&mut self) -> Vec<Option<Result<Decoded, Undecodable>>> {
-        let ready = self.codec.decode(Lane::Source, &mut self.records, &mut self.awaited);
+        let ready = self
+            .codec
+            .decode(Lane::Source, &mut self.records, &mut self.awaited);
         if ready == self.records.len() {
             self.awaited = Awaited::default();
         }
-        self.records.drain(..ready).map(|record| record.decoded.map(|decoded| *decoded)).collect()
+        self.records
+            .drain(..ready)
+            .map(|record| record.decoded.map(|decoded| *decoded))
+            .collect()
     }
 
     /// What becomes of all records.
@@ -92,7 +105,15 @@ fn until(what: &str, mut is: impl FnMut() -> bool) {
 
 fn record(value: Vec<u8>) -> Record {
     let (offset, timestamp, value) = (Offset(0), Timestamp::from_millis(0), Some(value.into()));
-    Record { offset, timestamp, key: None, value, headers: Vec::new(), unnamed_headers: 0, decoded: None }
+    Record {
+        offset,
+        timestamp,
+        key: None,
+        value,
+        headers: Vec::new(),
+        unnamed_headers: 0,
+        decoded: None,
+    }
 }
 
 fn text(text: &'static str) -> Option<Found> {

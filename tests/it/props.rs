@@ -12,15 +12,17 @@ use redrive::core::class::{Class, Reason};
 use redrive::core::classify::Classified;
 use redrive::core::control::{self, Answer, Reply, Trace};
 use redrive::core::envelope::{Envelope, FirstFailure, LastFailure, Life};
-use redrive::core::headers::{self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_waiting};
+use redrive::core::headers::{
+    self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_waiting,
+};
 use redrive::core::history::{self, History};
 use redrive::core::outcome::Verdict;
 use redrive::core::policy::{
     Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Twins, UnknownOutcome,
 };
 use redrive::core::position::{
-    CommitMark, Founding, Going, LaneMark, Offset, OffsetRange, Origin, Partition, Sequence, TopicId,
-    TopicName, WriterId,
+    CommitMark, Founding, Going, LaneMark, Offset, OffsetRange, Origin, Partition, Sequence,
+    TopicId, TopicName, WriterId,
 };
 use redrive::core::record::{Header, HeaderName, Record};
 use redrive::core::route::{Step, after_attempt, hop};
@@ -36,13 +38,21 @@ fn payload() -> impl Strategy<Value = Option<Bytes>> {
 }
 
 fn header() -> impl Strategy<Value = Header> {
-    let name = prop_oneof![".{0,12}", "redrive-[a-z]{0,8}", Just("redrive-attempt".to_owned()), "trace"];
-    (name, payload()).prop_map(|(name, value)| Header { name: HeaderName::new(&name), value })
+    let name = prop_oneof![
+        ".{0,12}",
+        "redrive-[a-z]{0,8}",
+        Just("redrive-attempt".to_owned()),
+        "trace"
+    ];
+    (name, payload()).prop_map(|(name, value)| Header {
+        name: HeaderName::new(&name),
+        value,
+    })
 }
 
 fn record() -> impl Strategy<Value = Record> {
-    (payload(), payload(), vec(header(), 0..8), any::<i64>()).prop_map(|(key, value, headers, stamp)| {
-        Record {
+    (payload(), payload(), vec(header(), 0..8), any::<i64>()).prop_map(
+        |(key, value, headers, stamp)| Record {
             offset: Offset(7),
             timestamp: Timestamp::from_millis(stamp),
             key,
@@ -50,8 +60,8 @@ fn record() -> impl Strategy<Value = Record> {
             headers,
             unnamed_headers: 0,
             decoded: None,
-        }
-    })
+        },
+    )
 }
 
 fn reason() -> impl Strategy<Value = Reason> {
@@ -64,14 +74,23 @@ fn reason() -> impl Strategy<Value = Reason> {
 }
 
 fn verdict() -> impl Strategy<Value = Verdict> {
-    (0..Class::ALL.len(), reason()).prop_map(|(class, reason)| Verdict { class: Class::ALL[class], reason })
+    (0..Class::ALL.len(), reason()).prop_map(|(class, reason)| Verdict {
+        class: Class::ALL[class],
+        reason,
+    })
 }
 
 /// What has happened to a record that failed at least once.
 fn life() -> impl Strategy<Value = Life> {
     let failures = vec((verdict(), 0i64..NOW, 0u8..4), 1..60);
     (failures, ".{0,2000}", 1u32..1000, 0u32..1000).prop_map(|(failures, detail, attempt, more)| {
-        let lane = |tier: u8| if tier == 0 { "source".to_owned() } else { format!("retry.{tier}m") };
+        let lane = |tier: u8| {
+            if tier == 0 {
+                "source".to_owned()
+            } else {
+                format!("retry.{tier}m")
+            }
+        };
         let mut history = History::default();
         for (verdict, at, tier) in &failures {
             history.add(&lane(*tier), verdict, Timestamp::from_millis(*at));
@@ -101,7 +120,11 @@ fn life() -> impl Strategy<Value = Life> {
 }
 
 fn origin() -> Origin {
-    Origin { topic: TopicName::new("orders"), partition: Partition(3), offset: Offset(7) }
+    Origin {
+        topic: TopicName::new("orders"),
+        partition: Partition(3),
+        offset: Offset(7),
+    }
 }
 
 fn envelope() -> impl Strategy<Value = Envelope> {
@@ -117,7 +140,10 @@ fn ladder() -> impl Strategy<Value = Ladder> {
         millis.sort_unstable();
         millis.dedup();
         let delays = millis.into_iter().map(Duration::from_millis).collect();
-        Ladder { delays, last_tier_repeats }
+        Ladder {
+            delays,
+            last_tier_repeats,
+        }
     })
 }
 
@@ -129,11 +155,20 @@ fn policy(ladder: Ladder) -> Policy {
         replay: TopicName::new("replay"),
         dead_letters: Default::default(),
         draining: Vec::new(),
-        tiers: ladder.delays.iter().map(|_| TopicName::new("tier")).collect(),
+        tiers: ladder
+            .delays
+            .iter()
+            .map(|_| TopicName::new("tier"))
+            .collect(),
         outputs: Outputs::default(),
         identity: IdentityPolicy::default(),
         order: OrderPolicy::default(),
-        in_place: InPlace { executions: 1, base: DAY, cap: DAY, budget: DAY },
+        in_place: InPlace {
+            executions: 1,
+            base: DAY,
+            cap: DAY,
+            budget: DAY,
+        },
         ladder,
         deadline: DAY,
         unknown: UnknownOutcome::Retry,

@@ -25,28 +25,47 @@ const VARIABLES: [(&str, &str); 6] = [
     ("GROUP", "shop"),
     ("A", "a"),
 ];
-const FILES: [(&str, &str); 2] = [("/run/secrets/token", "from-a-file\n"), ("/run/secrets/empty", "\n")];
+const FILES: [(&str, &str); 2] = [
+    ("/run/secrets/token", "from-a-file\n"),
+    ("/run/secrets/empty", "\n"),
+];
 
 struct Given;
 
 impl Environment for Given {
     fn variable(&self, name: &str) -> Result<String, Unreadable> {
-        let found = BTreeMap::from(VARIABLES).get(name).map(|value| (*value).to_owned());
-        found.ok_or_else(|| Unreadable { why: "it is not set".to_owned() })
+        let found = BTreeMap::from(VARIABLES)
+            .get(name)
+            .map(|value| (*value).to_owned());
+        found.ok_or_else(|| Unreadable {
+            why: "it is not set".to_owned(),
+        })
     }
 
     fn file(&self, path: &Path) -> Result<String, Unreadable> {
         let found = FILES.iter().find(|(name, _)| Path::new(name) == path);
-        found.map(|(_, text)| (*text).to_owned()).ok_or_else(|| Unreadable { why: "no such file".to_owned() })
+        found
+            .map(|(_, text)| (*text).to_owned())
+            .ok_or_else(|| Unreadable {
+                why: "no such file".to_owned(),
+            })
     }
 }
 
 fn files(folder: &str, extension: &str) -> Vec<PathBuf> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join(folder);
-    let paths = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path());
-    let mut paths: Vec<_> = paths.filter(|path| path.extension().is_some_and(|e| e == extension)).collect();
+    let paths = fs::read_dir(&folder)
+        .unwrap()
+        .map(|entry| entry.unwrap().path());
+    let mut paths: Vec<_> = paths
+        .filter(|path| path.extension().is_some_and(|e| e == extension))
+        .collect();
     paths.sort();
-    assert!(!paths.is_empty(), "no `.{extension}` in `{}`", folder.display());
+    assert!(
+        !paths.is_empty(),
+        "no `.{extension}` in `{}`",
+        folder.display()
+    );
     paths
 }
 
@@ -60,7 +79,9 @@ fn compile(path: &Path) -> Result<Topology, Diagnostics> {
 }
 
 fn diagnostics(path: &Path) -> Diagnostics {
-    compile(path).err().unwrap_or_else(|| panic!("`{}` compiles", path.display()))
+    compile(path)
+        .err()
+        .unwrap_or_else(|| panic!("`{}` compiles", path.display()))
 }
 
 #[test]
@@ -76,9 +97,11 @@ fn each_shipped_example_compiles() {
 
 #[test]
 fn the_example_of_payloads_compiles() {
-    let example =
-        include_str!("../../docs/payloads.md").split("```").find_map(|part| part.strip_prefix("toml"));
-    Topology::compile(example.unwrap(), "payloads.md", &Given).unwrap_or_else(|told| panic!("{told}"));
+    let example = include_str!("../../docs/payloads.md")
+        .split("```")
+        .find_map(|part| part.strip_prefix("toml"));
+    Topology::compile(example.unwrap(), "payloads.md", &Given)
+        .unwrap_or_else(|told| panic!("{told}"));
 }
 
 #[test]
@@ -92,7 +115,12 @@ fn each_bad_file_is_told_as_recorded() {
         if fs::read_to_string(&recorded).ok().as_deref() != Some(&told) {
             let new = made.join(recorded.file_name().unwrap());
             fs::write(&new, &told).unwrap();
-            differing.push(format!("{}\n(in `{}`, for `{}`)", told, new.display(), recorded.display()));
+            differing.push(format!(
+                "{}\n(in `{}`, for `{}`)",
+                told,
+                new.display(),
+                recorded.display()
+            ));
         }
     }
     assert!(differing.is_empty(), "{}", differing.join("\n"));
@@ -101,7 +129,11 @@ fn each_bad_file_is_told_as_recorded() {
 #[test]
 fn each_record_of_a_bad_file_has_its_file() {
     for record in files("tests/it/topologies/bad", "txt") {
-        assert!(record.with_extension("toml").exists(), "`{}` is a record of nothing", record.display());
+        assert!(
+            record.with_extension("toml").exists(),
+            "`{}` is a record of nothing",
+            record.display()
+        );
     }
 }
 
@@ -111,7 +143,10 @@ fn each_code_is_told_of_some_bad_file() {
         .iter()
         .flat_map(|path| diagnostics(path).iter().map(|d| d.code).collect::<Vec<_>>())
         .collect();
-    let never: Vec<_> = Code::ALL.iter().filter(|code| !told.contains(code)).collect();
+    let never: Vec<_> = Code::ALL
+        .iter()
+        .filter(|code| !told.contains(code))
+        .collect();
     assert!(never.is_empty(), "no bad file for {never:?}");
 }
 
@@ -119,10 +154,16 @@ fn each_code_is_told_of_some_bad_file() {
 fn diagnostics_are_sorted_by_place_and_told_once() {
     for path in bad_files() {
         let diagnostics = diagnostics(&path);
-        let places: Vec<_> =
-            diagnostics.iter().map(|d| (d.line, d.column, d.code, d.message.clone())).collect();
+        let places: Vec<_> = diagnostics
+            .iter()
+            .map(|d| (d.line, d.column, d.code, d.message.clone()))
+            .collect();
         let sorted: Vec<_> = places.windows(2).map(|pair| pair[0] < pair[1]).collect();
-        assert!(sorted.iter().all(|rising| *rising), "`{}`: {places:?}", path.display());
+        assert!(
+            sorted.iter().all(|rising| *rising),
+            "`{}`: {places:?}",
+            path.display()
+        );
     }
 }
 
@@ -142,20 +183,26 @@ fn a_file_that_cannot_be_read_is_told_as_a_diagnostic() {
     let codes: Vec<_> = told.iter().map(|diagnostic| diagnostic.code).collect();
     assert_eq!(codes, [Code::FileUnreadable]);
     assert!(
-        told.to_string()
-            .starts_with("error[file-unreadable]: file `no/such.toml` cannot be read: no such file")
+        told.to_string().starts_with(
+            "error[file-unreadable]: file `no/such.toml` cannot be read: no such file"
+        )
     );
 }
 
 /// Every file there is, to be broken.
 static MATERIAL: LazyLock<Vec<String>> = LazyLock::new(|| {
     let paths = bad_files().into_iter().chain(files("topology", "toml"));
-    paths.map(|path| fs::read_to_string(path).unwrap()).collect()
+    paths
+        .map(|path| fs::read_to_string(path).unwrap())
+        .collect()
 });
 
 fn compiles_or_is_told(text: &str) {
     if let Err(diagnostics) = Topology::compile(text, "any.toml", &Given) {
-        assert!(diagnostics.iter().count() > 0, "refused without a reason: {text}");
+        assert!(
+            diagnostics.iter().count() > 0,
+            "refused without a reason: {text}"
+        );
         for diagnostic in &diagnostics {
             assert!(diagnostic.line <= text.matches('\n').count() + 1);
             assert!(diagnostic.to_string().contains(diagnostic.code.as_str()));

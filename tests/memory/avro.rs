@@ -11,7 +11,10 @@ use crate::fuzz::{self, LONGEST, MOST_BYTES};
 const HUGE: [u8; 10] = [0xfe, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0xff, 0x01];
 
 fn record(name: &str, fields: &[(&str, Value)]) -> Value {
-    let fields: Vec<_> = fields.iter().map(|(name, of)| json!({ "name": name, "type": of })).collect();
+    let fields: Vec<_> = fields
+        .iter()
+        .map(|(name, of)| json!({ "name": name, "type": of }))
+        .collect();
     json!({ "type": "record", "name": name, "fields": fields })
 }
 
@@ -22,7 +25,10 @@ fn array(items: Value) -> Value {
 /// A schema, bytes, and what they should have been.
 fn malformed() -> Vec<(Value, Vec<u8>, &'static str)> {
     let doubling = (1..25).fold(record("R0", &[]), |inner, level| {
-        record(&format!("R{level}"), &[("a", inner), ("b", json!(format!("R{}", level - 1)))])
+        record(
+            &format!("R{level}"),
+            &[("a", inner), ("b", json!(format!("R{}", level - 1)))],
+        )
     });
     let decimal = json!({ "type": "bytes", "logicalType": "decimal", "precision": 9, "scale": 2 });
     let list = record("L", &[("next", json!(["null", "L"]))]);
@@ -39,23 +45,50 @@ fn malformed() -> Vec<(Value, Vec<u8>, &'static str)> {
         (json!("bytes"), HUGE.to_vec(), "a length, and so many bytes"),
         (json!("string"), vec![1], "a length"),
         (json!("string"), vec![4, 0xc3, 0x28], "UTF-8"),
-        (json!({ "type": "map", "values": "null" }), vec![2, 2, 0xff, 0], "UTF-8"),
+        (
+            json!({ "type": "map", "values": "null" }),
+            vec![2, 2, 0xff, 0],
+            "UTF-8",
+        ),
         (json!(["null", "int"]), vec![4, 0], "a branch of its union"),
         (json!(["null", "int"]), vec![1], "a branch of its union"),
-        (json!({ "type": "enum", "name": "E", "symbols": ["A"], "default": "A" }), vec![2], "a symbol"),
+        (
+            json!({ "type": "enum", "name": "E", "symbols": ["A"], "default": "A" }),
+            vec![2],
+            "a symbol",
+        ),
         (json!("int"), vec![2, 0], "byte 1 of 2 should be the end"),
         (array(json!("long")), HUGE.to_vec(), "a long"),
-        (array(json!("null")), HUGE.to_vec(), "far more values than bytes"),
-        (array(json!("null")), [&HUGE, vec![0; 250_000].as_slice()].concat(), "far more values than bytes"),
+        (
+            array(json!("null")),
+            HUGE.to_vec(),
+            "far more values than bytes",
+        ),
+        (
+            array(json!("null")),
+            [&HUGE, vec![0; 250_000].as_slice()].concat(),
+            "far more values than bytes",
+        ),
         (doubling, Vec::new(), "far more values than bytes"),
         (list, vec![2; 1_000_000], "no more than 512 others"),
-        (record("A", &[("b", record("B", &[("a", json!("A"))]))]), Vec::new(), "no more than 512 others"),
-        (decimal, [&[0x80, 0x89, 0x7a], vec![7; 1_000_000].as_slice()].concat(), "no more than 512 bytes"),
+        (
+            record("A", &[("b", record("B", &[("a", json!("A"))]))]),
+            Vec::new(),
+            "no more than 512 others",
+        ),
+        (
+            decimal,
+            [&[0x80, 0x89, 0x7a], vec![7; 1_000_000].as_slice()].concat(),
+            "no more than 512 bytes",
+        ),
     ]
 }
 
 /// The words of the error, and the most bytes that were allocated at a time.
-#[expect(clippy::disallowed_methods, reason = "the bound of what a value may take")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the bound of what a value may take"
+)]
 fn refused<T, E: ToString>(work: impl FnOnce() -> Result<T, E>) -> (String, usize) {
     let (before, begun) = (count(), Instant::now());
     let error = work().err().expect("it is refused");
@@ -78,16 +111,35 @@ fn malformed_values_are_told_within_bounds_and_checked_without_memory() {
 #[test]
 fn a_few_bytes_do_not_become_any_amount_of_json() {
     let name = "n".repeat(100_000);
-    for schema in [array(record("R", &[(&name, json!("null"))])), record("R", &[(&name, json!("R"))])] {
+    for schema in [
+        array(record("R", &[(&name, json!("null"))])),
+        record("R", &[(&name, json!("R"))]),
+    ] {
         let schema = Schema::parse(&schema.to_string(), &[]).unwrap();
-        assert!(refused(|| schema.to_json(&[0xa0, 0x9c, 0x01, 0])).0.contains("16 MiB of JSON"));
+        assert!(
+            refused(|| schema.to_json(&[0xa0, 0x9c, 0x01, 0]))
+                .0
+                .contains("16 MiB of JSON")
+        );
     }
 }
 
 #[test]
 fn a_schema_that_is_none_is_told_within_bounds() {
-    let deep = format!("{}\"int\"{}", r#"{"type":"array","items":"#.repeat(100_000), "}".repeat(100_000));
-    for text in ["", "{", "7", "\"Nobody\"", r#"[["int"]]"#, r#"{"type":"record","name":"R"}"#, &deep] {
+    let deep = format!(
+        "{}\"int\"{}",
+        r#"{"type":"array","items":"#.repeat(100_000),
+        "}".repeat(100_000)
+    );
+    for text in [
+        "",
+        "{",
+        "7",
+        "\"Nobody\"",
+        r#"[["int"]]"#,
+        r#"{"type":"record","name":"R"}"#,
+        &deep,
+    ] {
         refused(|| Schema::parse(text, &[]));
     }
 }

@@ -31,19 +31,33 @@ pub(crate) struct Count {
 /// What this thread has allocated; begins another peak.
 pub(crate) fn count() -> Count {
     let count = NOW.get();
-    NOW.set(Count { peak: count.bytes, ..count });
+    NOW.set(Count {
+        peak: count.bytes,
+        ..count
+    });
     count
 }
 
 fn add(bytes: usize) {
-    let Count { bytes: before, peak, allocations } = NOW.get();
+    let Count {
+        bytes: before,
+        peak,
+        allocations,
+    } = NOW.get();
     let bytes = before.wrapping_add(bytes);
-    NOW.set(Count { bytes, peak: peak.max(bytes), allocations: allocations.wrapping_add(1) });
+    NOW.set(Count {
+        bytes,
+        peak: peak.max(bytes),
+        allocations: allocations.wrapping_add(1),
+    });
 }
 
 fn subtract(bytes: usize) {
     let count = NOW.get();
-    NOW.set(Count { bytes: count.bytes.wrapping_sub(bytes), ..count });
+    NOW.set(Count {
+        bytes: count.bytes.wrapping_sub(bytes),
+        ..count
+    });
 }
 
 // SAFETY: every call goes to the system's allocator as it came; the counter is a constant-initialised thread local without
@@ -70,7 +84,10 @@ fn what_is_allocated_and_freed_is_counted() {
     let two = vec![0u8; 500];
     drop(one);
     let after = count();
-    assert_eq!((after.bytes, after.peak), (before.bytes + 500, before.bytes + 1_500));
+    assert_eq!(
+        (after.bytes, after.peak),
+        (before.bytes + 500, before.bytes + 1_500)
+    );
     assert_eq!(after.allocations, before.allocations + 2);
     drop(two);
     assert_eq!(count().bytes, before.bytes);

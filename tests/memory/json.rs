@@ -73,7 +73,11 @@ order = { guard = "latest", version = { json = "/version" }, key = { json = "/cu
         let (took, after) = (begun.elapsed(), count());
         assert_eq!(after.allocations - before.allocations, each * records.len());
         let bytes = (after.bytes - before.bytes) / records.len();
-        println!("{} bytes of JSON: {:?} and {bytes} bytes a record", value.len(), took / 10_000);
+        println!(
+            "{} bytes of JSON: {:?} and {bytes} bytes a record",
+            value.len(),
+            took / 10_000
+        );
         assert!(bytes <= 256, "{bytes}");
     }
     assert!(size_of::<Record>() <= 120, "{}", size_of::<Record>());

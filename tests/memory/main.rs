@@ -1,7 +1,12 @@
 //! How many bytes things take that there are millions of, counted where they are allocated.
 //!
 //! A target of its own: the counting allocator would slow down all others.
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
 
 #[cfg(feature = "runtime")]
 mod avro;
@@ -14,7 +19,11 @@ mod fuzz;
 mod fuzz_text;
 #[cfg(feature = "runtime")]
 mod json;
-#[allow(dead_code, clippy::as_conversions, reason = "made for the simulation, which uses all of it")]
+#[allow(
+    dead_code,
+    clippy::as_conversions,
+    reason = "made for the simulation, which uses all of it"
+)]
 #[path = "../it/sim/random.rs"]
 mod random;
 mod records;

@@ -34,33 +34,72 @@ fn record(offset: i64) -> Record {
 
 #[test]
 fn nothing_is_allocated_for_a_record_but_its_envelope_and_the_result_of_its_handler() {
-    let policy =
-        Arc::new(Topology::compile(TOPOLOGY, "t.toml", &Process).unwrap().pipelines.remove(0).policy);
+    let policy = Arc::new(
+        Topology::compile(TOPOLOGY, "t.toml", &Process)
+            .unwrap()
+            .pipelines
+            .remove(0)
+            .policy,
+    );
     let mut core = Processor::new(Arc::clone(&policy), WriterId(1), 1);
-    let now = Now { wall: Timestamp::from_millis(0), mono: Monotonic::default() };
+    let now = Now {
+        wall: Timestamp::from_millis(0),
+        mono: Monotonic::default(),
+    };
     let mut source = Vec::from_iter((0..100_000).map(record)).into_iter();
     let (mut events, mut commit) = (VecDeque::from([Event::Assigned(vec![Partition(0)])]), None);
     let (before, mut committed) = (count(), 0);
     while let Some(event) = events.pop_front().or_else(|| commit.take()) {
         core.handle(event, now);
         while let Some(action) = core.poll_action() {
-            #[expect(clippy::wildcard_enum_match_arm, reason = "nothing else needs an answer")]
+            #[expect(
+                clippy::wildcard_enum_match_arm,
+                reason = "nothing else needs an answer"
+            )]
             match action {
                 Action::Restore { partition, epoch } => {
-                    let lanes = policy.lanes().map(|_| LaneStart::Committed(Offset(0))).collect();
-                    let found = Box::new(Restored { lanes, ..Restored::default() });
-                    events.push_back(Event::Restored { partition, epoch, found });
+                    let lanes = policy
+                        .lanes()
+                        .map(|_| LaneStart::Committed(Offset(0)))
+                        .collect();
+                    let found = Box::new(Restored {
+                        lanes,
+                        ..Restored::default()
+                    });
+                    events.push_back(Event::Restored {
+                        partition,
+                        epoch,
+                        found,
+                    });
                 }
                 Action::ReadCases { partition, epoch } => {
-                    events.push_back(Event::Cases { partition, epoch, docket: Box::default() });
+                    events.push_back(Event::Cases {
+                        partition,
+                        epoch,
+                        docket: Box::default(),
+                    });
                 }
-                Action::Fetch { partition, epoch, lane: lane @ Lane::Source, most } if source.len() > 0 => {
+                Action::Fetch {
+                    partition,
+                    epoch,
+                    lane: lane @ Lane::Source,
+                    most,
+                } if source.len() > 0 => {
                     let records = source.by_ref().take(most).collect();
-                    events.push_back(Event::Fetched { partition, epoch, lane, records });
+                    events.push_back(Event::Fetched {
+                        partition,
+                        epoch,
+                        lane,
+                        records,
+                    });
                 }
                 Action::Handle(delivery) => {
-                    let outcome = Outcome::output(&delivery.envelope, delivery.envelope.value.clone());
-                    events.push_back(Event::Handled { delivery: delivery.id, outcome });
+                    let outcome =
+                        Outcome::output(&delivery.envelope, delivery.envelope.value.clone());
+                    events.push_back(Event::Handled {
+                        delivery: delivery.id,
+                        outcome,
+                    });
                 }
                 Action::Transact(formed) => {
                     committed += formed.records;

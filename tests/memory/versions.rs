@@ -13,7 +13,10 @@ const BYTES_PER_KEY: usize = 56;
 const BYTES_PER_KEY_AT_PEAK: usize = 80;
 
 fn keys() -> u64 {
-    #[expect(clippy::disallowed_methods, reason = "it is for the tests alone, as in tests/support/size.rs")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "it is for the tests alone, as in tests/support/size.rs"
+    )]
     let size = std::env::var("REDRIVE_TEST_SIZE");
     match size.as_deref() {
         Ok("full") => 10_000_000,
@@ -34,7 +37,10 @@ fn key(number: u64) -> [u8; 24] {
 }
 
 fn entry(number: u64) -> Entry {
-    Entry { version: Version(i64::try_from(number).unwrap()), tag: number }
+    Entry {
+        version: Version(i64::try_from(number).unwrap()),
+        tag: number,
+    }
 }
 
 fn table() -> VersionTable {
@@ -50,7 +56,8 @@ struct Worst {
 
 impl Worst {
     fn see(&mut self, bytes: usize, keys: usize) {
-        let bytes = f64::from(u32::try_from(bytes).unwrap()) / f64::from(u32::try_from(keys).unwrap());
+        let bytes =
+            f64::from(u32::try_from(bytes).unwrap()) / f64::from(u32::try_from(keys).unwrap());
         if bytes > self.bytes {
             *self = Self { bytes, keys };
         }
@@ -74,10 +81,19 @@ fn a_key_takes_few_bytes_at_every_size_and_in_every_moment_of_growth() {
         }
     }
     let end = table.memory();
-    println!("{} keys: {end} bytes; at rest {at_rest:?}, at the peak {at_peak:?}", table.len());
+    println!(
+        "{} keys: {end} bytes; at rest {at_rest:?}, at the peak {at_peak:?}",
+        table.len()
+    );
     assert_eq!(u64::try_from(table.len()).unwrap(), keys());
-    assert!(at_rest.bytes <= f64::from(u32::try_from(BYTES_PER_KEY).unwrap()), "{at_rest:?}");
-    assert!(at_peak.bytes <= f64::from(u32::try_from(BYTES_PER_KEY_AT_PEAK).unwrap()), "{at_peak:?}");
+    assert!(
+        at_rest.bytes <= f64::from(u32::try_from(BYTES_PER_KEY).unwrap()),
+        "{at_rest:?}"
+    );
+    assert!(
+        at_peak.bytes <= f64::from(u32::try_from(BYTES_PER_KEY_AT_PEAK).unwrap()),
+        "{at_peak:?}"
+    );
 }
 
 #[test]
@@ -117,7 +133,10 @@ fn keys_are_set_and_looked_up_in_no_time() {
             assert!(black_box(table.get(table.hash(&key(number)))).is_none());
         }
     });
-    println!("{} bytes of the process are in memory", resident().unwrap_or_default());
+    println!(
+        "{} bytes of the process are in memory",
+        resident().unwrap_or_default()
+    );
     for each in [set, known, unknown] {
         assert!(each < Duration::from_micros(50), "{each:?} a key");
     }
@@ -140,6 +159,12 @@ fn timed(what: &str, run: impl FnOnce()) -> Duration {
 /// As Linux tells it.
 fn resident() -> Option<usize> {
     let status = std::fs::read_to_string("/proc/self/status").ok()?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?;
-    line.split_whitespace().next()?.parse::<usize>().ok().map(|kilobytes| kilobytes * 1024)
+    let line = status
+        .lines()
+        .find_map(|line| line.strip_prefix("VmRSS:"))?;
+    line.split_whitespace()
+        .next()?
+        .parse::<usize>()
+        .ok()
+        .map(|kilobytes| kilobytes * 1024)
 }

@@ -3,8 +3,14 @@
 use crate::chaos::{Done, Size};
 
 /// A whole run.
-pub(crate) const GOAL: Done =
-    Done { records: 1_000_000, kills: 100, freezes: 10, node_kills: 15, node_stops: 8, rolls: 6 };
+pub(crate) const GOAL: Done = Done {
+    records: 1_000_000,
+    kills: 100,
+    freezes: 10,
+    node_kills: 15,
+    node_stops: 8,
+    rolls: 6,
+};
 
 /// With so many records a round has its share of faults: six SIGKILLs, and most of the others once.
 const SHARE: usize = 50_000;

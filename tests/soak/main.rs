@@ -17,7 +17,12 @@ mod ends;
 mod found;
 #[path = "../support/handler.rs"]
 mod handler;
-#[allow(dead_code, clippy::as_conversions, clippy::indexing_slicing, reason = "made for tests")]
+#[allow(
+    dead_code,
+    clippy::as_conversions,
+    clippy::indexing_slicing,
+    reason = "made for tests"
+)]
 #[path = "../it/sim/random.rs"]
 mod random;
 #[path = "../support/readback.rs"]

@@ -43,20 +43,32 @@ enum Fate {
 /// Works until it is told to end; ends with an error as soon as anything goes wrong.
 pub(crate) fn run(work: &Work) -> Result<()> {
     let end = Arc::new(AtomicBool::new(false));
-    signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&end)).context("listening")?;
+    signal_hook::flag::register(signal_hook::consts::SIGTERM, Arc::clone(&end))
+        .context("listening")?;
     // reqwest wants one even for plain HTTP.
     let _ = rustls::crypto::ring::default_provider().install_default();
-    let client = Client::builder().no_proxy().build().context("making a client")?;
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().context("a runtime")?;
+    let client = Client::builder()
+        .no_proxy()
+        .build()
+        .context("making a client")?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("a runtime")?;
 
     let producer: ThreadedProducer<DefaultProducerContext> = found::client(&work.bootstrap)
-        .set("transactional.id", format!("{}-{}", work.group, work.instance))
+        .set(
+            "transactional.id",
+            format!("{}-{}", work.group, work.instance),
+        )
         .set("transaction.timeout.ms", "4000")
         .set("message.timeout.ms", "4000")
         .set("partitioner", "murmur2_random")
         .create()
         .context("creating a producer")?;
-    producer.init_transactions(PATIENCE).context("initialising transactions")?;
+    producer
+        .init_transactions(PATIENCE)
+        .context("initialising transactions")?;
     let consumer: BaseConsumer = found::client(&work.bootstrap)
         .set("group.id", &work.group)
         .set("auto.offset.reset", "earliest")
@@ -69,7 +81,9 @@ pub(crate) fn run(work: &Work) -> Result<()> {
     consumer.subscribe(&[&work.source]).context("subscribing")?;
     while !end.load(Ordering::Relaxed) {
         let batch = take(&consumer)?;
-        let fates = runtime.block_on(join_all(batch.iter().map(|taken| handle(work, &client, taken))));
+        let fates = runtime.block_on(join_all(
+            batch.iter().map(|taken| handle(work, &client, taken)),
+        ));
         write(work, &producer, &batch, &fates)?;
         for taken in &batch {
             consumer
@@ -109,15 +123,30 @@ fn taken(record: &BorrowedMessage<'_>) -> Taken {
 async fn handle(work: &Work, client: &Client, taken: &Taken) -> Result<Fate> {
     let id = id(work, taken);
     for attempt in 1..=MOST_ATTEMPTS {
-        let call = client.post(&work.url).header("ce-id", &id).header("redrive-attempt", attempt);
-        let answer = call.header("redrive-execution", 1).body(taken.value.clone()).send().await;
+        let call = client
+            .post(&work.url)
+            .header("ce-id", &id)
+            .header("redrive-attempt", attempt);
+        let answer = call
+            .header("redrive-execution", 1)
+            .body(taken.value.clone())
+            .send()
+            .await;
         match answer.context("calling the handler")?.status() {
             StatusCode::OK => return Ok(Fate::Done),
-            StatusCode::UNPROCESSABLE_ENTITY => return Ok(Fate::Dead { reason: "http-422", attempt }),
+            StatusCode::UNPROCESSABLE_ENTITY => {
+                return Ok(Fate::Dead {
+                    reason: "http-422",
+                    attempt,
+                });
+            }
             _ => {}
         }
     }
-    Ok(Fate::Dead { reason: "exhausted", attempt: MOST_ATTEMPTS })
+    Ok(Fate::Dead {
+        reason: "exhausted",
+        attempt: MOST_ATTEMPTS,
+    })
 }
 
 fn id(work: &Work, taken: &Taken) -> String {
@@ -133,16 +162,26 @@ fn write(
     if batch.is_empty() {
         return Ok(());
     }
-    producer.begin_transaction().context("beginning a transaction")?;
+    producer
+        .begin_transaction()
+        .context("beginning a transaction")?;
     for (taken, fate) in batch.iter().zip(fates) {
-        let Ok(fate) = fate else { anyhow::bail!("a call failed: {fate:?}") };
-        let (id, partition, offset) =
-            (id(work, taken), taken.partition.to_string(), taken.offset.to_string());
+        let Ok(fate) = fate else {
+            anyhow::bail!("a call failed: {fate:?}")
+        };
+        let (id, partition, offset) = (
+            id(work, taken),
+            taken.partition.to_string(),
+            taken.offset.to_string(),
+        );
         let own = OwnedHeaders::new().insert(header("redrive-event-id", &id));
         let sent = match fate {
-            Fate::Done => {
-                producer.send(BaseRecord::to(&work.output).key(&taken.key).payload(&taken.value).headers(own))
-            }
+            Fate::Done => producer.send(
+                BaseRecord::to(&work.output)
+                    .key(&taken.key)
+                    .payload(&taken.value)
+                    .headers(own),
+            ),
             Fate::Dead { reason, attempt } => {
                 let own = own
                     .insert(header("redrive-reason", reason))
@@ -154,13 +193,22 @@ fn write(
                 producer.send(record.key(&taken.key).payload(&taken.value).headers(own))
             }
         };
-        sent.map_err(|(error, _)| error).with_context(|| format!("writing what became of `{id}`"))?;
+        sent.map_err(|(error, _)| error)
+            .with_context(|| format!("writing what became of `{id}`"))?;
     }
-    producer.commit_transaction(PATIENCE).context("committing")?;
-    ensure!(producer.in_flight_count() == 0, "a committed transaction has nothing in flight");
+    producer
+        .commit_transaction(PATIENCE)
+        .context("committing")?;
+    ensure!(
+        producer.in_flight_count() == 0,
+        "a committed transaction has nothing in flight"
+    );
     Ok(())
 }
 
 fn header<'a>(key: &'a str, value: &'a str) -> Header<'a, &'a str> {
-    Header { key, value: Some(value) }
+    Header {
+        key,
+        value: Some(value),
+    }
 }

@@ -29,7 +29,10 @@ const FIRST: usize = 1;
 pub(crate) fn run(options: &Options) -> Result<Verdict> {
     let end = End::of(options.minutes)?;
     std::fs::create_dir_all(&options.folder).context("making the folder")?;
-    let folder = options.folder.canonicalize().context("finding the folder")?;
+    let folder = options
+        .folder
+        .canonicalize()
+        .context("finding the folder")?;
     let mut state = begin_or_go_on(options, &folder)?;
     say(&format!(
         "seed {}, commit {}, round {} is next; kept in `{}`",
@@ -38,16 +41,26 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
         state.rounds + 1,
         folder.display()
     ));
-    let home = tempfile::Builder::new().prefix("kafka-").tempdir_in(&folder).context("making a folder")?;
+    let home = tempfile::Builder::new()
+        .prefix("kafka-")
+        .tempdir_in(&folder)
+        .context("making a folder")?;
     let cluster = Arc::new(Cluster::start(home.path().join("nodes"))?);
-    let soak = Soak { cluster, folder, records: usize::try_from(options.round)?, end };
+    let soak = Soak {
+        cluster,
+        folder,
+        records: usize::try_from(options.round)?,
+        end,
+    };
     while !goal::is_reached(&state.done) && !soak.end.is_near() {
         let number = state.rounds + 1;
         let outcome = soak.play(state.seed, number, &Subject::Redrive)?;
         state.add(&outcome);
         state.save(&soak.folder)?;
         if state.control.is_none() && !soak.end.is_near() {
-            let naive = Subject::Naive { soak: std::env::current_exe().context("finding this program")? };
+            let naive = Subject::Naive {
+                soak: std::env::current_exe().context("finding this program")?,
+            };
             let outcome = soak.play(state.seed, FIRST, &naive)?;
             state.control = Some(Found::of(&outcome));
             state.save(&soak.folder)?;
@@ -58,7 +71,11 @@ pub(crate) fn run(options: &Options) -> Result<Verdict> {
 
 /// A run that is complete is not gone on with.
 fn begin_or_go_on(options: &Options, folder: &Path) -> Result<State> {
-    let kept = if options.fresh { None } else { State::load(folder)? };
+    let kept = if options.fresh {
+        None
+    } else {
+        State::load(folder)?
+    };
     match kept.filter(|state| !goal::is_reached(&state.done)) {
         Some(state) => {
             let wanted = options.seed.unwrap_or(state.seed);
@@ -70,7 +87,11 @@ fn begin_or_go_on(options: &Options, folder: &Path) -> Result<State> {
             );
             Ok(state)
         }
-        None => Ok(State::new(options.seed.unwrap_or_else(|| handler::now().unsigned_abs() % 1_000_000))),
+        None => {
+            Ok(State::new(options.seed.unwrap_or_else(|| {
+                handler::now().unsigned_abs() % 1_000_000
+            })))
+        }
     }
 }
 
@@ -104,7 +125,10 @@ impl Soak {
         say_outcome(&name, &outcome);
         if *subject == Subject::Redrive && !outcome.is_clean() {
             say_what_is_wrong(&name, &outcome);
-            say(&format!("{name}: the logs are kept in `{}`", logs.display()));
+            say(&format!(
+                "{name}: the logs are kept in `{}`",
+                logs.display()
+            ));
         } else {
             std::fs::remove_dir_all(&logs).context("removing logs that nobody will look into")?;
         }
@@ -124,24 +148,55 @@ fn say_outcome(name: &str, outcome: &Outcome) {
 
 fn say_what_is_wrong(name: &str, outcome: &Outcome) {
     eprintln!("{}", outcome.books.text);
-    for line in outcome.books.differences.iter().chain(&outcome.surprises).chain(&outcome.gave_up) {
+    for line in outcome
+        .books
+        .differences
+        .iter()
+        .chain(&outcome.surprises)
+        .chain(&outcome.gave_up)
+    {
         say(&format!("{name}: ! {line}"));
     }
 }
 
 fn report(state: &State) -> Verdict {
-    let State { seed, rounds, done, found, seconds, control } = state;
-    println!("\nThe soak, seed {seed}, commit {}, {rounds} rounds:\n", commit());
+    let State {
+        seed,
+        rounds,
+        done,
+        found,
+        seconds,
+        control,
+    } = state;
+    println!(
+        "\nThe soak, seed {seed}, commit {}, {rounds} rounds:\n",
+        commit()
+    );
     for (what, done, goal) in compared(done) {
         println!("  {what:<26}{done:>9}  of {goal} or more");
     }
     let minutes = seconds.div_ceil(60);
     println!("  {:<26}{minutes:>9}  while records flowed", "minutes");
-    println!("\n  {:<26}{:>9}\n  {:<26}{:>9}", "lost", found.lost, "doubled", found.doubled);
-    println!("  {:<26}{:>9}\n  {:<26}{:>9}", "early", found.early, "other findings", found.others);
-    println!("  {:<26}{:>9}  that hung, crashed or did not end in order", "processes", found.surprises);
-    println!("  {:<26}{:>9}  and were started again", "processes that gave up", found.gave_up);
-    println!("  {:<26}{:>9}  handler calls that were made before a crash", "repeated calls", found.repeated);
+    println!(
+        "\n  {:<26}{:>9}\n  {:<26}{:>9}",
+        "lost", found.lost, "doubled", found.doubled
+    );
+    println!(
+        "  {:<26}{:>9}\n  {:<26}{:>9}",
+        "early", found.early, "other findings", found.others
+    );
+    println!(
+        "  {:<26}{:>9}  that hung, crashed or did not end in order",
+        "processes", found.surprises
+    );
+    println!(
+        "  {:<26}{:>9}  and were started again",
+        "processes that gave up", found.gave_up
+    );
+    println!(
+        "  {:<26}{:>9}  handler calls that were made before a crash",
+        "repeated calls", found.repeated
+    );
     let fails = match control {
         None => {
             println!(
@@ -158,30 +213,55 @@ fn report(state: &State) -> Verdict {
         }
     };
     if !goal::is_reached(done) {
-        println!("\n  Not the whole schedule: the next `make soak` goes on with round {}.", rounds + 1);
+        println!(
+            "\n  Not the whole schedule: the next `make soak` goes on with round {}.",
+            rounds + 1
+        );
     }
-    if found.is_clean() && fails { Verdict::Good } else { Verdict::Bad }
+    if found.is_clean() && fails {
+        Verdict::Good
+    } else {
+        Verdict::Bad
+    }
 }
 
 /// The redrive that was built beside this program.
 fn redrive() -> Result<PathBuf> {
     let own = std::env::current_exe().context("finding this program")?;
-    let built =
-        own.ancestors().nth(2).context("this program is not where examples are built")?.join("redrive");
-    ensure!(built.exists(), "`{}` is missing; `make soak` builds it", built.display());
+    let built = own
+        .ancestors()
+        .nth(2)
+        .context("this program is not where examples are built")?
+        .join("redrive");
+    ensure!(
+        built.exists(),
+        "`{}` is missing; `make soak` builds it",
+        built.display()
+    );
     Ok(built)
 }
 
 fn commit() -> String {
     let git = |arguments: &[&str]| {
         let root = concat!(env!("CARGO_MANIFEST_DIR"), "/.");
-        let output = Command::new("git").args(["-C", root]).args(arguments).output().ok()?;
-        output.status.success().then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
+        let output = Command::new("git")
+            .args(["-C", root])
+            .args(arguments)
+            .output()
+            .ok()?;
+        output
+            .status
+            .success()
+            .then(|| String::from_utf8_lossy(&output.stdout).trim().to_owned())
     };
     let commit = git(&["rev-parse", "--short", "HEAD"]).unwrap_or_else(|| "unknown".to_owned());
-    let changed =
-        git(&["status", "--porcelain", "--untracked-files=no"]).is_some_and(|list| !list.is_empty());
-    if changed { format!("{commit} with changes") } else { commit }
+    let changed = git(&["status", "--porcelain", "--untracked-files=no"])
+        .is_some_and(|list| !list.is_empty());
+    if changed {
+        format!("{commit} with changes")
+    } else {
+        commit
+    }
 }
 
 fn say(text: &str) {
@@ -198,7 +278,8 @@ impl End {
     fn of(minutes: Option<u64>) -> Result<Self> {
         let interrupted = Arc::new(AtomicBool::new(false));
         for signal in [signal_hook::consts::SIGINT, signal_hook::consts::SIGTERM] {
-            signal_hook::flag::register(signal, Arc::clone(&interrupted)).context("listening to signals")?;
+            signal_hook::flag::register(signal, Arc::clone(&interrupted))
+                .context("listening to signals")?;
         }
         let at = minutes.map(|minutes| Instant::now() + Duration::from_secs(minutes * 60));
         Ok(Self { at, interrupted })

@@ -70,7 +70,14 @@ impl Found {
 impl State {
     pub(crate) fn new(seed: u64) -> Self {
         let (done, found) = (Done::default(), Found::default());
-        Self { seed, rounds: 0, done, found, seconds: 0, control: None }
+        Self {
+            seed,
+            rounds: 0,
+            done,
+            found,
+            seconds: 0,
+            control: None,
+        }
     }
 
     /// `None`: nothing is kept there.
@@ -81,7 +88,9 @@ impl State {
         }
         let text = std::fs::read(&file).with_context(|| format!("reading `{}`", file.display()))?;
         let state = serde_json::from_slice(&text);
-        state.map(Some).with_context(|| format!("reading `{}`; --fresh begins anew", file.display()))
+        state
+            .map(Some)
+            .with_context(|| format!("reading `{}`; --fresh begins anew", file.display()))
     }
 
     /// Whole or not at all.

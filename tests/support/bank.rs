@@ -75,9 +75,18 @@ pub(crate) struct Bank {
 
 impl Bank {
     pub(crate) fn open() -> Self {
-        let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().expect("a runtime");
+        let runtime = Builder::new_multi_thread()
+            .worker_threads(1)
+            .enable_all()
+            .build()
+            .expect("a runtime");
         let port = bound(([127, 0, 0, 1], 0).into());
-        let mut bank = Self { books: Arc::default(), port, listening: None, runtime };
+        let mut bank = Self {
+            books: Arc::default(),
+            port,
+            listening: None,
+            runtime,
+        };
         bank.come_back();
         bank
     }
@@ -102,7 +111,9 @@ impl Bank {
         self.books.lock().unwrap().outage = None;
         self.listening.get_or_insert_with(|| {
             let _within = self.runtime.enter();
-            let listener = bound(self.port.local_addr().unwrap()).listen(1024).expect("listen");
+            let listener = bound(self.port.local_addr().unwrap())
+                .listen(1024)
+                .expect("listen");
             let books = Arc::clone(&self.books);
             tokio::spawn(async move {
                 // They end with this task.
@@ -140,10 +151,20 @@ impl Bank {
 
     /// For each call from `since` on: when it came, and how many came within `span` milliseconds from then.
     pub(crate) fn windows(&self, since: i64, span: i64) -> Vec<(i64, usize)> {
-        let times: Vec<i64> =
-            self.look(|books| books.calls.iter().map(|call| call.at).filter(|at| *at >= since).collect());
-        let within =
-            |(index, from): (usize, &i64)| (*from, times[index..].partition_point(|at| *at < from + span));
+        let times: Vec<i64> = self.look(|books| {
+            books
+                .calls
+                .iter()
+                .map(|call| call.at)
+                .filter(|at| *at >= since)
+                .collect()
+        });
+        let within = |(index, from): (usize, &i64)| {
+            (
+                *from,
+                times[index..].partition_point(|at| *at < from + span),
+            )
+        };
         times.iter().enumerate().map(within).collect()
     }
 }
@@ -165,15 +186,26 @@ enum Reply {
 async fn converse(mut stream: TcpStream, books: Arc<Mutex<Books>>) -> std::io::Result<()> {
     let mut buffer = Vec::new();
     while let Some(seen) = request(&mut stream, &mut buffer, 0).await {
-        let reply = match seen.line.strip_prefix("GET /pay/").and_then(|rest| rest.split(' ').next()) {
+        let reply = match seen
+            .line
+            .strip_prefix("GET /pay/")
+            .and_then(|rest| rest.split(' ').next())
+        {
             Some(operation) => {
                 tokio::time::sleep(SETTLE).await;
-                books.lock().unwrap().verify(&percent_decode_str(operation).decode_utf8_lossy())
+                books
+                    .lock()
+                    .unwrap()
+                    .verify(&percent_decode_str(operation).decode_utf8_lossy())
             }
             None => books.lock().unwrap().pay(&seen),
         };
         match reply {
-            Reply::Whole(status, body) => stream.write_all(&bytes(status, &[], body.as_bytes())).await?,
+            Reply::Whole(status, body) => {
+                stream
+                    .write_all(&bytes(status, &[], body.as_bytes()))
+                    .await?
+            }
             Reply::Cut(body) => {
                 let whole = bytes(200, &[], body.as_bytes());
                 return stream.write_all(&whole[..whole.len() - 1]).await;
@@ -190,7 +222,11 @@ impl Books {
         let operation = seen.header("idempotency-key").unwrap().to_owned();
         let attempt = seen.header("redrive-attempt").unwrap().parse().unwrap();
         let value = String::from_utf8(seen.body.clone()).unwrap();
-        self.calls.push(Call { at: now(), operation: operation.clone(), attempt: Some(attempt) });
+        self.calls.push(Call {
+            at: now(),
+            operation: operation.clone(),
+            attempt: Some(attempt),
+        });
         let reply = match (self.outage, value.split(' ').next().unwrap(), attempt) {
             (Some(Outage::Refused), ..) | (None, DROPS, 1) => return Reply::Reset,
             (Some(Outage::Unavailable), ..) => return Reply::Whole(503, String::new()),
@@ -205,7 +241,11 @@ impl Books {
     }
 
     fn verify(&mut self, operation: &str) -> Reply {
-        self.calls.push(Call { at: now(), operation: operation.to_owned(), attempt: None });
+        self.calls.push(Call {
+            at: now(),
+            operation: operation.to_owned(),
+            attempt: None,
+        });
         match (self.outage, self.effects.get(operation)) {
             (Some(Outage::Refused), _) => Reply::Reset,
             (Some(Outage::Unavailable), _) => Reply::Whole(503, String::new()),

@@ -26,9 +26,17 @@ impl Binary {
     /// Starts it on the text of a topology on which it cannot work: its exit code, and what it says.
     pub(crate) fn fails(topology: &str) -> (Option<i32>, String) {
         let words = NamedTempFile::new().expect("a file");
-        let mut process = Self::run_with(topology, 0, &[], words.reopen().expect("the same file").into());
+        let mut process = Self::run_with(
+            topology,
+            0,
+            &[],
+            words.reopen().expect("the same file").into(),
+        );
         let code = process.wait().code();
-        (code, std::fs::read_to_string(words.path()).expect("what it said"))
+        (
+            code,
+            std::fs::read_to_string(words.path()).expect("what it said"),
+        )
     }
 
     /// Starts it on the text of a topology.
@@ -59,12 +67,20 @@ impl Binary {
         variables: &[(&str, &str)],
     ) -> (Self, Words) {
         let (words, stderr) = Words::kept();
-        (Self::run_at(level, topology, instance, variables, stderr), words)
+        (
+            Self::run_at(level, topology, instance, variables, stderr),
+            words,
+        )
     }
 
     /// Starts it on the text of a topology, with a calendar that is `skew` milliseconds ahead.
     pub(crate) fn run_ahead(topology: &str, instance: u32, skew: i64) -> Self {
-        Self::run_with(topology, instance, &[("REDRIVE_CLOCK_SKEW_MS", &skew.to_string())], Stdio::inherit())
+        Self::run_with(
+            topology,
+            instance,
+            &[("REDRIVE_CLOCK_SKEW_MS", &skew.to_string())],
+            Stdio::inherit(),
+        )
     }
 
     /// Whether it has ended, and how.
@@ -76,27 +92,57 @@ impl Binary {
         Self::run_at("warn", topology, instance, variables, stderr)
     }
 
-    fn run_at(level: &str, topology: &str, instance: u32, variables: &[(&str, &str)], stderr: Stdio) -> Self {
-        let arguments = ["run", "--log-level", level, "--instance", &instance.to_string()];
+    fn run_at(
+        level: &str,
+        topology: &str,
+        instance: u32,
+        variables: &[(&str, &str)],
+        stderr: Stdio,
+    ) -> Self {
+        let arguments = [
+            "run",
+            "--log-level",
+            level,
+            "--instance",
+            &instance.to_string(),
+        ];
         Self::start(&arguments, topology, variables, stderr)
     }
 
     /// Starts `redrive page` on the text of a topology.
     pub(crate) fn page(topology: &str, listen: &str) -> Self {
-        Self::start(&["page", "--listen", listen], topology, &[], Stdio::inherit())
+        Self::start(
+            &["page", "--listen", listen],
+            topology,
+            &[],
+            Stdio::inherit(),
+        )
     }
 
-    fn start(arguments: &[&str], topology: &str, variables: &[(&str, &str)], stderr: Stdio) -> Self {
+    fn start(
+        arguments: &[&str],
+        topology: &str,
+        variables: &[(&str, &str)],
+        stderr: Stdio,
+    ) -> Self {
         let mut file = NamedTempFile::new().expect("a file");
-        file.write_all(topology.as_bytes()).expect("write the topology");
+        file.write_all(topology.as_bytes())
+            .expect("write the topology");
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        command.args(arguments).arg("-f").arg(file.path()).envs(variables.iter().copied());
+        command
+            .args(arguments)
+            .arg("-f")
+            .arg(file.path())
+            .envs(variables.iter().copied());
         Self::spawn(command.stdin(Stdio::null()).stderr(stderr), Some(file))
     }
 
     /// Starts any program; the file stays as long as that does.
     pub(crate) fn spawn(command: &mut Command, topology: Option<NamedTempFile>) -> Self {
-        Self { child: command.spawn().expect("start the process"), topology }
+        Self {
+            child: command.spawn().expect("start the process"),
+            topology,
+        }
     }
 
     /// The process id.
@@ -140,7 +186,8 @@ impl Binary {
 
     /// Puts this text into its topology file, and tells it so.
     pub(crate) fn reload(&self, topology: &str) {
-        std::fs::write(self.topology.as_ref().expect("it has a file"), topology).expect("write the topology");
+        std::fs::write(self.topology.as_ref().expect("it has a file"), topology)
+            .expect("write the topology");
         self.signal(SIGHUP);
     }
 
@@ -157,7 +204,10 @@ impl Binary {
 
     fn signal(&self, signal: i32) {
         let id = self.child.id().to_string();
-        let told = Command::new("kill").args([&format!("-{signal}"), &id]).status().expect("run kill");
+        let told = Command::new("kill")
+            .args([&format!("-{signal}"), &id])
+            .status()
+            .expect("run kill");
         assert!(told.success());
     }
 
@@ -168,7 +218,10 @@ impl Binary {
 
     /// Whether it runs.
     pub(crate) fn runs(&mut self) -> bool {
-        self.child.try_wait().expect("look at the process").is_none()
+        self.child
+            .try_wait()
+            .expect("look at the process")
+            .is_none()
     }
 
     /// Waits until it ends.
@@ -200,7 +253,9 @@ impl Drop for Words {
     fn drop(&mut self) {
         if std::thread::panicking() {
             let log = std::fs::read_to_string(self.0.path()).unwrap_or_default();
-            log.lines().skip(log.lines().count().saturating_sub(30)).for_each(|line| println!("{line}"));
+            log.lines()
+                .skip(log.lines().count().saturating_sub(30))
+                .for_each(|line| println!("{line}"));
         }
     }
 }

@@ -39,9 +39,13 @@ impl Cluster {
     /// Starts three nodes whose data is in this folder; topics have three replicas there, of which two must be in step.
     pub(crate) fn start(folder: PathBuf) -> Result<Self> {
         // Made before anything runs: an interrupted start is wiped too.
-        let mut cluster = Self { folder, bootstrap: String::new() };
+        let mut cluster = Self {
+            folder,
+            bootstrap: String::new(),
+        };
         let owner = std::process::id().to_string();
-        cluster.bootstrap = cluster.script("start", &["--nodes", "3", "--owner", &owner, "--wipe"])?;
+        cluster.bootstrap =
+            cluster.script("start", &["--nodes", "3", "--owner", &owner, "--wipe"])?;
         Ok(cluster)
     }
 
@@ -68,18 +72,25 @@ impl Cluster {
     /// Waits until every partition is led as it was at first, and all its replicas are in step: until then no further node
     /// may go, and leaders still move.
     pub(crate) fn wait_until_whole(&self) -> Result<()> {
-        let client: BaseConsumer =
-            found::client(&self.bootstrap).create().context("creating a client for metadata")?;
-        wait("all nodes lead again, and all replicas are in step", || whole(&client))
+        let client: BaseConsumer = found::client(&self.bootstrap)
+            .create()
+            .context("creating a client for metadata")?;
+        wait("all nodes lead again, and all replicas are in step", || {
+            whole(&client)
+        })
     }
 
     /// Partitions of any topic, Kafka's own included, in which a transaction is still open.
     pub(crate) fn open_transactions(&self) -> Result<Vec<Open>> {
         let client = |isolation| found::reader(&self.bootstrap, &[], isolation);
-        let (committed, uncommitted) = (client(Isolation::Committed)?, client(Isolation::Uncommitted)?);
+        let (committed, uncommitted) = (
+            client(Isolation::Committed)?,
+            client(Isolation::Uncommitted)?,
+        );
         let end = |client: &BaseConsumer, (topic, partition): &Open| {
             let ends = client.fetch_watermarks(topic, *partition, ANSWER_WITHIN);
-            ends.map(|(_, end)| end).with_context(|| format!("asking where `{topic}/{partition}` ends"))
+            ends.map(|(_, end)| end)
+                .with_context(|| format!("asking where `{topic}/{partition}` ends"))
         };
         let mut open = Vec::new();
         for place in partitions(&committed)? {
@@ -97,7 +108,9 @@ impl Cluster {
         let mut open = Vec::new();
         let waited = wait("no transaction is open", || {
             // A leader may move meanwhile; then it is asked again.
-            let Ok(now) = self.open_transactions() else { return Ok(false) };
+            let Ok(now) = self.open_transactions() else {
+                return Ok(false);
+            };
             open = now;
             Ok(open.is_empty())
         });
@@ -106,34 +119,62 @@ impl Cluster {
 
     fn script(&self, what: &str, arguments: &[&str]) -> Result<String> {
         let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"));
-        command.arg(what).arg(&self.folder).args(arguments).stdin(Stdio::null());
+        command
+            .arg(what)
+            .arg(&self.folder)
+            .args(arguments)
+            .stdin(Stdio::null());
         let output = command.output().context("running scripts/kafka")?;
         let talk = String::from_utf8_lossy(&output.stderr);
-        ensure!(output.status.success(), "scripts/kafka {what} {arguments:?}: {talk}");
-        Ok(String::from_utf8_lossy(&output.stdout).lines().last().unwrap_or_default().to_owned())
+        ensure!(
+            output.status.success(),
+            "scripts/kafka {what} {arguments:?}: {talk}"
+        );
+        Ok(String::from_utf8_lossy(&output.stdout)
+            .lines()
+            .last()
+            .unwrap_or_default()
+            .to_owned())
     }
 }
 
 impl Drop for Cluster {
     fn drop(&mut self) {
         if let Err(error) = self.script("wipe", &[]) {
-            eprintln!("Kafka in `{}` could not be stopped: {error:#}", self.folder.display());
+            eprintln!(
+                "Kafka in `{}` could not be stopped: {error:#}",
+                self.folder.display()
+            );
         }
     }
 }
 
 fn whole(client: &BaseConsumer) -> Result<bool> {
-    let Ok(metadata) = client.fetch_metadata(None, ANSWER_WITHIN) else { return Ok(false) };
-    let partitions = || metadata.topics().iter().flat_map(|topic| topic.partitions());
+    let Ok(metadata) = client.fetch_metadata(None, ANSWER_WITHIN) else {
+        return Ok(false);
+    };
+    let partitions = || {
+        metadata
+            .topics()
+            .iter()
+            .flat_map(|topic| topic.partitions())
+    };
     Ok(metadata.brokers().len() == Cluster::NODES.len()
-        && partitions()
-            .all(|partition| partition.leader() >= 0 && partition.isr().len() == partition.replicas().len()))
+        && partitions().all(|partition| {
+            partition.leader() >= 0 && partition.isr().len() == partition.replicas().len()
+        }))
 }
 
 fn partitions(client: &BaseConsumer) -> Result<Vec<Open>> {
-    let metadata = client.fetch_metadata(None, ANSWER_WITHIN).context("asking for all topics")?;
+    let metadata = client
+        .fetch_metadata(None, ANSWER_WITHIN)
+        .context("asking for all topics")?;
     let of = |topic: &rdkafka::metadata::MetadataTopic| -> Vec<Open> {
-        topic.partitions().iter().map(|partition| (topic.name().to_owned(), partition.id())).collect()
+        topic
+            .partitions()
+            .iter()
+            .map(|partition| (topic.name().to_owned(), partition.id()))
+            .collect()
     };
     Ok(metadata.topics().iter().flat_map(of).collect())
 }

@@ -23,7 +23,9 @@ pub(crate) struct Asker {
 
 impl fmt::Debug for Asker {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Asker").field("topics", &self.topics).finish_non_exhaustive()
+        f.debug_struct("Asker")
+            .field("topics", &self.topics)
+            .finish_non_exhaustive()
     }
 }
 
@@ -31,7 +33,9 @@ impl Asker {
     pub(crate) fn new(bootstrap: &str, group: &str, topics: &[(Role, String)]) -> Result<Self> {
         let mut group = client(bootstrap).set("group.id", group).clone();
         // With the other isolation the answer would wait for transactions that are open: here it is what is committed.
-        group.set("isolation.level", Isolation::Uncommitted.as_str()).set("enable.auto.commit", "false");
+        group
+            .set("isolation.level", Isolation::Uncommitted.as_str())
+            .set("enable.auto.commit", "false");
         Ok(Self {
             topics: topics.to_vec(),
             stable: reader(bootstrap, &[], Isolation::Committed)?,
@@ -49,7 +53,13 @@ impl Asker {
                 // The stable one is asked for first, so it is never ahead of the end.
                 let (_, stable) = watermarks(&self.stable)?;
                 let (start, end) = watermarks(&self.all)?;
-                found.push(Ends { role: *role, partition, start, stable, end });
+                found.push(Ends {
+                    role: *role,
+                    partition,
+                    start,
+                    stable,
+                    end,
+                });
             }
         }
         Ok(found)
@@ -64,14 +74,25 @@ impl Asker {
                 list.add_partition(topic, partition);
             }
         }
-        let committed = self.group.committed_offsets(list, PATIENCE).context("fetching a group's offsets")?;
+        let committed = self
+            .group
+            .committed_offsets(list, PATIENCE)
+            .context("fetching a group's offsets")?;
         let mut found = Vec::new();
         for element in committed.elements() {
             // Else no answer would look like no offset.
-            element.error().with_context(|| format!("fetching the offset in `{}`", element.topic()))?;
-            let role = lanes().find(|(_, topic)| topic == element.topic()).map(|(role, _)| *role);
+            element
+                .error()
+                .with_context(|| format!("fetching the offset in `{}`", element.topic()))?;
+            let role = lanes()
+                .find(|(_, topic)| topic == element.topic())
+                .map(|(role, _)| *role);
             if let (Some(role), Offset::Offset(offset)) = (role, element.offset()) {
-                found.push(Commit { role, partition: element.partition(), offset });
+                found.push(Commit {
+                    role,
+                    partition: element.partition(),
+                    offset,
+                });
             }
         }
         Ok(found)
@@ -86,7 +107,8 @@ fn watermarks(client: &BaseConsumer, topic: &str, partition: i32) -> Result<(i64
             Ok(watermarks) => return Ok(watermarks),
             Err(_) if now() < until => std::thread::sleep(Duration::from_millis(100)),
             Err(error) => {
-                return Err(error).with_context(|| format!("asking where `{topic}/{partition}` ends"));
+                return Err(error)
+                    .with_context(|| format!("asking where `{topic}/{partition}` ends"));
             }
         }
     }

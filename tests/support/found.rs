@@ -33,8 +33,14 @@ pub(crate) struct Found {
 impl Found {
     /// The text of a header that it has once.
     pub(crate) fn text(&self, name: &str) -> String {
-        let mut values = self.headers.iter().filter(|(found, _)| found == name).map(|(_, value)| value);
-        let value = values.next().unwrap_or_else(|| panic!("no `{name}` in {self:?}"));
+        let mut values = self
+            .headers
+            .iter()
+            .filter(|(found, _)| found == name)
+            .map(|(_, value)| value);
+        let value = values
+            .next()
+            .unwrap_or_else(|| panic!("no `{name}` in {self:?}"));
         assert!(values.next().is_none(), "`{name}` twice");
         String::from_utf8(value.clone().expect("a value")).expect("text")
     }
@@ -65,12 +71,18 @@ impl Isolation {
 /// The settings that every client here shares.
 pub(crate) fn client(bootstrap: &str) -> ClientConfig {
     let mut config = ClientConfig::new();
-    config.set("bootstrap.servers", bootstrap).set("broker.address.family", "v4");
+    config
+        .set("bootstrap.servers", bootstrap)
+        .set("broker.address.family", "v4");
     config
 }
 
 /// A consumer of no group's offsets, at the beginning of these topics.
-pub(crate) fn reader(bootstrap: &str, topics: &[&str], isolation: Isolation) -> Result<BaseConsumer> {
+pub(crate) fn reader(
+    bootstrap: &str,
+    topics: &[&str],
+    isolation: Isolation,
+) -> Result<BaseConsumer> {
     let reader: BaseConsumer = client(bootstrap)
         // librdkafka wants a group's name; nothing is ever committed in it.
         .set("group.id", "redrive-test-reader")
@@ -120,7 +132,9 @@ pub(crate) fn records(bootstrap: &str, topic: &str, isolation: Isolation) -> Res
 
 /// The partitions of a topic.
 pub(crate) fn partitions(consumer: &BaseConsumer, topic: &str) -> Result<Vec<i32>> {
-    let metadata = consumer.fetch_metadata(Some(topic), PATIENCE).context("asking for metadata")?;
+    let metadata = consumer
+        .fetch_metadata(Some(topic), PATIENCE)
+        .context("asking for metadata")?;
     let found: Vec<i32> = metadata
         .topics()
         .iter()
@@ -132,14 +146,19 @@ pub(crate) fn partitions(consumer: &BaseConsumer, topic: &str) -> Result<Vec<i32
 }
 
 pub(crate) fn found(message: &BorrowedMessage<'_>) -> Found {
-    let headers = message.headers().into_iter().flat_map(|headers| headers.iter());
+    let headers = message
+        .headers()
+        .into_iter()
+        .flat_map(|headers| headers.iter());
     Found {
         partition: message.partition(),
         offset: message.offset(),
         timestamp: message.timestamp().to_millis(),
         key: message.key().map(<[u8]>::to_vec),
         value: message.payload().map(<[u8]>::to_vec),
-        headers: headers.map(|header| (header.key.to_owned(), header.value.map(<[u8]>::to_vec))).collect(),
+        headers: headers
+            .map(|header| (header.key.to_owned(), header.value.map(<[u8]>::to_vec)))
+            .collect(),
     }
 }
 

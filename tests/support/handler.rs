@@ -45,24 +45,41 @@ enum Gate {
 impl HttpHandler {
     /// Starts one at this path, in the runtime of the caller.
     pub(crate) async fn start(path: &str, answers: Answers) -> Result<Self> {
-        let listener =
-            tokio::net::TcpListener::bind("127.0.0.1:0").await.context("binding the handler's port")?;
-        let url = format!("http://{}{path}", listener.local_addr().context("asking for the port")?);
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0")
+            .await
+            .context("binding the handler's port")?;
+        let url = format!(
+            "http://{}{path}",
+            listener.local_addr().context("asking for the port")?
+        );
         let gate = Arc::new(watch::Sender::new(Gate::Open));
-        let shared = Shared { answers, log: Arc::default(), gate, unanswered: Arc::default() };
+        let shared = Shared {
+            answers,
+            log: Arc::default(),
+            gate,
+            unanswered: Arc::default(),
+        };
         let router = Router::new().fallback(handle).with_state(shared.clone());
         tokio::spawn(async move { axum::serve(listener, router).await });
         Ok(Self { url, shared })
     }
 
     pub(crate) fn calls(&self) -> u64 {
-        let log = self.shared.log.lock().unwrap_or_else(PoisonError::into_inner);
+        let log = self
+            .shared
+            .log
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
         u64::try_from(log.len()).unwrap_or(u64::MAX)
     }
 
     /// Every call so far.
     pub(crate) fn starts(&self) -> Vec<Start> {
-        self.shared.log.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.shared
+            .log
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Calls that came and have no answer yet, and whose caller still waits.
@@ -88,19 +105,35 @@ async fn handle(State(shared): State<Shared>, headers: HeaderMap, body: Bytes) -
     };
     let attempt = start.attempt;
     let _unanswered = Unanswered::one(&shared.unanswered);
-    shared.log.lock().unwrap_or_else(PoisonError::into_inner).push(start);
+    shared
+        .log
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
+        .push(start);
     // It is closed only with the handler, whose answers nobody waits for then.
-    let _ = shared.gate.subscribe().wait_for(|gate| *gate == Gate::Open).await;
+    let _ = shared
+        .gate
+        .subscribe()
+        .wait_for(|gate| *gate == Gate::Open)
+        .await;
     (shared.answers)(attempt, body)
 }
 
 /// An answer with a text for people.
 pub(crate) fn told(status: StatusCode, why: impl Into<Bytes>) -> Answer {
-    (status, [(CONTENT_TYPE, "text/plain; charset=utf-8")], why.into())
+    (
+        status,
+        [(CONTENT_TYPE, "text/plain; charset=utf-8")],
+        why.into(),
+    )
 }
 
 fn start(headers: &HeaderMap, at: i64) -> Option<Start> {
-    let text = |name: &str| headers.get(name).map(|value| value.to_str().unwrap_or_default());
+    let text = |name: &str| {
+        headers
+            .get(name)
+            .map(|value| value.to_str().unwrap_or_default())
+    };
     Some(Start {
         event_id: text("ce-id")?.to_owned(),
         attempt: text("redrive-attempt")?.parse().ok()?,
@@ -127,8 +160,13 @@ impl Drop for Unanswered {
 }
 
 /// Milliseconds since the epoch.
-#[expect(clippy::disallowed_methods, reason = "the handler is another program with a clock of its own")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "the handler is another program with a clock of its own"
+)]
 pub(crate) fn now() -> i64 {
-    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+    let since = SystemTime::now()
+        .duration_since(SystemTime::UNIX_EPOCH)
+        .unwrap_or_default();
     i64::try_from(since.as_millis()).unwrap_or(i64::MAX)
 }

@@ -1,6 +1,9 @@
 //! A real Kafka for tests, started by the test run and ended with it, and plain ways to write and read it.
 
-#![allow(clippy::expect_used, reason = "a test that cannot reach its broker has failed")]
+#![allow(
+    clippy::expect_used,
+    reason = "a test that cannot reach its broker has failed"
+)]
 
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio, id};
@@ -64,7 +67,11 @@ impl Kafka {
         let mut arguments = vec!["--owner", &owner, "--wipe"];
         arguments.extend(properties);
         let bootstrap = script(&within, "start", &folder, &arguments);
-        Self { folder, bootstrap, within }
+        Self {
+            folder,
+            bootstrap,
+            within,
+        }
     }
 
     /// A broker of one's own that lives as long as this process, unless it is killed.
@@ -102,7 +109,8 @@ impl Kafka {
 
     /// The file that holds the first records of a partition.
     pub(crate) fn first_segment(&self, topic: &str, partition: i32) -> PathBuf {
-        self.folder.join(format!("node-1/data/{topic}-{partition}/{:020}.log", 0))
+        self.folder
+            .join(format!("node-1/data/{topic}-{partition}/{:020}.log", 0))
     }
 
     /// Makes a topic with a name of its own that begins with `prefix`.
@@ -121,8 +129,12 @@ impl Kafka {
     pub(crate) fn create(&self, name: &str, partitions: i32, config: &[(&str, &str)]) {
         let mut topic = NewTopic::new(name, partitions, TopicReplication::Fixed(1));
         topic.config.extend(config);
-        let created = block_on(self.admin().create_topics([&topic], &options())).expect("create the topic");
-        assert!(created.iter().all(Result::is_ok), "create {name}: {created:?}");
+        let created =
+            block_on(self.admin().create_topics([&topic], &options())).expect("create the topic");
+        assert!(
+            created.iter().all(Result::is_ok),
+            "create {name}: {created:?}"
+        );
         self.until_known(name, partitions);
     }
 
@@ -139,21 +151,34 @@ impl Kafka {
 
     pub(crate) fn knows(&self, topic: &str, partitions: i32) -> bool {
         let admin = self.admin();
-        let metadata = admin.inner().fetch_metadata(Some(topic), PATIENCE).expect("ask for metadata");
-        let led = metadata.topics().iter().flat_map(|topic| topic.partitions()).filter(|p| p.leader() >= 0);
+        let metadata = admin
+            .inner()
+            .fetch_metadata(Some(topic), PATIENCE)
+            .expect("ask for metadata");
+        let led = metadata
+            .topics()
+            .iter()
+            .flat_map(|topic| topic.partitions())
+            .filter(|p| p.leader() >= 0);
         i32::try_from(led.count()) == Ok(partitions)
     }
 
     /// Removes a topic.
     pub(crate) fn delete(&self, name: &str) {
-        let deleted = block_on(self.admin().delete_topics(&[name], &options())).expect("delete the topic");
-        assert!(deleted.iter().all(Result::is_ok), "delete {name}: {deleted:?}");
+        let deleted =
+            block_on(self.admin().delete_topics(&[name], &options())).expect("delete the topic");
+        assert!(
+            deleted.iter().all(Result::is_ok),
+            "delete {name}: {deleted:?}"
+        );
         self.until_known(name, 0);
     }
 
     /// Writes records without a transaction, to the given partition or where the key belongs.
     pub(crate) fn produce(&self, topic: &str, partition: Option<i32>, records: &[KeyValue<'_>]) {
-        let plain = records.iter().map(|(key, value)| (*key, *value, OwnedHeaders::new()));
+        let plain = records
+            .iter()
+            .map(|(key, value)| (*key, *value, OwnedHeaders::new()));
         self.produce_with_headers(topic, partition, plain);
     }
 
@@ -205,7 +230,8 @@ impl Kafka {
     }
 
     fn read_by(&self, topic: &str, isolation: Isolation) -> Vec<Found> {
-        found::records(&self.bootstrap, topic, isolation).unwrap_or_else(|error| panic!("{error:#}"))
+        found::records(&self.bootstrap, topic, isolation)
+            .unwrap_or_else(|error| panic!("{error:#}"))
     }
 
     /// Settings of a client of this broker.
@@ -228,11 +254,16 @@ impl Drop for Kafka {
 }
 
 fn options() -> AdminOptions {
-    AdminOptions::new().operation_timeout(Some(PATIENCE)).request_timeout(Some(PATIENCE))
+    AdminOptions::new()
+        .operation_timeout(Some(PATIENCE))
+        .request_timeout(Some(PATIENCE))
 }
 
 fn block_on<T>(future: impl Future<Output = T>) -> T {
-    tokio::runtime::Builder::new_current_thread().build().expect("a runtime").block_on(future)
+    tokio::runtime::Builder::new_current_thread()
+        .build()
+        .expect("a runtime")
+        .block_on(future)
 }
 
 /// A call of `scripts/kafka`, run `within` a program or by itself.
@@ -240,14 +271,25 @@ pub(crate) fn command(within: &[String], name: &str, folder: &Path, arguments: &
     let script = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka").to_owned();
     let mut words = within.iter().cloned().chain([script]);
     let mut command = Command::new(words.next().unwrap_or_default());
-    command.args(words).arg(name).arg(folder).args(arguments).stdin(Stdio::null());
+    command
+        .args(words)
+        .arg(name)
+        .arg(folder)
+        .args(arguments)
+        .stdin(Stdio::null());
     command
 }
 
 /// The last line that the script prints.
 fn script(within: &[String], name: &str, folder: &Path, arguments: &[&str]) -> String {
-    let output = command(within, name, folder, arguments).output().expect("run scripts/kafka");
+    let output = command(within, name, folder, arguments)
+        .output()
+        .expect("run scripts/kafka");
     let talk = String::from_utf8_lossy(&output.stderr);
     assert!(output.status.success(), "scripts/kafka {name}: {talk}");
-    String::from_utf8_lossy(&output.stdout).lines().last().unwrap_or_default().to_owned()
+    String::from_utf8_lossy(&output.stdout)
+        .lines()
+        .last()
+        .unwrap_or_default()
+        .to_owned()
 }

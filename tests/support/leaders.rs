@@ -24,20 +24,40 @@ const ELECTION_NOT_NEEDED: i16 = 84;
 pub(crate) fn partition_of(cluster: &Cluster, topic: &str, name: &str) -> Result<i32> {
     let count = i32::try_from(found::partitions(&client(cluster)?, topic)?.len())?;
     // As Java hashes text of plain letters.
-    let hash = name.bytes().fold(0_i32, |hash, byte| hash.wrapping_mul(31).wrapping_add(i32::from(byte)));
+    let hash = name.bytes().fold(0_i32, |hash, byte| {
+        hash.wrapping_mul(31).wrapping_add(i32::from(byte))
+    });
     ensure!(count > 0, "`{topic}` is not there");
     Ok(hash.checked_abs().unwrap_or(0) % count)
 }
 
 /// The nodes that keep a partition, the one that leads it apart.
 pub(crate) fn leader(cluster: &Cluster, topic: &str, partition: i32) -> Result<(Node, Vec<Node>)> {
-    let metadata = client(cluster)?.fetch_metadata(Some(topic), PATIENCE).context("asking for metadata")?;
-    let partitions = metadata.topics().iter().flat_map(|topic| topic.partitions());
-    let found = partitions.into_iter().find(|found| found.id() == partition).context("the partition")?;
+    let metadata = client(cluster)?
+        .fetch_metadata(Some(topic), PATIENCE)
+        .context("asking for metadata")?;
+    let partitions = metadata
+        .topics()
+        .iter()
+        .flat_map(|topic| topic.partitions());
+    let found = partitions
+        .into_iter()
+        .find(|found| found.id() == partition)
+        .context("the partition")?;
     let node = |id: i32| usize::try_from(id).map(Node).context("a leader");
     let leader = node(found.leader())?;
-    let others = found.replicas().iter().map(|id| node(*id)).collect::<Result<Vec<_>>>()?;
-    Ok((leader, others.into_iter().filter(|other| *other != leader).collect()))
+    let others = found
+        .replicas()
+        .iter()
+        .map(|id| node(*id))
+        .collect::<Result<Vec<_>>>()?;
+    Ok((
+        leader,
+        others
+            .into_iter()
+            .filter(|other| *other != leader)
+            .collect(),
+    ))
 }
 
 /// The end of a partition, open transactions included.
@@ -46,7 +66,10 @@ pub(crate) fn end(cluster: &Cluster, topic: &str, partition: i32) -> Result<i64>
     let mut end = None;
     // A leader that is new may not know it yet.
     wait("a leader tells the end of its partition", || {
-        end = reader.fetch_watermarks(topic, partition, PATIENCE).ok().map(|(_, end)| end);
+        end = reader
+            .fetch_watermarks(topic, partition, PATIENCE)
+            .ok()
+            .map(|(_, end)| end);
         Ok(end.is_some())
     })?;
     end.context("the end")
@@ -78,7 +101,9 @@ fn led_by(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> Res
 }
 
 fn client(cluster: &Cluster) -> Result<BaseConsumer> {
-    found::client(cluster.bootstrap()).create().context("creating a client for metadata")
+    found::client(cluster.bootstrap())
+        .create()
+        .context("creating a client for metadata")
 }
 
 /// Names the nodes of a partition in the order in which they are to lead it.
@@ -96,9 +121,15 @@ fn reassign(cluster: &Cluster, topic: &str, partition: i32, order: &[Node]) -> R
     body.extend([0, 0, 0]); // no tagged fields of partition, topic, request
     let answer = ask(cluster, ALTER_REASSIGNMENTS, &body)?;
     // Tagged fields of the head, throttle time, error, no message, topics, its name, partitions, partition, error.
-    ensure!(answer.get(5..7) == Some(&[0, 0]), "reassign `{topic}/{partition}`: {answer:?}");
+    ensure!(
+        answer.get(5..7) == Some(&[0, 0]),
+        "reassign `{topic}/{partition}`: {answer:?}"
+    );
     let at = 5 + 2 + 1 + 1 + (1 + topic.len()) + 1 + 4;
-    ensure!(answer.get(at..at + 2) == Some(&[0, 0]), "reassign `{topic}/{partition}`: {answer:?}");
+    ensure!(
+        answer.get(at..at + 2) == Some(&[0, 0]),
+        "reassign `{topic}/{partition}`: {answer:?}"
+    );
     Ok(())
 }
 
@@ -115,7 +146,10 @@ fn elect(cluster: &Cluster, topic: &str, partition: i32) -> Result<()> {
     let at = 4 + 4 + (2 + topic.len()) + 4 + 4;
     let error = answer.get(at..at + 2).context("an answer")?;
     let error = i16::from_be_bytes(error.try_into()?);
-    ensure!(error == 0 || error == ELECTION_NOT_NEEDED, "elect `{topic}/{partition}`: {error}");
+    ensure!(
+        error == 0 || error == ELECTION_NOT_NEEDED,
+        "elect `{topic}/{partition}`: {error}"
+    );
     Ok(())
 }
 
@@ -127,10 +161,16 @@ fn ask(cluster: &Cluster, api: i16, body: &[u8]) -> Result<Vec<u8>> {
     request.extend(1_i32.to_be_bytes()); // correlation
     plain(&mut request, "raw")?;
     request.extend(body);
-    let node = cluster.bootstrap().split(',').next().context("an address")?;
+    let node = cluster
+        .bootstrap()
+        .split(',')
+        .next()
+        .context("an address")?;
     let mut stream = TcpStream::connect(node).context("connecting")?;
     stream.set_read_timeout(Some(PATIENCE)).context("a bound")?;
-    stream.write_all(&i32::try_from(request.len())?.to_be_bytes()).context("asking")?;
+    stream
+        .write_all(&i32::try_from(request.len())?.to_be_bytes())
+        .context("asking")?;
     stream.write_all(&request).context("asking")?;
     let mut length = [0; 4];
     stream.read_exact(&mut length).context("an answer")?;

@@ -21,15 +21,23 @@ impl Payments {
     /// Makes its topics.
     pub(crate) fn of(draft: &Draft) -> Self {
         let kafka = Kafka::shared();
-        Self { pipeline: draft.made(kafka).pipelines.remove(0), text: draft.text(kafka), sent: 0 }
+        Self {
+            pipeline: draft.made(kafka).pipelines.remove(0),
+            text: draft.text(kafka),
+            sent: 0,
+        }
     }
 
     /// Writes records whose key and value are a word and their number.
     pub(crate) fn send(&mut self, count: usize, word: impl Fn(usize) -> &'static str) {
-        let texts: Vec<_> =
-            (self.sent..).take(count).map(|number| format!("{} {number}", word(number))).collect();
-        let records: Vec<_> =
-            texts.iter().map(|text| (Some(text.as_bytes()), Some(text.as_bytes()))).collect();
+        let texts: Vec<_> = (self.sent..)
+            .take(count)
+            .map(|number| format!("{} {number}", word(number)))
+            .collect();
+        let records: Vec<_> = texts
+            .iter()
+            .map(|text| (Some(text.as_bytes()), Some(text.as_bytes())))
+            .collect();
         Kafka::shared().produce(self.pipeline.source.as_str(), None, &records);
         self.sent += count;
     }
@@ -49,7 +57,9 @@ impl Payments {
 
     /// How many outputs and dead letters there are.
     pub(crate) fn fates(&self) -> usize {
-        Kafka::shared().read(self.pipeline.output.as_ref().unwrap().as_str()).len()
+        Kafka::shared()
+            .read(self.pipeline.output.as_ref().unwrap().as_str())
+            .len()
             + self.dead_letters().len()
     }
 
@@ -63,14 +73,27 @@ impl Payments {
             assert_eq!(process.end().code(), Some(0));
         }
         let topics = readback::topics(&self.pipeline).unwrap();
-        let history = readback::history(Kafka::shared().bootstrap(), &self.pipeline.group, &topics, None);
-        let rules = Rules { cut: Cut::Running, ..readback::rules(&self.pipeline) };
+        let history = readback::history(
+            Kafka::shared().bootstrap(),
+            &self.pipeline.group,
+            &topics,
+            None,
+        );
+        let rules = Rules {
+            cut: Cut::Running,
+            ..readback::rules(&self.pipeline)
+        };
         let mut report = audit(&rules, &history.expect("read everything back"));
         if self.pipeline.policy.limits.breaker.is_some() && report.waiting == 0 {
             // While the breaker is open a record that fails again keeps its attempt. A copy too many would have two fates by now.
-            report.findings.retain(|finding| !finding.to_string().contains("has two copies"));
+            report
+                .findings
+                .retain(|finding| !finding.to_string().contains("has two copies"));
         }
-        assert!(report.is_clean() && report.balances() && report.source == self.sent, "{report}");
+        assert!(
+            report.is_clean() && report.balances() && report.source == self.sent,
+            "{report}"
+        );
         report
     }
 }

@@ -38,15 +38,24 @@ impl Probes {
     /// Any request: method and path, whole lines of headers, and a body.
     pub(crate) fn call(&self, what: &str, headers: &str, body: &str) -> Option<Said> {
         let mut connection = TcpStream::connect(&self.0).ok()?;
-        connection.set_read_timeout(Some(Duration::from_secs(10))).ok()?;
-        let framing = format!("Host: {}\r\nConnection: close\r\nContent-Length: {}", self.0, body.len());
+        connection
+            .set_read_timeout(Some(Duration::from_secs(10)))
+            .ok()?;
+        let framing = format!(
+            "Host: {}\r\nConnection: close\r\nContent-Length: {}",
+            self.0,
+            body.len()
+        );
         let request = format!("{what} HTTP/1.1\r\n{headers}{framing}\r\n\r\n{body}");
         connection.write_all(request.as_bytes()).ok()?;
         let mut answer = String::new();
         connection.read_to_string(&mut answer).ok()?;
         let (head, text) = answer.split_once("\r\n\r\n")?;
         let status = head.split(' ').nth(1)?.parse().ok()?;
-        Some(Said { status, text: text.to_owned() })
+        Some(Said {
+            status,
+            text: text.to_owned(),
+        })
     }
 
     /// Whether it is alive and says of itself that it is ready.
@@ -56,6 +65,7 @@ impl Probes {
 
     /// Whether an answer has this status and these words in it.
     pub(crate) fn says(&self, path: &str, status: u16, words: &str) -> bool {
-        self.ask(path).is_some_and(|said| said.status == status && said.text.contains(words))
+        self.ask(path)
+            .is_some_and(|said| said.status == status && said.text.contains(words))
     }
 }

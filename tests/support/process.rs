@@ -26,7 +26,10 @@ impl Process {
     /// Starts one with handlers written in Rust.
     pub(crate) fn start_with(topology: &Topology, instance: &str, handlers: Handlers) -> Self {
         // Shown where the test fails. Another test of the same process may have done it.
-        let _ = tracing_subscriber::fmt().with_test_writer().with_max_level(tracing::Level::INFO).try_init();
+        let _ = tracing_subscriber::fmt()
+            .with_test_writer()
+            .with_max_level(tracing::Level::INFO)
+            .try_init();
         let shutdown = Shutdown::new();
         let (topology, instance, told) = (topology.clone(), instance.to_owned(), shutdown.clone());
         let thread = thread::spawn(move || run(&topology, &handlers, &instance, &told));
@@ -56,7 +59,10 @@ impl Process {
 pub(crate) fn eventually(what: &str, mut is: impl FnMut() -> bool) {
     let (started, patience) = (Instant::now(), patience());
     while !is() {
-        assert!(started.elapsed() < patience, "not within {patience:?}: {what}");
+        assert!(
+            started.elapsed() < patience,
+            "not within {patience:?}: {what}"
+        );
         thread::sleep(Duration::from_millis(50));
     }
 }

@@ -34,7 +34,9 @@ pub(crate) fn produce_raw(kafka: &Kafka, topic: &str, partition: i32, record: &R
     body.extend(batch);
 
     let mut stream = TcpStream::connect(kafka.bootstrap()).expect("connect");
-    stream.write_all(&i32::try_from(body.len()).unwrap().to_be_bytes()).unwrap();
+    stream
+        .write_all(&i32::try_from(body.len()).unwrap().to_be_bytes())
+        .unwrap();
     stream.write_all(&body).unwrap();
     let mut length = [0; 4];
     stream.read_exact(&mut length).expect("an answer");
@@ -78,7 +80,11 @@ fn batch(record: &RawRecord) -> Vec<u8> {
 
     let mut batch = Vec::new();
     batch.extend(0_i64.to_be_bytes()); // base offset
-    batch.extend(i32::try_from(4 + 1 + 4 + checked.len()).unwrap().to_be_bytes());
+    batch.extend(
+        i32::try_from(4 + 1 + 4 + checked.len())
+            .unwrap()
+            .to_be_bytes(),
+    );
     batch.extend((-1_i32).to_be_bytes()); // leader epoch
     batch.push(2);
     batch.extend(crc32c(&checked).to_be_bytes());
@@ -111,7 +117,11 @@ fn crc32c(bytes: &[u8]) -> u32 {
     for byte in bytes {
         crc ^= u32::from(*byte);
         for _ in 0..8 {
-            crc = if crc & 1 == 1 { (crc >> 1) ^ 0x82f6_3b78 } else { crc >> 1 };
+            crc = if crc & 1 == 1 {
+                (crc >> 1) ^ 0x82f6_3b78
+            } else {
+                crc >> 1
+            };
         }
     }
     !crc

@@ -96,20 +96,39 @@ impl Proxy {
         let mut state = self.rules.lock();
         state.last += 1;
         let number = state.last;
-        state.open.insert(number, Rule { client: client.to_owned(), fault, met: 0 });
-        Faulted { rules: Arc::clone(&self.rules), number }
+        state.open.insert(
+            number,
+            Rule {
+                client: client.to_owned(),
+                fault,
+                met: 0,
+            },
+        );
+        Faulted {
+            rules: Arc::clone(&self.rules),
+            number,
+        }
     }
 
     /// The api keys of all that clients with this id have asked so far, in order.
     pub(crate) fn asked(&self, client: &str) -> Vec<i16> {
-        self.rules.lock().asked.get(client).cloned().unwrap_or_default()
+        self.rules
+            .lock()
+            .asked
+            .get(client)
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
 impl Faulted {
     /// How often it happened.
     pub(crate) fn met(&self) -> usize {
-        self.rules.lock().open.get(&self.number).map_or(0, |rule| rule.met)
+        self.rules
+            .lock()
+            .open
+            .get(&self.number)
+            .map_or(0, |rule| rule.met)
     }
 }
 
@@ -128,7 +147,10 @@ impl Rules {
     /// The fault for a client, with its number.
     fn of(&self, client: &str) -> Option<(u64, Fault)> {
         let state = self.lock();
-        let found = state.open.iter().find(|(_, rule)| client.contains(&rule.client));
+        let found = state
+            .open
+            .iter()
+            .find(|(_, rule)| client.contains(&rule.client));
         found.map(|(number, rule)| (*number, rule.fault))
     }
 
@@ -139,7 +161,9 @@ impl Rules {
     }
 
     fn wait_until_over(&self, number: u64) {
-        let over = self.changed.wait_while(self.lock(), |state| state.open.contains_key(&number));
+        let over = self
+            .changed
+            .wait_while(self.lock(), |state| state.open.contains_key(&number));
         drop(over.expect("nobody panics with it"));
     }
 }
@@ -149,7 +173,10 @@ type Awaited = Mutex<BTreeMap<i32, (u64, Fault)>>;
 
 fn connect(rules: &Arc<Rules>, client: TcpStream, broker: TcpStream) -> io::Result<()> {
     let awaited = Arc::new(Awaited::default());
-    let (to_broker, to_client) = (broker.try_clone()?, Arc::new(Mutex::new(client.try_clone()?)));
+    let (to_broker, to_client) = (
+        broker.try_clone()?,
+        Arc::new(Mutex::new(client.try_clone()?)),
+    );
     let (ours, theirs) = (Arc::clone(rules), Arc::clone(&awaited));
     thread::spawn(move || {
         let ended = requests(&ours, &theirs, &client, &to_broker);
@@ -158,7 +185,11 @@ fn connect(rules: &Arc<Rules>, client: TcpStream, broker: TcpStream) -> io::Resu
     let rules = Arc::clone(rules);
     thread::spawn(move || {
         let ended = answers(&rules, &awaited, &broker, &to_client);
-        close(&to_client.lock().expect("nobody panics with it"), &broker, ended);
+        close(
+            &to_client.lock().expect("nobody panics with it"),
+            &broker,
+            ended,
+        );
     });
     Ok(())
 }
@@ -177,7 +208,12 @@ fn requests(
 ) -> io::Result<()> {
     loop {
         let frame = frame(&mut client)?;
-        rules.lock().asked.entry(client_id(&frame)).or_default().extend(i16_at(&frame, 0));
+        rules
+            .lock()
+            .asked
+            .entry(client_id(&frame))
+            .or_default()
+            .extend(i16_at(&frame, 0));
         let fault = match (i16_at(&frame, 0), i32_at(&frame, 4)) {
             (Some(api @ (END_TXN | METADATA)), Some(correlation)) => rules
                 .of(&client_id(&frame))
@@ -195,7 +231,10 @@ fn requests(
                 number,
                 fault @ (Fault::LoseAnswer | Fault::HoldAnswer | Fault::NoBrokers),
             )) => {
-                awaited.lock().expect("nobody panics with it").insert(correlation, (number, fault));
+                awaited
+                    .lock()
+                    .expect("nobody panics with it")
+                    .insert(correlation, (number, fault));
             }
             None => {}
         }
@@ -212,13 +251,19 @@ fn answers(
     loop {
         let frame = frame(&mut broker)?;
         let correlation = i32_at(&frame, 0).unwrap_or_default();
-        let fault = awaited.lock().expect("nobody panics with it").remove(&correlation);
+        let fault = awaited
+            .lock()
+            .expect("nobody panics with it")
+            .remove(&correlation);
         match fault {
             None => write(&mut *client.lock().expect("nobody panics with it"), &frame)?,
             Some((number, Fault::LoseRequest | Fault::LoseAnswer)) => rules.meet(number),
             Some((number, Fault::NoBrokers)) => {
                 rules.meet(number);
-                write(&mut *client.lock().expect("nobody panics with it"), &without_brokers(&frame))?;
+                write(
+                    &mut *client.lock().expect("nobody panics with it"),
+                    &without_brokers(&frame),
+                )?;
             }
             Some((number, Fault::HoldAnswer)) => {
                 rules.meet(number);
@@ -263,6 +308,8 @@ fn i32_at(frame: &[u8], at: usize) -> Option<i32> {
 
 /// Behind api, version and correlation id.
 fn client_id(request: &[u8]) -> String {
-    let length = i16_at(request, 8).and_then(|length| usize::try_from(length).ok()).unwrap_or(0);
+    let length = i16_at(request, 8)
+        .and_then(|length| usize::try_from(length).ok())
+        .unwrap_or(0);
     String::from_utf8_lossy(request.get(10..10 + length).unwrap_or_default()).into_owned()
 }

@@ -22,7 +22,11 @@ const NOTICED_WITHIN: Duration = Duration::from_secs(20);
 /// The topics of a pipeline by their roles; `None` where it has no output.
 pub(crate) fn topics(pipeline: &Pipeline) -> Option<Vec<(Role, String)>> {
     let mut topics = vec![(Role::Source, pipeline.source.to_string())];
-    let tiers = pipeline.tiers.iter().map(|tier| tier.topic.name.to_string()).enumerate();
+    let tiers = pipeline
+        .tiers
+        .iter()
+        .map(|tier| tier.topic.name.to_string())
+        .enumerate();
     topics.extend(tiers.map(|(index, name)| (Role::Tier(index), name)));
     topics.push((Role::Output, pipeline.output.as_ref()?.to_string()));
     topics.push((Role::DeadLetter, pipeline.dead_letter.name.to_string()));
@@ -56,19 +60,36 @@ pub(crate) fn rules(pipeline: &Pipeline) -> Rules {
 
 /// Waits until the group has committed its lanes to their ends, once nothing is left to do: an idle worker commits past the
 /// markers of the last transactions by itself. To be asked before the processes are told to end.
-pub(crate) fn committed_to_the_ends(bootstrap: &str, group: &str, topics: &[(Role, String)]) -> Result<()> {
-    let lanes: Vec<_> = topics.iter().filter(|(role, _)| role.is_lane()).cloned().collect();
+pub(crate) fn committed_to_the_ends(
+    bootstrap: &str,
+    group: &str,
+    topics: &[(Role, String)],
+) -> Result<()> {
+    let lanes: Vec<_> = topics
+        .iter()
+        .filter(|(role, _)| role.is_lane())
+        .cloned()
+        .collect();
     let asker = Asker::new(bootstrap, group, &lanes)?;
     let until = now() + PATIENCE;
     loop {
         // A coordinator may move meanwhile: then it is asked again.
-        match asker.ends().and_then(|ends| Ok(behind(&ends, &asker.commits()?))) {
+        match asker
+            .ends()
+            .and_then(|ends| Ok(behind(&ends, &asker.commits()?)))
+        {
             Ok(behind) if behind.is_empty() => return Ok(()),
             Ok(_) | Err(_) if now() < until => thread::sleep(Duration::from_millis(100)),
             Ok(behind) => {
-                bail!("not committed to the ends within {} s: {}", PATIENCE.as_secs(), behind.join(", "))
+                bail!(
+                    "not committed to the ends within {} s: {}",
+                    PATIENCE.as_secs(),
+                    behind.join(", ")
+                )
             }
-            Err(error) => return Err(error.context("asking whether the group has committed to the ends")),
+            Err(error) => {
+                return Err(error.context("asking whether the group has committed to the ends"));
+            }
         }
     }
 }
@@ -76,9 +97,16 @@ pub(crate) fn committed_to_the_ends(bootstrap: &str, group: &str, topics: &[(Rol
 /// The lanes that are not committed to their ends, and by how much.
 fn behind(ends: &[Ends], commits: &[Commit]) -> Vec<String> {
     let lag = |ends: &Ends| {
-        let own = commits.iter().find(|own| (own.role, own.partition) == (ends.role, ends.partition));
+        let own = commits
+            .iter()
+            .find(|own| (own.role, own.partition) == (ends.role, ends.partition));
         let next = own.map_or(ends.start, |own| own.offset);
-        (next < ends.end).then(|| format!("{:?}/{} at `{next}` of `{}`", ends.role, ends.partition, ends.end))
+        (next < ends.end).then(|| {
+            format!(
+                "{:?}/{} at `{next}` of `{}`",
+                ends.role, ends.partition, ends.end
+            )
+        })
     };
     ends.iter().filter_map(lag).collect()
 }
@@ -97,7 +125,12 @@ pub(crate) fn history(
         let found = found::records(bootstrap, topic, Isolation::Committed)?;
         records.extend(found.into_iter().map(|found| seen(found, *role)));
     }
-    Ok(History { records, commits: asker.commits()?, ends: asker.ends()?, starts })
+    Ok(History {
+        records,
+        commits: asker.commits()?,
+        ends: asker.ends()?,
+        starts,
+    })
 }
 
 /// Waits until no transaction is open; what a killed process left open ends in time. What stays open is the ledger's to
@@ -113,7 +146,12 @@ fn settled(asker: &Asker) -> Result<()> {
 
 #[allow(dead_code, reason = "every test target takes what it needs")]
 /// The committed offsets of a group in a topic.
-pub(crate) fn commits(bootstrap: &str, group: &str, topic: &str, role: Role) -> Result<Vec<Commit>> {
+pub(crate) fn commits(
+    bootstrap: &str,
+    group: &str,
+    topic: &str,
+    role: Role,
+) -> Result<Vec<Commit>> {
     Asker::new(bootstrap, group, &[(role, topic.to_owned())])?.commits()
 }
 
@@ -121,14 +159,34 @@ pub(crate) fn commits(bootstrap: &str, group: &str, topic: &str, role: Role) -> 
 /// Whether the topic is there.
 pub(crate) fn exists(bootstrap: &str, topic: &str) -> Result<bool> {
     let consumer: BaseConsumer = client(bootstrap).create().context("creating a consumer")?;
-    let metadata = consumer.fetch_metadata(Some(topic), PATIENCE).context("asking for metadata")?;
+    let metadata = consumer
+        .fetch_metadata(Some(topic), PATIENCE)
+        .context("asking for metadata")?;
     let unknown = RDKafkaErrorCode::UnknownTopicOrPartition;
-    Ok(metadata.topics().iter().all(|found| found.error().map(RDKafkaErrorCode::from) != Some(unknown)))
+    Ok(metadata
+        .topics()
+        .iter()
+        .all(|found| found.error().map(RDKafkaErrorCode::from) != Some(unknown)))
 }
 
 pub(crate) fn seen(found: Found, role: Role) -> Seen {
-    let Found { partition, offset, timestamp, key, value, headers } = found;
-    Seen { role, partition, offset, timestamp: timestamp.unwrap_or(0), key, value, headers }
+    let Found {
+        partition,
+        offset,
+        timestamp,
+        key,
+        value,
+        headers,
+    } = found;
+    Seen {
+        role,
+        partition,
+        offset,
+        timestamp: timestamp.unwrap_or(0),
+        key,
+        value,
+        headers,
+    }
 }
 
 #[expect(clippy::disallowed_methods, reason = "the bound of a wait")]

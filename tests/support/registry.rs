@@ -22,7 +22,10 @@ pub(crate) fn framed(id: u32, body: &[u8]) -> Vec<u8> {
 
 /// A `long` of Avro.
 pub(crate) fn long(number: i64) -> Vec<u8> {
-    let (mut rest, mut bytes) = ((number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned(), Vec::new());
+    let (mut rest, mut bytes) = (
+        (number << 1).cast_unsigned() ^ (number >> 63).cast_unsigned(),
+        Vec::new(),
+    );
     while rest > 0 || bytes.is_empty() {
         bytes.push(u8::try_from(rest & 0x7f).unwrap() | if rest > 0x7f { 0x80 } else { 0 });
         rest >>= 7;
@@ -32,7 +35,11 @@ pub(crate) fn long(number: i64) -> Vec<u8> {
 
 /// Its `string` or `bytes`.
 pub(crate) fn counted(bytes: impl AsRef<[u8]>) -> Vec<u8> {
-    [long(bytes.as_ref().len().try_into().unwrap()), bytes.as_ref().to_vec()].concat()
+    [
+        long(bytes.as_ref().len().try_into().unwrap()),
+        bytes.as_ref().to_vec(),
+    ]
+    .concat()
 }
 
 /// Apicurio Registry, by Confluent's API. It ends with this process.
@@ -47,11 +54,19 @@ impl Real {
     pub(crate) fn shared() -> &'static Self {
         static SHARED: OnceLock<Real> = OnceLock::new();
         SHARED.get_or_init(|| {
-            let mut command = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/registry"));
-            let mut script = command.arg("run").stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap();
+            let mut command =
+                Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/registry"));
+            let mut script = command
+                .arg("run")
+                .stdin(Stdio::piped())
+                .stdout(Stdio::piped())
+                .spawn()
+                .unwrap();
             let url = BufReader::new(script.stdout.take().unwrap()).lines().next();
             Self {
-                url: url.unwrap_or_else(|| panic!("scripts/registry has not started it")).unwrap(),
+                url: url
+                    .unwrap_or_else(|| panic!("scripts/registry has not started it"))
+                    .unwrap(),
                 _script: script,
             }
         })
@@ -68,21 +83,35 @@ impl Real {
         let references = references
             .iter()
             .map(|(name, subject)| json!({ "name": name, "subject": subject, "version": 1 }));
-        let body =
-            json!({ "schemaType": kind, "schema": schema, "references": references.collect::<Vec<_>>() });
-        let answer = self.call("POST", &format!("/subjects/{subject}/versions"), &body.to_string());
-        answer.get("id").and_then(Value::as_u64).unwrap_or_else(|| panic!("{answer}")).try_into().unwrap()
+        let body = json!({ "schemaType": kind, "schema": schema, "references": references.collect::<Vec<_>>() });
+        let answer = self.call(
+            "POST",
+            &format!("/subjects/{subject}/versions"),
+            &body.to_string(),
+        );
+        answer
+            .get("id")
+            .and_then(Value::as_u64)
+            .unwrap_or_else(|| panic!("{answer}"))
+            .try_into()
+            .unwrap()
     }
 
     pub(crate) fn call(&self, method: &str, path: &str, body: &str) -> Value {
-        let (host, base) = self.url.trim_start_matches("http://").split_once('/').unwrap();
+        let (host, base) = self
+            .url
+            .trim_start_matches("http://")
+            .split_once('/')
+            .unwrap();
         let (mut stream, mut answer) = (TcpStream::connect(host).unwrap(), String::new());
         let kind = "Content-Type: application/vnd.schemaregistry.v1+json";
         let head = format!(
             "{method} /{base}{path} HTTP/1.0\r\nHost: {host}\r\n{kind}\r\nContent-Length: {}",
             body.len()
         );
-        stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).unwrap();
+        stream
+            .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+            .unwrap();
         stream.read_to_string(&mut answer).unwrap();
         answer
             .split_once("\r\n\r\n")
@@ -144,15 +173,24 @@ impl Stub {
     /// By HTTPS, where it is given that.
     pub(crate) fn listen(tls: Option<Arc<ServerConfig>>) -> Self {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-        let host = if tls.is_some() { "https://localhost" } else { "http://127.0.0.1" };
-        let stub =
-            Self { url: format!("{host}:{}", listener.local_addr().unwrap().port()), state: Arc::default() };
+        let host = if tls.is_some() {
+            "https://localhost"
+        } else {
+            "http://127.0.0.1"
+        };
+        let stub = Self {
+            url: format!("{host}:{}", listener.local_addr().unwrap().port()),
+            state: Arc::default(),
+        };
         let serving = stub.clone();
         thread::spawn(move || {
             for stream in listener.incoming().flatten() {
                 let (stub, tls) = (serving.clone(), tls.clone());
                 thread::spawn(move || match tls {
-                    Some(tls) => stub.serve(StreamOwned::new(ServerConnection::new(tls).unwrap(), stream)),
+                    Some(tls) => stub.serve(StreamOwned::new(
+                        ServerConnection::new(tls).unwrap(),
+                        stream,
+                    )),
                     None => stub.serve(stream),
                 });
             }
@@ -194,26 +232,44 @@ impl Stub {
     /// One request without a body.
     fn serve(&self, stream: impl Read + Write) -> Option<()> {
         let mut stream = BufReader::new(stream);
-        let head: Vec<String> =
-            (&mut stream).lines().map_while(Result::ok).take_while(|line| !line.is_empty()).collect();
+        let head: Vec<String> = (&mut stream)
+            .lines()
+            .map_while(Result::ok)
+            .take_while(|line| !line.is_empty())
+            .collect();
         let path = head.first()?.split([' ', '?']).nth(1)?;
         let mut state = self.state();
         state.seen.push((
             path.to_owned(),
-            head.iter().find_map(|line| Some(line.strip_prefix("authorization: ")?.to_owned())),
+            head.iter()
+                .find_map(|line| Some(line.strip_prefix("authorization: ")?.to_owned())),
         ));
-        let fault = state.fault.filter(|(_, left)| *left > 0).map(|(fault, _)| fault);
-        state.fault.iter_mut().for_each(|(_, left)| *left = left.saturating_sub(1));
-        let subject = head.first()?.split([' ', '?', '&']).find(|part| part.starts_with("subject="));
-        let for_subject = subject.and_then(|subject| state.answers.get(&format!("{path}?{subject}")));
-        let known = for_subject.or_else(|| state.answers.get(path)).map(Value::to_string);
+        let fault = state
+            .fault
+            .filter(|(_, left)| *left > 0)
+            .map(|(fault, _)| fault);
+        state
+            .fault
+            .iter_mut()
+            .for_each(|(_, left)| *left = left.saturating_sub(1));
+        let subject = head
+            .first()?
+            .split([' ', '?', '&'])
+            .find(|part| part.starts_with("subject="));
+        let for_subject =
+            subject.and_then(|subject| state.answers.get(&format!("{path}?{subject}")));
+        let known = for_subject
+            .or_else(|| state.answers.get(path))
+            .map(Value::to_string);
         drop(state);
         let error = |code: u32| json!({ "error_code": code, "message": "made up" }).to_string();
         let (status, body) = match (fault, known) {
             (Some(Fault::Hangs), _) => return stream.read_to_end(&mut Vec::new()).ok().map(drop),
             (Some(Fault::Closes), _) => return None,
             (Some(Fault::Page(status)), _) => (status, "<html>default backend</html>".to_owned()),
-            (Some(Fault::Status(404)), _) | (None | Some(Fault::CutsBody), None) => (404, error(40403)),
+            (Some(Fault::Status(404)), _) | (None | Some(Fault::CutsBody), None) => {
+                (404, error(40403))
+            }
             (Some(Fault::Status(status)), _) => (status, error(u32::from(status) * 100 + 1)),
             (None | Some(Fault::CutsBody), Some(body)) => (200, body),
         };

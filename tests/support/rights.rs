@@ -38,18 +38,30 @@ pub(crate) enum Right {
 impl Right {
     const fn parts(self) -> (Resource, Operation) {
         match self {
-            Self::ReadTopic => (Resource::RD_KAFKA_RESOURCE_TOPIC, Operation::RD_KAFKA_ACL_OPERATION_READ),
-            Self::WriteTopic => (Resource::RD_KAFKA_RESOURCE_TOPIC, Operation::RD_KAFKA_ACL_OPERATION_WRITE),
-            Self::DescribeTopicConfigs => {
-                (Resource::RD_KAFKA_RESOURCE_TOPIC, Operation::RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS)
-            }
-            Self::AlterTopicConfigs => {
-                (Resource::RD_KAFKA_RESOURCE_TOPIC, Operation::RD_KAFKA_ACL_OPERATION_ALTER_CONFIGS)
-            }
-            Self::JoinGroup => (Resource::RD_KAFKA_RESOURCE_GROUP, Operation::RD_KAFKA_ACL_OPERATION_READ),
-            Self::UseTransactionalId => {
-                (Resource::RD_KAFKA_RESOURCE_TRANSACTIONAL_ID, Operation::RD_KAFKA_ACL_OPERATION_WRITE)
-            }
+            Self::ReadTopic => (
+                Resource::RD_KAFKA_RESOURCE_TOPIC,
+                Operation::RD_KAFKA_ACL_OPERATION_READ,
+            ),
+            Self::WriteTopic => (
+                Resource::RD_KAFKA_RESOURCE_TOPIC,
+                Operation::RD_KAFKA_ACL_OPERATION_WRITE,
+            ),
+            Self::DescribeTopicConfigs => (
+                Resource::RD_KAFKA_RESOURCE_TOPIC,
+                Operation::RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS,
+            ),
+            Self::AlterTopicConfigs => (
+                Resource::RD_KAFKA_RESOURCE_TOPIC,
+                Operation::RD_KAFKA_ACL_OPERATION_ALTER_CONFIGS,
+            ),
+            Self::JoinGroup => (
+                Resource::RD_KAFKA_RESOURCE_GROUP,
+                Operation::RD_KAFKA_ACL_OPERATION_READ,
+            ),
+            Self::UseTransactionalId => (
+                Resource::RD_KAFKA_RESOURCE_TRANSACTIONAL_ID,
+                Operation::RD_KAFKA_ACL_OPERATION_WRITE,
+            ),
         }
     }
 }
@@ -65,13 +77,25 @@ pub(crate) fn take(kafka: &Kafka, right: Right, name: &str) {
         Operation::RD_KAFKA_ACL_OPERATION_ALL,
         Permission::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW,
     );
-    rule(kafka, resource, name, operation, Permission::RD_KAFKA_ACL_PERMISSION_TYPE_DENY);
+    rule(
+        kafka,
+        resource,
+        name,
+        operation,
+        Permission::RD_KAFKA_ACL_PERMISSION_TYPE_DENY,
+    );
 }
 
 /// From now on nobody has any right on what is named but this one, and Describe, which it includes.
 pub(crate) fn leave_only(kafka: &Kafka, right: Right, name: &str) {
     let (resource, operation) = right.parts();
-    rule(kafka, resource, name, operation, Permission::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW);
+    rule(
+        kafka,
+        resource,
+        name,
+        operation,
+        Permission::RD_KAFKA_ACL_PERMISSION_TYPE_ALLOW,
+    );
 }
 
 /// From now on one user may do this to whatever begins with a prefix.
@@ -90,8 +114,20 @@ pub(crate) fn grant(
     );
 }
 
-fn rule(kafka: &Kafka, resource: Resource, name: &str, operation: Operation, permission: Permission) {
-    bind(&kafka.config(), "*", (resource, LITERAL, name), operation, permission);
+fn rule(
+    kafka: &Kafka,
+    resource: Resource,
+    name: &str,
+    operation: Operation,
+    permission: Permission,
+) {
+    bind(
+        &kafka.config(),
+        "*",
+        (resource, LITERAL, name),
+        operation,
+        permission,
+    );
 }
 
 fn bind(
@@ -127,10 +163,15 @@ fn bind(
         assert!(!event.is_null(), "no answer");
         assert_eq!(c::rd_kafka_event_error(event), RD_KAFKA_RESP_ERR_NO_ERROR);
         let mut count = 0;
-        let results =
-            c::rd_kafka_CreateAcls_result_acls(c::rd_kafka_event_CreateAcls_result(event), &raw mut count);
+        let results = c::rd_kafka_CreateAcls_result_acls(
+            c::rd_kafka_event_CreateAcls_result(event),
+            &raw mut count,
+        );
         assert_eq!(count, 1);
-        assert!(c::rd_kafka_acl_result_error(*results).is_null(), "the rule is refused");
+        assert!(
+            c::rd_kafka_acl_result_error(*results).is_null(),
+            "the rule is refused"
+        );
         c::rd_kafka_event_destroy(event);
         c::rd_kafka_queue_destroy(queue);
         c::rd_kafka_AclBinding_destroy(acl);

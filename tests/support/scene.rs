@@ -91,14 +91,26 @@ impl Scene {
     /// As [`Self::with`], on other brokers than the shared one.
     pub(crate) fn on(kafka: &'static Kafka, add: impl FnOnce(Draft) -> Draft) -> Self {
         let runtime = Runtime::new().expect("a runtime");
-        let handler = runtime.block_on(HttpHandler::start("/work", answer)).expect("a handler");
+        let handler = runtime
+            .block_on(HttpHandler::start("/work", answer))
+            .expect("a handler");
         // Tests hold the responses until a call of every key is in flight, which an adaptive limit would not allow.
-        let draft =
-            Draft::new(kafka, PARTITIONS).http_with(&handler.url, "2m", &["adaptive-concurrency = false"]);
+        let draft = Draft::new(kafka, PARTITIONS).http_with(
+            &handler.url,
+            "2m",
+            &["adaptive-concurrency = false"],
+        );
         let draft = add(draft.drain("30s"));
         let topology = draft.made(kafka);
         let pipeline = topology.pipelines.into_iter().next().unwrap();
-        Self { kafka, pipeline, handler, text: draft.text(kafka), sent: 0, _runtime: runtime }
+        Self {
+            kafka,
+            pipeline,
+            handler,
+            text: draft.text(kafka),
+            sent: 0,
+            _runtime: runtime,
+        }
     }
 
     /// Writes records to the source, many of each key.
@@ -107,12 +119,18 @@ impl Scene {
         let filler = "x".repeat(FILLER);
         let pairs: Vec<(String, String)> = numbers
             .map(|number| {
-                (format!("key-{}", number % KEYS), format!("{}, {number} {filler}", plan(number).word()))
+                (
+                    format!("key-{}", number % KEYS),
+                    format!("{}, {number} {filler}", plan(number).word()),
+                )
             })
             .collect();
-        let records: Vec<_> =
-            pairs.iter().map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes()))).collect();
-        self.kafka.produce(self.pipeline.source.as_str(), None, &records);
+        let records: Vec<_> = pairs
+            .iter()
+            .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())))
+            .collect();
+        self.kafka
+            .produce(self.pipeline.source.as_str(), None, &records);
         self.sent += count;
     }
 
@@ -160,18 +178,34 @@ impl Scene {
 
     /// The workers that have last committed the source's partitions.
     pub(crate) fn writers(&self) -> BTreeSet<u64> {
-        writers(self.kafka, &self.pipeline.group, self.pipeline.source.as_str(), PARTITIONS)
+        writers(
+            self.kafka,
+            &self.pipeline.group,
+            self.pipeline.source.as_str(),
+            PARTITIONS,
+        )
     }
 
     /// How many transactions there were, at least.
     pub(crate) fn transactions(&self) -> u64 {
-        let marks = marks(self.kafka, &self.pipeline.group, self.pipeline.source.as_str(), PARTITIONS);
-        marks.iter().flatten().map(|mark| mark.sequence.0).max().unwrap_or_default()
+        let marks = marks(
+            self.kafka,
+            &self.pipeline.group,
+            self.pipeline.source.as_str(),
+            PARTITIONS,
+        );
+        marks
+            .iter()
+            .flatten()
+            .map(|mark| mark.sequence.0)
+            .max()
+            .unwrap_or_default()
     }
 
     /// Whether every record has its fate.
     pub(crate) fn is_drained(&self) -> bool {
-        self.kafka.read(self.output()).len() + self.kafka.read(self.dead_letters()).len() >= self.sent
+        self.kafka.read(self.output()).len() + self.kafka.read(self.dead_letters()).len()
+            >= self.sent
     }
 
     /// Waits until every record has its fate, and the group has committed to the ends.
@@ -196,7 +230,11 @@ impl Scene {
     /// Waits, at work, until a further output can be read.
     pub(crate) fn next_commit(&mut self) {
         let before = self.kafka.read(self.output()).len();
-        let reader = found::reader(self.kafka.bootstrap(), &[self.output()], Isolation::Committed);
+        let reader = found::reader(
+            self.kafka.bootstrap(),
+            &[self.output()],
+            Isolation::Committed,
+        );
         let reader = reader.expect("a reader");
         let mut count = 0;
         self.at_work("a further output is committed", |_| {
@@ -234,13 +272,16 @@ impl Scene {
     pub(crate) fn watch(&self) -> Watching {
         let topics = readback::topics(&self.pipeline).unwrap();
         let rules = readback::rules(&self.pipeline);
-        Watching::start(self.kafka.bootstrap(), &self.pipeline.group, &topics, rules).expect("a watch")
+        Watching::start(self.kafka.bootstrap(), &self.pipeline.group, &topics, rules)
+            .expect("a watch")
     }
 
     /// As [`Self::audit`], with what a watch of the run saw.
     pub(crate) fn audit_watched(&self, watching: Watching) -> Report {
         let mut report = self.audit();
-        let watched = watching.finish(Some(&self.handler.starts())).expect("everything was watched");
+        let watched = watching
+            .finish(Some(&self.handler.starts()))
+            .expect("everything was watched");
         report.join(&readback::rules(&self.pipeline), &watched);
         report
     }
@@ -249,8 +290,16 @@ impl Scene {
     pub(crate) fn audit(&self) -> Report {
         let topics = readback::topics(&self.pipeline).unwrap();
         let starts = Some(self.handler.starts());
-        let history = readback::history(self.kafka.bootstrap(), &self.pipeline.group, &topics, starts);
-        let report = audit(&readback::rules(&self.pipeline), &history.expect("read everything back"));
+        let history = readback::history(
+            self.kafka.bootstrap(),
+            &self.pipeline.group,
+            &topics,
+            starts,
+        );
+        let report = audit(
+            &readback::rules(&self.pipeline),
+            &history.expect("read everything back"),
+        );
         assert_eq!(report.source, self.sent, "what was sent is there");
         report
     }
@@ -264,6 +313,8 @@ fn answer(attempt: u32, value: Bytes) -> Answer {
         None => told(StatusCode::BAD_REQUEST, "no plan"),
         Some(Plan::FailsOnce) if attempt <= 1 => told(StatusCode::SERVICE_UNAVAILABLE, "try later"),
         Some(Plan::FailsForEver) => told(StatusCode::SERVICE_UNAVAILABLE, "☠".repeat(EXPLANATION)),
-        Some(Plan::Succeeds | Plan::FailsOnce) => (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value),
+        Some(Plan::Succeeds | Plan::FailsOnce) => {
+            (StatusCode::OK, [(CONTENT_TYPE, "text/plain")], value)
+        }
     }
 }

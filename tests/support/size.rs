@@ -17,7 +17,10 @@ enum Size {
 }
 
 fn size() -> Size {
-    #[expect(clippy::disallowed_methods, reason = "it is for the tests alone, as the simulation's seeds are")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "it is for the tests alone, as the simulation's seeds are"
+    )]
     let size = std::env::var("REDRIVE_TEST_SIZE");
     match size.as_deref() {
         Ok("full") => Size::Full,

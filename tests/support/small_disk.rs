@@ -16,10 +16,19 @@ pub(crate) struct SmallDisk {
 impl SmallDisk {
     pub(crate) fn of_megabytes(size: u32) -> Self {
         let folder = tempfile::tempdir().expect("a folder");
-        let mount =
-            format!("mount -t tmpfs -o size={size}m none \"$1\" && echo mounted && exec cat >/dev/null");
+        let mount = format!(
+            "mount -t tmpfs -o size={size}m none \"$1\" && echo mounted && exec cat >/dev/null"
+        );
         let mut holder = Command::new("unshare")
-            .args(["--user", "--map-root-user", "--mount", "sh", "-c", &mount, "sh"])
+            .args([
+                "--user",
+                "--map-root-user",
+                "--mount",
+                "sh",
+                "-c",
+                &mount,
+                "sh",
+            ])
             .arg(folder.path())
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
@@ -28,10 +37,15 @@ impl SmallDisk {
             .expect("a small file system needs `unshare` of util-linux");
         let mut line = String::new();
         let told = holder.stdout.take().expect("its words");
-        BufReader::new(told).read_line(&mut line).expect("read its words");
+        BufReader::new(told)
+            .read_line(&mut line)
+            .expect("read its words");
         if line.trim() != "mounted" {
             let mut why = String::new();
-            let _ = holder.stderr.take().map(|mut words| words.read_to_string(&mut why));
+            let _ = holder
+                .stderr
+                .take()
+                .map(|mut words| words.read_to_string(&mut why));
             panic!(
                 "a small file system needs user namespaces, as in `unshare --user --map-root-user --mount`; this system \
                  does not give them: {why}"
@@ -47,9 +61,17 @@ impl SmallDisk {
     /// What a program is started with to see it.
     pub(crate) fn prefix(&self) -> Vec<String> {
         let holder = self.holder.id().to_string();
-        ["nsenter", "--preserve-credentials", "--user", "--mount", "--target", &holder, "--"]
-            .map(str::to_owned)
-            .to_vec()
+        [
+            "nsenter",
+            "--preserve-credentials",
+            "--user",
+            "--mount",
+            "--target",
+            &holder,
+            "--",
+        ]
+        .map(str::to_owned)
+        .to_vec()
     }
 
     /// Fills it until only so many kilobytes are left.
@@ -68,9 +90,17 @@ impl SmallDisk {
         let program = prefix.next().expect("a program");
         let folder: PathBuf = self.folder.path().to_owned();
         let mut command = Command::new(program);
-        command.args(prefix).args(["sh", "-c", script, "sh"]).arg(folder).arg(argument);
+        command
+            .args(prefix)
+            .args(["sh", "-c", script, "sh"])
+            .arg(folder)
+            .arg(argument);
         let output = command.output().expect("run it inside");
-        assert!(output.status.success(), "{script}: {}", String::from_utf8_lossy(&output.stderr));
+        assert!(
+            output.status.success(),
+            "{script}: {}",
+            String::from_utf8_lossy(&output.stderr)
+        );
     }
 }
 

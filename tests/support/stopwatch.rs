@@ -6,7 +6,10 @@ use std::time::Instant;
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch(Instant);
 
-#[allow(clippy::disallowed_methods, reason = "figures of a test, never its synchronisation")]
+#[allow(
+    clippy::disallowed_methods,
+    reason = "figures of a test, never its synchronisation"
+)]
 impl Stopwatch {
     pub(crate) fn start() -> Self {
         Self(Instant::now())

@@ -66,7 +66,8 @@ impl Draft {
 
     /// Records whose key begins with `key` fail by this class up to and including attempt `attempts`, or always.
     pub(crate) fn fail(mut self, key: &str, attempts: Option<u32>, class: &str) -> Self {
-        let attempts = attempts.map_or_else(String::new, |attempts| format!("attempts = {attempts}, "));
+        let attempts =
+            attempts.map_or_else(String::new, |attempts| format!("attempts = {attempts}, "));
         self.fail.push(format!(
             "{{ key-prefix = \"{key}\", {attempts}class = \"{class}\", reason = \"made-up\" }}"
         ));
@@ -87,7 +88,9 @@ impl Draft {
     /// A handler behind HTTP with this timeout and further keys, each with its value as TOML.
     pub(crate) fn http_with(mut self, url: &str, timeout: &str, keys: &[&str]) -> Self {
         let keys: String = keys.iter().flat_map(|key| [", ", key]).collect();
-        self.handler = Some(format!("http = {{ url = \"{url}\", timeout = \"{timeout}\"{keys} }}"));
+        self.handler = Some(format!(
+            "http = {{ url = \"{url}\", timeout = \"{timeout}\"{keys} }}"
+        ));
         self
     }
 
@@ -164,7 +167,9 @@ impl Draft {
 
     /// The topic that it reads.
     pub(crate) fn source_topic(&self) -> String {
-        self.source.clone().unwrap_or_else(|| format!("{}.in", self.name))
+        self.source
+            .clone()
+            .unwrap_or_else(|| format!("{}.in", self.name))
     }
 
     /// The topic that its results go to.
@@ -179,18 +184,34 @@ impl Draft {
 
     /// The text of the topology for other brokers than those it was made on.
     pub(crate) fn text_for(&self, bootstrap: &str) -> String {
-        let Self { name, start, tiers, order, drain, listen, protocol, registry, .. } = self;
+        let Self {
+            name,
+            start,
+            tiers,
+            order,
+            drain,
+            listen,
+            protocol,
+            registry,
+            ..
+        } = self;
         let source = self.source_topic();
         let passthrough = || format!("passthrough = {{ fail = [{}] }}", self.fail.join(", "));
         let handler = self.handler.clone().unwrap_or_else(passthrough);
         let mut workers = self.workers.concat();
         let told = |key: &str| self.workers.iter().any(|line| line.starts_with(key));
         match *protocol {
-            "consumer" if !told("transaction-timeout") => workers.push_str("transaction-timeout = \"4s\"\n"),
+            "consumer" if !told("transaction-timeout") => {
+                workers.push_str("transaction-timeout = \"4s\"\n")
+            }
             "classic" if !told("session-timeout") => workers.push_str("session-timeout = \"6s\"\n"),
             _ => {}
         }
-        let (tiers, retry, properties) = (tiers.join(", "), self.retry.concat(), self.properties.concat());
+        let (tiers, retry, properties) = (
+            tiers.join(", "),
+            self.retry.concat(),
+            self.properties.concat(),
+        );
         let keys = self.keys.concat();
         format!(
             r#"app = "test"
@@ -235,7 +256,11 @@ drain = "{drain}"
         for pipeline in &topology.pipelines {
             if self.source.is_none() {
                 // Records of any age stay.
-                kafka.create(pipeline.source.as_str(), self.partitions, &[("retention.ms", "-1")]);
+                kafka.create(
+                    pipeline.source.as_str(),
+                    self.partitions,
+                    &[("retention.ms", "-1")],
+                );
             }
             if let Some(output) = &pipeline.output {
                 kafka.create(output.as_str(), self.partitions, &[]);
@@ -249,14 +274,23 @@ drain = "{drain}"
     pub(crate) fn apply(&self, kafka: &Kafka) {
         let applied = self.topics("apply", kafka);
         let told = [applied.stdout, applied.stderr].concat();
-        assert!(applied.status.success(), "topics apply: {}", String::from_utf8_lossy(&told));
+        assert!(
+            applied.status.success(),
+            "topics apply: {}",
+            String::from_utf8_lossy(&told)
+        );
     }
 
     /// Runs `redrive topics` with this subcommand.
     pub(crate) fn topics(&self, subcommand: &str, kafka: &Kafka) -> Output {
         let mut file = tempfile::NamedTempFile::new().expect("a file");
-        file.write_all(self.text(kafka).as_bytes()).expect("write the topology");
+        file.write_all(self.text(kafka).as_bytes())
+            .expect("write the topology");
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        command.args(["topics", subcommand, "-f"]).arg(file.path()).output().expect("run redrive")
+        command
+            .args(["topics", subcommand, "-f"])
+            .arg(file.path())
+            .output()
+            .expect("run redrive")
     }
 }

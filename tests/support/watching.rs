@@ -51,26 +51,38 @@ impl Watching {
         let read = topics.iter().filter(|(role, _)| *role != Role::State);
         let mut watcher = Watcher {
             asker: Asker::new(bootstrap, group, topics)?,
-            readers: read.map(|(role, topic)| Reader::new(bootstrap, *role, topic)).collect::<Result<_>>()?,
+            readers: read
+                .map(|(role, topic)| Reader::new(bootstrap, *role, topic))
+                .collect::<Result<_>>()?,
             watch: Watch::new(rules),
             began: now(),
         };
         let found = Arc::default();
         let (stop, tell) = (Arc::clone(&told), Arc::clone(&found));
         let thread = thread::spawn(move || watcher.run(&stop, &tell).map(|()| watcher.watch));
-        Ok(Self { told, found, thread })
+        Ok(Self {
+            told,
+            found,
+            thread,
+        })
     }
 
     /// While it goes on.
     pub(crate) fn found(&self) -> Found {
-        self.found.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.found
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// After the last process has ended: takes a last cut, and judges the whole run.
     pub(crate) fn finish(self, starts: Option<&[Start]>) -> Result<Report> {
         self.told.store(true, Ordering::SeqCst);
         self.thread.thread().unpark();
-        let watch = self.thread.join().map_err(|_| anyhow!("the watch has panicked"))??;
+        let watch = self
+            .thread
+            .join()
+            .map_err(|_| anyhow!("the watch has panicked"))??;
         Ok(watch.finish(starts))
     }
 }
@@ -109,9 +121,16 @@ impl Watcher {
             let silent = heard.elapsed();
             if silent > PATIENCE {
                 looked?;
-                ensure!(silent <= PATIENCE, "no cut was proved for {silent:?}: a transaction is open");
+                ensure!(
+                    silent <= PATIENCE,
+                    "no cut was proved for {silent:?}: a transaction is open"
+                );
             }
-            let pause = if proved.is_some() && last.is_none() { PAUSE } else { SHORT_PAUSE };
+            let pause = if proved.is_some() && last.is_none() {
+                PAUSE
+            } else {
+                SHORT_PAUSE
+            };
             thread::park_timeout(pause);
         }
     }
@@ -158,7 +177,11 @@ impl Reader {
             .set("queued.max.messages.kbytes", "4096")
             .create()
             .context("creating a consumer")?;
-        Ok(Self { role, topic: topic.to_owned(), consumer })
+        Ok(Self {
+            role,
+            topic: topic.to_owned(),
+            consumer,
+        })
     }
 
     /// To the stable end of each partition. An assignment anew is told that end even where nothing came since.
@@ -174,7 +197,9 @@ impl Reader {
             )?;
             open.insert(partition);
         }
-        self.consumer.assign(&list).context("assigning partitions")?;
+        self.consumer
+            .assign(&list)
+            .context("assigning partitions")?;
         let mut heard = now();
         while !open.is_empty() {
             match self.consumer.poll(Duration::from_millis(100)) {
@@ -185,13 +210,19 @@ impl Reader {
                 // A broker that is away: it is asked again.
                 Some(Err(_)) | None => {
                     let silent = heard.elapsed();
-                    ensure!(silent < PATIENCE / 4, "`{}` gave nothing for {silent:?}", self.topic);
+                    ensure!(
+                        silent < PATIENCE / 4,
+                        "`{}` gave nothing for {silent:?}",
+                        self.topic
+                    );
                     continue;
                 }
             }
             heard = now();
         }
-        self.consumer.assign(&TopicPartitionList::new()).context("assigning nothing")
+        self.consumer
+            .assign(&TopicPartitionList::new())
+            .context("assigning nothing")
     }
 }
 

@@ -17,9 +17,15 @@ impl Watermarks {
     pub(crate) fn of(kafka: &Kafka, topic: &str) -> Self {
         // Without topics: they only ask, and never fetch.
         let client = |isolation| reader(kafka.bootstrap(), &[], isolation).expect("make a client");
-        let (committed, uncommitted) = (client(Isolation::Committed), client(Isolation::Uncommitted));
+        let (committed, uncommitted) =
+            (client(Isolation::Committed), client(Isolation::Uncommitted));
         let partitions = partitions(&committed, topic).expect("the partitions");
-        Self { topic: topic.to_owned(), partitions, committed, uncommitted }
+        Self {
+            topic: topic.to_owned(),
+            partitions,
+            committed,
+            uncommitted,
+        }
     }
 
     /// Whether something lies behind a last stable offset, that is, in an open transaction.
@@ -40,6 +46,9 @@ impl Watermarks {
     }
 
     fn end(&self, client: &BaseConsumer, partition: i32) -> i64 {
-        client.fetch_watermarks(&self.topic, partition, PATIENCE).expect("the ends of a partition").1
+        client
+            .fetch_watermarks(&self.topic, partition, PATIENCE)
+            .expect("the ends of a partition")
+            .1
     }
 }

@@ -39,14 +39,22 @@ impl Answer {
 
 impl Problem {
     pub(super) fn new(status: StatusCode, words: impl Into<String>) -> Self {
-        Self { status, words: words.into() }
+        Self {
+            status,
+            words: words.into(),
+        }
     }
 
     /// Adds the warnings to the message: they may explain why nothing was found.
     pub(super) fn with(self, warnings: &[Warning]) -> Self {
-        let lines: Vec<String> =
-            [self.words].into_iter().chain(warnings.iter().map(Warning::to_string)).collect();
-        Self { words: lines.join("\n"), ..self }
+        let lines: Vec<String> = [self.words]
+            .into_iter()
+            .chain(warnings.iter().map(Warning::to_string))
+            .collect();
+        Self {
+            words: lines.join("\n"),
+            ..self
+        }
     }
 
     /// What was asked cannot be understood.
@@ -76,13 +84,20 @@ impl IntoResponse for Answer {
 
 impl IntoResponse for Problem {
     fn into_response(self) -> Response {
-        let (hints, error): (Vec<&str>, Vec<&str>) =
-            self.words.lines().partition(|line| line.starts_with("hint: "));
+        let (hints, error): (Vec<&str>, Vec<&str>) = self
+            .words
+            .lines()
+            .partition(|line| line.starts_with("hint: "));
         let hint = hints.first().and_then(|line| line.strip_prefix("hint: "));
-        let mut response =
-            Answer::new(self.status, &json!({ "error": error.join("; "), "hint": hint })).into_response();
+        let mut response = Answer::new(
+            self.status,
+            &json!({ "error": error.join("; "), "hint": hint }),
+        )
+        .into_response();
         if self.status == StatusCode::UNAUTHORIZED {
-            response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
+            response
+                .headers_mut()
+                .insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("Bearer"));
         }
         response
     }

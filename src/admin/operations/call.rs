@@ -118,10 +118,18 @@ impl Verb {
             );
             Problem::new(StatusCode::NOT_FOUND, words)
         };
-        let (pipeline, rest) =
-            path.strip_prefix("/dlq/").and_then(|path| path.split_once('/')).ok_or_else(unknown)?;
-        let job = |id: &str| id.parse::<ReplayId>().map_err(|error| Problem::input(error.to_string()));
-        let verb = match (method.as_str(), rest.splitn(3, '/').collect::<Vec<_>>().as_slice()) {
+        let (pipeline, rest) = path
+            .strip_prefix("/dlq/")
+            .and_then(|path| path.split_once('/'))
+            .ok_or_else(unknown)?;
+        let job = |id: &str| {
+            id.parse::<ReplayId>()
+                .map_err(|error| Problem::input(error.to_string()))
+        };
+        let verb = match (
+            method.as_str(),
+            rest.splitn(3, '/').collect::<Vec<_>>().as_slice(),
+        ) {
             ("POST", ["ls"]) => Self::List,
             ("POST", ["groups"]) => Self::Groups,
             ("POST", ["select"]) => Self::Select,
@@ -151,7 +159,14 @@ impl Verb {
             Self::Groups | Self::Select => &["filter"],
             Self::Export => &["filter", "values", "unmask", "ticket"],
             Self::Show => &["case", "values", "unmask", "ticket"],
-            Self::Claim => &["filter", "claim-version", "digest", "lease", "ticket", "yes"],
+            Self::Claim => &[
+                "filter",
+                "claim-version",
+                "digest",
+                "lease",
+                "ticket",
+                "yes",
+            ],
             Self::Release | Self::Reopen => &["filter", "claim-version", "digest", "ticket", "yes"],
             Self::Close => &[
                 "filter",
@@ -202,7 +217,10 @@ impl Call {
     pub(super) fn read(verb: Verb, bytes: &[u8]) -> Result<Self, Problem> {
         let bytes = if bytes.is_empty() { b"{}" } else { bytes };
         let given: serde_json::Map<String, serde_json::Value> = parsed(bytes)?;
-        if let Some(field) = given.keys().find(|field| !verb.fields().contains(&field.as_str())) {
+        if let Some(field) = given
+            .keys()
+            .find(|field| !verb.fields().contains(&field.as_str()))
+        {
             return Err(Problem::input(format!(
                 "`{verb}` takes no `{field:.64}`\nhint: `{}`",
                 verb.fields().join("`, `")
@@ -241,9 +259,14 @@ impl Call {
         };
         let filters = self.filter.words().into_iter().filter_map(|word| {
             let (role, term) = to_filter_by(&word, mask)?;
-            Some((role, format!("filtering by `{term}`, which tells of hidden values,")))
+            Some((
+                role,
+                format!("filtering by `{term}`, which tells of hidden values,"),
+            ))
         });
-        filters.fold((role, what.to_owned()), |most, next| if next.0 > most.0 { next } else { most })
+        filters.fold((role, what.to_owned()), |most, next| {
+            if next.0 > most.0 { next } else { most }
+        })
     }
 }
 
@@ -267,7 +290,11 @@ impl Body {
                         "there is no `filter`\nhint: name `cases`, or a `state` for all in it",
                     ));
                 }
-                (true, true) => return Err(Problem::input("it is either `skip-version` or `keep-blocked`")),
+                (true, true) => {
+                    return Err(Problem::input(
+                        "it is either `skip-version` or `keep-blocked`",
+                    ));
+                }
                 (true, false) => Followers::Released,
                 (false, true) => Followers::Blocked,
                 (false, false) => Followers::Unsaid,
@@ -288,15 +315,21 @@ impl Body {
         };
         let cursor = |text: &String| {
             Cursor::parse(text).ok_or_else(|| {
-                Problem::input("`after` is not a cursor\nhint: pass the `next` of the previous page")
+                Problem::input(
+                    "`after` is not a cursor\nhint: pass the `next` of the previous page",
+                )
             })
         };
         match verb {
             Verb::List => match self.rows.unwrap_or(ROWS) {
-                rows @ 1..=MOST_ROWS => {
-                    Ok(Work::List(rows, self.after.as_ref().map(cursor).transpose()?, sight))
-                }
-                rows => Err(Problem::input(format!("`rows`: `{rows}` is not from 1 to {MOST_ROWS}"))),
+                rows @ 1..=MOST_ROWS => Ok(Work::List(
+                    rows,
+                    self.after.as_ref().map(cursor).transpose()?,
+                    sight,
+                )),
+                rows => Err(Problem::input(format!(
+                    "`rows`: `{rows}` is not from 1 to {MOST_ROWS}"
+                ))),
             },
             Verb::Groups => Ok(Work::Groups),
             Verb::Select => Ok(Work::Select),
@@ -304,10 +337,12 @@ impl Body {
             Verb::Show => Ok(Work::Show(needed("case", &self.case)?, sight)),
             Verb::Claim => match self.lease.as_deref().map_or(Ok(LEASE), duration::parse) {
                 Ok(lease) if lease.as_secs() > 0 => change(Change::Claim(lease)),
-                Err(bad) => Err(Problem::input(format!("`lease`: {bad}\nhint: like `30m` or `2h`"))),
-                Ok(_) => {
-                    Err(Problem::input("`lease` is no time of a second or more\nhint: like `30m` or `2h`"))
-                }
+                Err(bad) => Err(Problem::input(format!(
+                    "`lease`: {bad}\nhint: like `30m` or `2h`"
+                ))),
+                Ok(_) => Err(Problem::input(
+                    "`lease` is no time of a second or more\nhint: like `30m` or `2h`",
+                )),
             },
             Verb::Release => change(Change::Release),
             Verb::Close => {
@@ -315,7 +350,9 @@ impl Body {
                 let state = closed
                     .clone()
                     .find(|state| {
-                        self.r#as.as_deref().is_some_and(|word| word.eq_ignore_ascii_case(state.as_str()))
+                        self.r#as
+                            .as_deref()
+                            .is_some_and(|word| word.eq_ignore_ascii_case(state.as_str()))
                     })
                     .ok_or_else(|| {
                         Problem::input(format!(
@@ -337,7 +374,10 @@ impl Body {
             Verb::Jobs => Ok(Work::Jobs),
             Verb::Job(id) => Ok(Work::Job(id.clone())),
             Verb::Steer(id, steer) => Ok(Work::Steer(id.clone(), steer.clone())),
-            Verb::Rate(id) => Ok(Work::Steer(id.clone(), Steer::Rate(needed("rate", &self.rate)?))),
+            Verb::Rate(id) => Ok(Work::Steer(
+                id.clone(),
+                Steer::Rate(needed("rate", &self.rate)?),
+            )),
             Verb::GoOn(id) => Ok(Work::GoOn(id.clone())),
         }
     }
@@ -347,7 +387,9 @@ impl Body {
 pub(super) fn to_run(order: &Order) -> (Role, &'static str) {
     match order.kind {
         Kind::Edit => (Role::Admin, "editing"),
-        Kind::Replay | Kind::Resend if order.options.force_version => (Role::Admin, "forcing a version"),
+        Kind::Replay | Kind::Resend if order.options.force_version => {
+            (Role::Admin, "forcing a version")
+        }
         Kind::Replay | Kind::Resend => (Role::Operator, "replaying"),
     }
 }
@@ -362,8 +404,12 @@ pub(super) fn words_for(role: Role, filter: &Terms, mask: &Mask) -> Vec<String> 
 }
 
 pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
-    serde_json::from_slice(bytes)
-        .map_err(|error| Problem::input(format!("the body cannot be read: {:.300}", error.to_string())))
+    serde_json::from_slice(bytes).map_err(|error| {
+        Problem::input(format!(
+            "the body cannot be read: {:.300}",
+            error.to_string()
+        ))
+    })
 }
 
 /// Whether something matches tells what it holds: a word of a filter takes the role that may see that. With its term.
@@ -372,7 +418,14 @@ fn to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
     match term {
         "header" => {
             let name = value.split_once('=').map_or(value, |(name, _)| name);
-            Some((if mask.hides(name) { Role::Admin } else { Role::Operator }, format!("header={name:.64}")))
+            Some((
+                if mask.hides(name) {
+                    Role::Admin
+                } else {
+                    Role::Operator
+                },
+                format!("header={name:.64}"),
+            ))
         }
         // Each may repeat a masked field.
         "key" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {

@@ -77,8 +77,12 @@ struct Visit<'a> {
 
 impl Clerk {
     pub(super) fn new(topology: &Topology, clocks: Clocks) -> Self {
-        let branch =
-            |pipeline: &Pipeline| Arc::new(Branch { pipeline: pipeline.clone(), idle: Mutex::default() });
+        let branch = |pipeline: &Pipeline| {
+            Arc::new(Branch {
+                pipeline: pipeline.clone(),
+                idle: Mutex::default(),
+            })
+        };
         Self {
             topology: topology.clone(),
             clocks,
@@ -92,17 +96,24 @@ impl Clerk {
 
     /// Their names, in the order of the file.
     pub(super) fn pipelines(&self) -> Vec<&str> {
-        self.branches.iter().map(|branch| branch.pipeline.name.as_str()).collect()
+        self.branches
+            .iter()
+            .map(|branch| branch.pipeline.name.as_str())
+            .collect()
     }
 
     pub(super) fn branch(&self, pipeline: &str) -> Result<Arc<Branch>, Problem> {
-        self.branches.iter().find(|branch| branch.pipeline.name == pipeline).cloned().ok_or_else(|| {
-            let words = format!(
-                "there is no pipeline `{pipeline:.200}`\nhint: there are `{}`",
-                self.pipelines().join("`, `")
-            );
-            Problem::new(StatusCode::NOT_FOUND, words)
-        })
+        self.branches
+            .iter()
+            .find(|branch| branch.pipeline.name == pipeline)
+            .cloned()
+            .ok_or_else(|| {
+                let words = format!(
+                    "there is no pipeline `{pipeline:.200}`\nhint: there are `{}`",
+                    self.pipelines().join("`, `")
+                );
+                Problem::new(StatusCode::NOT_FOUND, words)
+            })
     }
 
     /// What is begun is finished, also where nobody waits for the answer any more.
@@ -113,15 +124,28 @@ impl Clerk {
         call: Call,
     ) -> Result<Answer, Problem> {
         self.at_office(&self.turns, branch, move |clerk, office| {
-            let actor = Actor { by: person.name, ticket: call.ticket.clone() };
-            let action = Action { actor: &actor, what: call.verb.to_string(), filter: call.filter.words() };
-            let visit = Visit { clerk, office, role: person.role, action };
+            let actor = Actor {
+                by: person.name,
+                ticket: call.ticket.clone(),
+            };
+            let action = Action {
+                actor: &actor,
+                what: call.verb.to_string(),
+                filter: call.filter.words(),
+            };
+            let visit = Visit {
+                clerk,
+                office,
+                role: person.role,
+                action,
+            };
             let (least, what) = call.needs(&office.pipeline().policy.dead_letters.mask);
             visit.allow((least, &what))?;
             office.clear_warnings();
             let done = visit.carry_out(&call);
             let warnings = office.warnings();
-            done.map(|answer| answer.with(&warnings)).map_err(|problem| problem.with(&warnings))
+            done.map(|answer| answer.with(&warnings))
+                .map_err(|problem| problem.with(&warnings))
         })
         .await
     }
@@ -134,15 +158,31 @@ impl Clerk {
         problem: Problem,
     ) -> Problem {
         let Problem { status, words } = problem;
-        let unnoted =
-            |why: &str| Problem::new(status, format!("{words}\nthis refusal is not in the audit: {why}"));
+        let unnoted = |why: &str| {
+            Problem::new(
+                status,
+                format!("{words}\nthis refusal is not in the audit: {why}"),
+            )
+        };
         if !self.has_room_for_stranger() {
             return unnoted("there are too many");
         }
         let (what, why) = (verb.to_string(), words.clone());
         let noted = self.at_office(&self.strangers_turn, branch, move |_, office| {
-            let actor = Actor { by: STRANGER.to_owned(), ticket: None };
-            Ok(office.refuse(&Action { actor: &actor, what, filter: Vec::new() }, &why).to_string())
+            let actor = Actor {
+                by: STRANGER.to_owned(),
+                ticket: None,
+            };
+            Ok(office
+                .refuse(
+                    &Action {
+                        actor: &actor,
+                        what,
+                        filter: Vec::new(),
+                    },
+                    &why,
+                )
+                .to_string())
         });
         // What the brokers say is not for strangers.
         if noted.await.is_ok_and(|told| told == words) {
@@ -169,7 +209,10 @@ impl Clerk {
             let office = kept.map_or_else(|| clerk.open(&branch.pipeline), Ok)?;
             let done = work(&clerk, &office);
             // A client that has failed may be of no more use.
-            if !done.as_ref().is_err_and(|problem| problem.status.is_server_error()) {
+            if !done
+                .as_ref()
+                .is_err_and(|problem| problem.status.is_server_error())
+            {
                 locked(&branch.idle).push(office);
             }
             drop(turn);
@@ -184,7 +227,11 @@ impl Clerk {
 
     fn has_room_for_stranger(&self) -> bool {
         let (now, mut counted) = ((self.clocks)().mono, locked(&self.strangers));
-        let (since, count) = if now.since(counted.0) < MINUTE { *counted } else { (now, 0) };
+        let (since, count) = if now.since(counted.0) < MINUTE {
+            *counted
+        } else {
+            (now, 0)
+        };
         *counted = (since, count.saturating_add(1));
         count < STRANGERS
     }
@@ -192,7 +239,9 @@ impl Clerk {
 
 impl fmt::Debug for Clerk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clerk").field("pipelines", &self.pipelines()).finish_non_exhaustive()
+        f.debug_struct("Clerk")
+            .field("pipelines", &self.pipelines())
+            .finish_non_exhaustive()
     }
 }
 
@@ -205,20 +254,30 @@ impl Visit<'_> {
         let why = format!(
             "{what} takes the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
         );
-        Err(Problem::new(StatusCode::FORBIDDEN, self.office.refuse(&self.action, &why).to_string()))
+        Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            self.office.refuse(&self.action, &why).to_string(),
+        ))
     }
 
     fn carry_out(&self, call: &Call) -> Result<Answer, Problem> {
         let (office, actor) = (self.office, self.action.actor);
         let terms = &office.with_case_numbers(&Shelf::Own, &call.filter)?;
-        let with_terms = |order: &Order| Order { filter: terms.clone(), ..order.clone() };
+        let with_terms = |order: &Order| Order {
+            filter: terms.clone(),
+            ..order.clone()
+        };
         Ok(match &call.work {
             Work::List(rows, after, sight) => Answer::ok(&self.list(terms, *rows, *after, *sight)?),
             Work::Select => Answer::ok(&self.select(terms)?),
             Work::Export(sight) => Answer::ok(&self.export(terms, *sight)?),
             Work::Groups => {
-                let mut groups = office.groups(&Shelf::Own, &terms.read(AWAITING, office.now())?)?;
-                groups.by.values_mut().for_each(|groups| groups.truncate(NAMED));
+                let mut groups =
+                    office.groups(&Shelf::Own, &terms.read(AWAITING, office.now())?)?;
+                groups
+                    .by
+                    .values_mut()
+                    .for_each(|groups| groups.truncate(NAMED));
                 Answer::ok(&groups)
             }
             Work::Show(case, sight) => {
@@ -249,13 +308,18 @@ impl Visit<'_> {
             }
             Work::Replay(order, Run::Dry) => {
                 let plan = office.plan(&with_terms(order), &actor.by)?;
-                let why: BTreeMap<_, _> =
-                    plan.preview.left_out.keys().map(|why| (*why, why_in_words(why))).collect();
+                let why: BTreeMap<_, _> = plan
+                    .preview
+                    .left_out
+                    .keys()
+                    .map(|why| (*why, why_in_words(why)))
+                    .collect();
                 Answer::ok(&json!({ "preview": plan.preview, "why": why, "digest": plan.digest() }))
             }
-            Work::Replay(order, Run::Real) => {
-                self.begin(draw_id(order.kind.as_str(), office.now()), with_terms(order))?
-            }
+            Work::Replay(order, Run::Real) => self.begin(
+                draw_id(order.kind.as_str(), office.now()),
+                with_terms(order),
+            )?,
             Work::Jobs => {
                 let mut jobs = office.jobs()?;
                 // However many have ended since, one that has not is there to be steered.
@@ -265,19 +329,28 @@ impl Visit<'_> {
                 )
             }
             Work::Job(id) => {
-                let job =
-                    office.job(id)?.ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
+                let job = office
+                    .job(id)?
+                    .ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
                 Answer::ok(&self.told(&job))
             }
             Work::Steer(id, steer) => Answer::ok(&self.told(&office.steer(id, steer, actor)?)),
             Work::GoOn(id) => {
                 let refuse = |why: String| Problem::from(office.refuse(&self.action, &why));
-                let job = office.job(id)?.ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
+                let job = office
+                    .job(id)?
+                    .ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
                 self.allow(to_run(&job.order))?;
                 if job.is_attended(office.now()) {
                     return Err(refuse(format!("a process runs job `{id}`")));
                 }
-                self.begin(id.clone(), Order { kind: job.order.kind, ..Order::default() })?
+                self.begin(
+                    id.clone(),
+                    Order {
+                        kind: job.order.kind,
+                        ..Order::default()
+                    },
+                )?
             }
         })
     }
@@ -293,7 +366,11 @@ impl Visit<'_> {
         let page = office.newest(&Shelf::Own, &filter, rows, after)?;
         // Finding those takes all cases, so only who names them waits for it.
         let asks_for_lost = filter.names_evidence_lost() && after.is_none();
-        let lost = if asks_for_lost { office.without_evidence(&filter)? } else { Vec::new() };
+        let lost = if asks_for_lost {
+            office.without_evidence(&filter)?
+        } else {
+            Vec::new()
+        };
         self.note_sight(sight, page.letters.len())?;
         Ok(json!({
             "letters": page.letters.iter().map(|letter| office.line(letter, sight)).collect::<Vec<_>>(),
@@ -325,9 +402,15 @@ impl Visit<'_> {
         office.scan(&Shelf::Own, &filter, |letter| {
             let line = office.line(&letter, sight);
             (exported, partial) = (exported + 1, partial + usize::from(!line.is_whole()));
-            ndjson.push_str(&invisible::escape(&serde_json::to_string(&line).unwrap_or_default()));
+            ndjson.push_str(&invisible::escape(
+                &serde_json::to_string(&line).unwrap_or_default(),
+            ));
             ndjson.push('\n');
-            if ndjson.len() > EXPORT_MIB << 20 { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+            if ndjson.len() > EXPORT_MIB << 20 {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
         })?;
         if ndjson.len() > EXPORT_MIB << 20 {
             return Err(DlqError::Input(format!(
@@ -341,22 +424,31 @@ impl Visit<'_> {
     /// Nothing is unmasked that the audit does not know of.
     fn note_sight(&self, sight: Sight, letters: usize) -> Result<(), DlqError> {
         match sight {
-            Sight::Plain => self.office.audit(&self.action, "unmasked", json!({ "shown": letters })),
+            Sight::Plain => {
+                self.office
+                    .audit(&self.action, "unmasked", json!({ "shown": letters }))
+            }
             Sight::Hidden | Sight::Masked => Ok(()),
         }
     }
 
     fn begin(&self, id: ReplayId, order: Order) -> Result<Answer, DlqError> {
         let own = self.clerk.open(self.office.pipeline())?;
-        let begun = self.clerk.replays.start(own, id, order, self.action.actor.clone());
+        let begun = self
+            .clerk
+            .replays
+            .start(own, id, order, self.action.actor.clone());
         let job = begun.map_err(|why| self.office.refuse(&self.action, &why))??;
         Ok(Answer::new(StatusCode::ACCEPTED, &self.told(&job)))
     }
 
     /// A job as this role may see it.
     fn told(&self, job: &Job) -> Value {
-        let filter =
-            words_for(self.role, &job.order.filter, &self.office.pipeline().policy.dead_letters.mask);
+        let filter = words_for(
+            self.role,
+            &job.order.filter,
+            &self.office.pipeline().policy.dead_letters.mask,
+        );
         json!({
             "id": job.id, "kind": job.order.kind, "by": job.by, "ticket": job.ticket, "filter": filter,
             "options": job.order.options, "state": job.state, "why": job.why, "success": job.is_success(),
@@ -370,7 +462,12 @@ impl Visit<'_> {
 /// The answers of the owners of tasks; what was not obeyed comes first.
 fn responded(mut responses: Vec<Response>) -> Answer {
     let counts = tally(&responses);
-    responses.sort_by_key(|response| (response.result != Compliance::Refused.as_str(), response.is_obeyed()));
+    responses.sort_by_key(|response| {
+        (
+            response.result != Compliance::Refused.as_str(),
+            response.is_obeyed(),
+        )
+    });
     responses.truncate(NAMED);
     let (status, error) = match responses.first() {
         Some(first) if first.result == Compliance::Refused.as_str() => {
@@ -379,7 +476,10 @@ fn responded(mut responses: Vec<Response>) -> Answer {
         Some(first) if !first.is_obeyed() => (StatusCode::ACCEPTED, None),
         Some(_) | None => (StatusCode::OK, None),
     };
-    Answer::new(status, &json!({ "error": error, "counts": counts, "responses": responses }))
+    Answer::new(
+        status,
+        &json!({ "error": error, "counts": counts, "responses": responses }),
+    )
 }
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {

@@ -20,7 +20,10 @@ pub(super) struct Gate {
 
 impl Gate {
     pub(super) fn new(app: &str, tokens: Option<Tokens>) -> Self {
-        Self { tokens, cookie: format!("redrive-{app}") }
+        Self {
+            tokens,
+            cookie: format!("redrive-{app}"),
+        }
     }
 
     pub(super) const fn has_tokens(&self) -> bool {
@@ -31,20 +34,30 @@ impl Gate {
     pub(super) fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<Person, Problem> {
         self.check(method, headers)?;
         let bearer = text(headers, "authorization").and_then(|value| value.split_once(' '));
-        let bearer =
-            bearer.filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer")).map(|(_, token)| token.trim());
+        let bearer = bearer
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+            .map(|(_, token)| token.trim());
         // The cookie of another program on this host may be anything.
-        let cookies =
-            headers.get_all("cookie").iter().flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
-        let mut cookies = cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
-        self.holder(bearer.or_else(|| cookies.find(|(name, _)| *name == self.cookie).map(|(_, token)| token)))
+        let cookies = headers
+            .get_all("cookie")
+            .iter()
+            .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut cookies =
+            cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+        self.holder(bearer.or_else(|| {
+            cookies
+                .find(|(name, _)| *name == self.cookie)
+                .map(|(_, token)| token)
+        }))
     }
 
     /// Refuses what another site has made a browser send, whatever token goes with it.
     pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
         let host = text(headers, "host").unwrap_or_default();
         // A name of another site can be made to point at 127.0.0.1, and then that site is this one to a browser.
-        let is_relayed = ["forwarded", "x-forwarded-for"].into_iter().any(|name| headers.contains_key(name));
+        let is_relayed = ["forwarded", "x-forwarded-for"]
+            .into_iter()
+            .any(|name| headers.contains_key(name));
         if self.tokens.is_none() && (is_relayed || !is_loopback(host)) {
             let words = "without tokens only this machine is answered, as `localhost` or by a loopback address\n\
                          hint: name `http.tokens-file` to be reached by another name or through a proxy";
@@ -54,9 +67,9 @@ impl Gate {
         // every POST; programs send neither. Another port of this host is the same site, and gets the cookie sent.
         let is_own = match (text(headers, "sec-fetch-site"), text(headers, "origin")) {
             (Some(site), _) => matches!(site, "same-origin" | "none"),
-            (None, Some(origin)) => {
-                origin.split_once("://").is_some_and(|(_, from)| from.eq_ignore_ascii_case(host))
-            }
+            (None, Some(origin)) => origin
+                .split_once("://")
+                .is_some_and(|(_, from)| from.eq_ignore_ascii_case(host)),
             (None, None) => true,
         };
         if !is_own {
@@ -68,8 +81,7 @@ impl Gate {
         if method == Method::POST
             && !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
         {
-            let words =
-                "the request is not JSON, and so may be cross-site\nhint: `Content-Type: application/json`";
+            let words = "the request is not JSON, and so may be cross-site\nhint: `Content-Type: application/json`";
             return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, words));
         }
         Ok(())
@@ -78,14 +90,20 @@ impl Gate {
     /// Whose token this is.
     pub(super) fn holder(&self, token: Option<&str>) -> Result<Person, Problem> {
         let Some(tokens) = &self.tokens else {
-            return Ok(Person { name: LOCAL.to_owned(), role: Role::Operator });
+            return Ok(Person {
+                name: LOCAL.to_owned(),
+                role: Role::Operator,
+            });
         };
         let refused = |words| Problem::new(StatusCode::UNAUTHORIZED, words);
         let token = token.ok_or_else(|| {
-            refused("there is no token\nhint: `Authorization: Bearer TOKEN`, or sign in on the page")
+            refused(
+                "there is no token\nhint: `Authorization: Bearer TOKEN`, or sign in on the page",
+            )
         })?;
-        let unknown =
-            || refused("the token is not known\nhint: `http.tokens-file` is read when redrive starts");
+        let unknown = || {
+            refused("the token is not known\nhint: `http.tokens-file` is read when redrive starts")
+        };
         tokens.holder(token).cloned().ok_or_else(unknown)
     }
 
@@ -98,24 +116,38 @@ impl Gate {
         };
         let value = token.filter(|_| self.has_tokens()).unwrap_or("; Max-Age=0");
         // Without a path it is for the folder of the page, wherever a proxy has put that.
-        let cookie =
-            HeaderValue::try_from(format!("{}={value}; HttpOnly; SameSite=Strict{secure}", self.cookie));
-        cookie.into_iter().map(|cookie| (axum::http::header::SET_COOKIE, cookie)).collect()
+        let cookie = HeaderValue::try_from(format!(
+            "{}={value}; HttpOnly; SameSite=Strict{secure}",
+            self.cookie
+        ));
+        cookie
+            .into_iter()
+            .map(|cookie| (axum::http::header::SET_COOKIE, cookie))
+            .collect()
     }
 }
 
 /// One that is no text is there, and matches nothing.
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
-    headers.get(name).map(|value| value.to_str().unwrap_or_default())
+    headers
+        .get(name)
+        .map(|value| value.to_str().unwrap_or_default())
 }
 
 /// With any port: a tunnel may end here.
 fn is_loopback(host: &str) -> bool {
-    let name =
-        host.rsplit_once(':').filter(|(_, port)| port.parse::<u16>().is_ok()).map_or(host, |(name, _)| name);
-    let address = name.strip_prefix('[').and_then(|name| name.strip_suffix(']')).unwrap_or(name);
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok())
+        .map_or(host, |(name, _)| name);
+    let address = name
+        .strip_prefix('[')
+        .and_then(|name| name.strip_suffix(']'))
+        .unwrap_or(name);
     name.eq_ignore_ascii_case("localhost")
-        || address.parse().is_ok_and(|address: IpAddr| address.is_loopback())
+        || address
+            .parse()
+            .is_ok_and(|address: IpAddr| address.is_loopback())
 }
 
 #[cfg(test)]

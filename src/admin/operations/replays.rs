@@ -62,12 +62,19 @@ impl Replays {
                 }
             };
             let detail = match runner.run(turn) {
-                Ok(Job { state: JobState::Interrupted, .. }) => "the process ends".to_owned(),
+                Ok(Job {
+                    state: JobState::Interrupted,
+                    ..
+                }) => "the process ends".to_owned(),
                 Ok(_) => return,
                 Err(error) => error.to_string(),
             };
-            Operated::Interrupted { pipeline: &office.pipeline().name, replay: id.as_str(), detail: &detail }
-                .tell();
+            Operated::Interrupted {
+                pipeline: &office.pipeline().name,
+                replay: id.as_str(),
+                detail: &detail,
+            }
+            .tell();
             // Its clients are closed before the process may end.
             drop(office);
             drop(seat);
@@ -77,14 +84,19 @@ impl Replays {
             .spawn(work)
             .map_err(|error| format!("the system gives no thread: {error}"))?;
         told.recv().map_err(|_| {
-            "the replay has ended before it began\nhint: the log of this process says why".to_owned()
+            "the replay has ended before it began\nhint: the log of this process says why"
+                .to_owned()
         })
     }
 
     /// Has them stop where they are, and waits a little for that.
     pub(super) fn interrupt(&self) {
         self.0.ending.store(true, Ordering::Relaxed);
-        drop(self.0.fewer.wait_timeout_while(self.0.count(), LEAVE_WITHIN, |count| *count > 0));
+        drop(
+            self.0
+                .fewer
+                .wait_timeout_while(self.0.count(), LEAVE_WITHIN, |count| *count > 0),
+        );
     }
 
     fn seat(&self) -> Option<Seat> {

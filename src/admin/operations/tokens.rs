@@ -23,7 +23,8 @@ const SHORTEST_TOKEN: usize = 16;
 /// It has to fit a cookie.
 const LONGEST_TOKEN: usize = 512;
 
-const FORM: &str = "each person is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
+const FORM: &str =
+    "each person is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
 
 /// What somebody may do; each may do all that those before it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,14 +80,22 @@ impl Tokens {
             ),
             TextError::TooLarge(_) | TextError::Encoding | TextError::NotUtf8(_) => format!("cannot be read: {error}"),
         });
-        text.and_then(|text| Self::read(&text)).map_err(|words| TokensError { path: path.to_owned(), words })
+        text.and_then(|text| Self::read(&text))
+            .map_err(|words| TokensError {
+                path: path.to_owned(),
+                words,
+            })
     }
 
     /// Whose token this is. Takes as long whoever's it is, and however much of it is right.
     pub(super) fn holder(&self, token: &str) -> Option<&Person> {
         let hash = is_token(token).then(|| hash(token))?;
         self.0.iter().fold(None, |found, (known, person)| {
-            if known.as_slice().ct_eq(hash.as_slice()).into() { Some(person) } else { found }
+            if known.as_slice().ct_eq(hash.as_slice()).into() {
+                Some(person)
+            } else {
+                found
+            }
         })
     }
 
@@ -100,14 +109,17 @@ impl Tokens {
                 let hint = pasted_character(text, &span).unwrap_or(FORM);
                 mistakes.push((span, format!("no TOML: {}", error.message()), hint));
             }
-            Ok(all) if all.get_ref().is_empty() => mistakes.push((0..0, "it names nobody".to_owned(), FORM)),
+            Ok(all) if all.get_ref().is_empty() => {
+                mistakes.push((0..0, "it names nobody".to_owned(), FORM))
+            }
             Ok(all) => {
                 for (name, keys) in all.get_ref() {
                     match entry(name.get_ref(), name.span(), keys.get_ref()) {
                         Ok((hash, person)) => {
                             let first = tokens.entry(hash).or_insert_with(|| person.clone());
                             if *first != person {
-                                let what = format!("`{}` has the token of `{}`", person.name, first.name);
+                                let what =
+                                    format!("`{}` has the token of `{}`", person.name, first.name);
                                 mistakes.push((
                                     name.span(),
                                     what,
@@ -122,12 +134,19 @@ impl Tokens {
         }
         mistakes.sort_by_key(|(place, ..)| place.start);
         let told = |(place, what, hint): &Mistake| {
-            let line = 1 + text.bytes().take(place.start).filter(|byte| *byte == b'\n').count();
+            let line = 1 + text
+                .bytes()
+                .take(place.start)
+                .filter(|byte| *byte == b'\n')
+                .count();
             format!("\nline {line}: {}\nhint: {hint}", shortened(what))
         };
         let mut told: String = mistakes.iter().take(MOST_SHOWN).map(told).collect();
         if mistakes.len() > MOST_SHOWN {
-            told += &format!("\nthe first {MOST_SHOWN} of {} problems are shown", mistakes.len());
+            told += &format!(
+                "\nthe first {MOST_SHOWN} of {} problems are shown",
+                mistakes.len()
+            );
         }
         if told.is_empty() {
             Ok(Self(tokens.into_iter().collect()))
@@ -139,12 +158,16 @@ impl Tokens {
 
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_list().entries(self.0.iter().map(|(_, person)| person)).finish()
+        f.debug_list()
+            .entries(self.0.iter().map(|(_, person)| person))
+            .finish()
     }
 }
 
 fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, Person), Mistake> {
-    let Some(keys) = keys.as_table() else { return Err((place, "this is no table".to_owned(), FORM)) };
+    let Some(keys) = keys.as_table() else {
+        return Err((place, "this is no table".to_owned(), FORM));
+    };
     if !is_name(name) {
         let what = format!("a name has 1 to {LONGEST_NAME} bytes, and no control characters");
         return Err((place, what, "name the person as the audit is to"));
@@ -158,8 +181,9 @@ fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, P
                 let known = [Role::Viewer, Role::Operator, Role::Admin]
                     .into_iter()
                     .find(|role| role.as_str().eq_ignore_ascii_case(text));
-                role =
-                    Some(known.ok_or_else(|| wrong("an unknown `role`", "`viewer`, `operator` or `admin`"))?);
+                role = Some(known.ok_or_else(|| {
+                    wrong("an unknown `role`", "`viewer`, `operator` or `admin`")
+                })?);
             }
             "token" if is_token(text) => hashes.push(hash(text)),
             "token" => {
@@ -183,15 +207,27 @@ fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, P
         }
     }
     match (role, hashes.as_slice()) {
-        (Some(role), [hash]) => Ok((*hash, Person { name: name.to_owned(), role })),
-        _ => Err((place, format!("`{name}` needs a `role`, and either `token` or `sha256`"), FORM)),
+        (Some(role), [hash]) => Ok((
+            *hash,
+            Person {
+                name: name.to_owned(),
+                role,
+            },
+        )),
+        _ => Err((
+            place,
+            format!("`{name}` needs a `role`, and either `token` or `sha256`"),
+            FORM,
+        )),
     }
 }
 
 /// What a `Bearer` header (RFC 6750, 2.1) and a cookie both carry as it is.
 fn is_token(text: &str) -> bool {
     (SHORTEST_TOKEN..=LONGEST_TOKEN).contains(&text.len())
-        && text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte))
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte))
 }
 
 fn hash(token: &str) -> Hash {
@@ -199,9 +235,23 @@ fn hash(token: &str) -> Hash {
 }
 
 fn unhex(text: &str) -> Option<Hash> {
-    let digits: Vec<u32> = text.chars().map(|digit| digit.to_digit(16)).collect::<Option<_>>()?;
-    let byte = |pair: &[u32]| if let [high, low] = pair { u8::try_from(high * 16 + low).ok() } else { None };
-    digits.chunks(2).map(byte).collect::<Option<Vec<u8>>>()?.try_into().ok()
+    let digits: Vec<u32> = text
+        .chars()
+        .map(|digit| digit.to_digit(16))
+        .collect::<Option<_>>()?;
+    let byte = |pair: &[u32]| {
+        if let [high, low] = pair {
+            u8::try_from(high * 16 + low).ok()
+        } else {
+            None
+        }
+    };
+    digits
+        .chunks(2)
+        .map(byte)
+        .collect::<Option<Vec<u8>>>()?
+        .try_into()
+        .ok()
 }
 
 #[cfg(test)]

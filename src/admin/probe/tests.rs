@@ -22,7 +22,10 @@ fn a_process_is_live_while_every_loop_turns() {
     second.beat(at(101));
     assert!(live(&health.snapshot(), at(111)).is_good());
     let verdict = live(&health.snapshot(), at(112));
-    assert_eq!(verdict.to_string(), "worker `payments/1` has not finished a turn of its loop for 11 s\n");
+    assert_eq!(
+        verdict.to_string(),
+        "worker `payments/1` has not finished a turn of its loop for 11 s\n"
+    );
     second.beat(at(112));
     assert_eq!(live(&health.snapshot(), at(122)).to_string(), "ok\n");
 }
@@ -33,7 +36,10 @@ fn a_start_may_wait_for_brokers_for_as_long_as_it_says_so() {
     first.beat(at(400));
     assert!(live(&health.snapshot(), at(400)).is_good());
     let verdict = live(&health.snapshot(), at(401));
-    assert_eq!(verdict.to_string(), "worker `payments/1` has said nothing of its start for 301 s\n");
+    assert_eq!(
+        verdict.to_string(),
+        "worker `payments/1` has said nothing of its start for 301 s\n"
+    );
     first.beat(at(9_000));
     second.starting(at(9_000));
     assert!(live(&health.snapshot(), at(9_001)).is_good());
@@ -50,7 +56,10 @@ fn a_process_is_ready_when_every_worker_has_producers_and_an_assignment() {
     second.producers_ready();
     assert!(!ready(&health.snapshot(), at(100)).is_good());
     second.assigned(0);
-    assert!(ready(&health.snapshot(), at(100)).is_good(), "an assignment of none is one");
+    assert!(
+        ready(&health.snapshot(), at(100)).is_good(),
+        "an assignment of none is one"
+    );
 }
 
 #[test]
@@ -61,7 +70,10 @@ fn a_worker_may_be_outside_its_group_for_a_minute() {
     first.outside(at(200));
     assert!(ready(&health.snapshot(), at(260)).is_good());
     let verdict = ready(&health.snapshot(), at(261));
-    assert_eq!(verdict.to_string(), "worker `payments/0` has been outside its group for 61 s\n");
+    assert_eq!(
+        verdict.to_string(),
+        "worker `payments/0` has been outside its group for 61 s\n"
+    );
     first.assigned(2);
     assert!(ready(&health.snapshot(), at(261)).is_good());
 }
@@ -92,7 +104,10 @@ fn a_fatal_error_is_not_ready_and_the_first_is_told() {
     second.assigned(1);
     health.fatal("group authorization failed");
     health.fatal("something after it");
-    assert_eq!(ready(&health.snapshot(), at(100)).to_string(), "fatal error: group authorization failed\n");
+    assert_eq!(
+        ready(&health.snapshot(), at(100)).to_string(),
+        "fatal error: group authorization failed\n"
+    );
 }
 
 #[test]
@@ -133,30 +148,48 @@ fn a_task_that_waits_for_a_person_notes_what_to_type_until_it_goes_on() {
     second.producers_ready();
     second.assigned(0);
     first.blocked(BlockedBy::PositionsStale);
-    first.asks(Partition(3), "redrive resume payments --accept-repeats in/3/1-2".to_owned());
+    first.asks(
+        Partition(3),
+        "redrive resume payments --accept-repeats in/3/1-2".to_owned(),
+    );
     let verdict = ready(&health.snapshot(), at(100));
     assert!(verdict.is_good(), "a restart would not help");
     let noted = verdict.to_string();
     assert!(noted.contains("positions-stale"), "{noted}");
-    assert!(noted.contains("hint: redrive resume payments --accept-repeats in/3/1-2"), "{noted}");
+    assert!(
+        noted.contains("hint: redrive resume payments --accept-repeats in/3/1-2"),
+        "{noted}"
+    );
     first.unblocked(BlockedBy::PositionsStale);
     first.asks_nothing(Partition(3));
-    assert!(!ready(&health.snapshot(), at(100)).to_string().contains("resume"));
+    assert!(
+        !ready(&health.snapshot(), at(100))
+            .to_string()
+            .contains("resume")
+    );
 }
 
 #[test]
-fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fails_the_probe_of_life() {
+fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fails_the_probe_of_life()
+ {
     let (health, first, second) = two();
     second.producers_ready();
     second.assigned(0);
     let transacting = |since, heard, timeout| {
         let timeout = Duration::from_secs(timeout);
-        first.transacting(Some(Transacting { since: at(since), heard: at(heard), timeout }));
+        first.transacting(Some(Transacting {
+            since: at(since),
+            heard: at(heard),
+            timeout,
+        }));
     };
     let both = |now| {
         first.beat(at(now));
         second.beat(at(now));
-        (live(&health.snapshot(), at(now)), ready(&health.snapshot(), at(now)).to_string())
+        (
+            live(&health.snapshot(), at(now)),
+            ready(&health.snapshot(), at(now)).to_string(),
+        )
     };
     transacting(1_000, 1_000, 10);
     assert_eq!(both(1_020).1, "ok\n");
@@ -166,7 +199,8 @@ fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fai
                  (`transaction-timeout` is 10s)\n";
     assert_eq!(ready, noted, "a restart is too early");
     assert!(both(1_600).0.is_good());
-    let stuck = "worker `payments/0` has had no answer of the Kafka client to its transaction for 601 s\n";
+    let stuck =
+        "worker `payments/0` has had no answer of the Kafka client to its transaction for 601 s\n";
     assert_eq!(both(1_601).0.to_string(), stuck);
 
     // Brokers are away for a day: the outcome is asked for again and again.
@@ -179,5 +213,8 @@ fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fai
 
     first.transacting(None);
     let (live, ready) = both(20_000);
-    assert_eq!((live.to_string().as_str(), ready.as_str()), ("ok\n", "ok\n"));
+    assert_eq!(
+        (live.to_string().as_str(), ready.as_str()),
+        ("ok\n", "ok\n")
+    );
 }

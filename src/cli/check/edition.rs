@@ -28,35 +28,62 @@ struct Change {
 
 impl Upgrade {
     /// `None` if the topology has edition 2 already.
-    pub(super) fn of(topology: &Topology, file: &Path, environment: &dyn Environment) -> Option<Self> {
+    pub(super) fn of(
+        topology: &Topology,
+        file: &Path,
+        environment: &dyn Environment,
+    ) -> Option<Self> {
         if topology.edition != Edition::One {
             return None;
         }
         let upgraded = match Topology::load_as(file, environment, Some(Edition::Two)) {
             Ok(upgraded) => upgraded,
             Err(diagnostics) => {
-                let problems =
-                    diagnostics.iter().map(|problem| format!("line {}: {}", problem.line, problem.message));
-                return Some(Self { changes: Vec::new(), problems: problems.collect() });
+                let problems = diagnostics
+                    .iter()
+                    .map(|problem| format!("line {}: {}", problem.line, problem.message));
+                return Some(Self {
+                    changes: Vec::new(),
+                    problems: problems.collect(),
+                });
             }
         };
-        let changes = topology.pipelines.iter().zip(&upgraded.pipelines).flat_map(|(old, new)| {
-            let pairs = values(topology, old).into_iter().zip(values(&upgraded, new));
-            pairs.filter(|(from, to)| from != to).map(|((key, from), (_, to))| Change {
-                pipeline: old.name.clone(),
-                key,
-                from,
-                to,
-            })
-        });
-        Some(Self { changes: changes.collect(), problems: Vec::new() })
+        let changes = topology
+            .pipelines
+            .iter()
+            .zip(&upgraded.pipelines)
+            .flat_map(|(old, new)| {
+                let pairs = values(topology, old)
+                    .into_iter()
+                    .zip(values(&upgraded, new));
+                pairs
+                    .filter(|(from, to)| from != to)
+                    .map(|((key, from), (_, to))| Change {
+                        pipeline: old.name.clone(),
+                        key,
+                        from,
+                        to,
+                    })
+            });
+        Some(Self {
+            changes: changes.collect(),
+            problems: Vec::new(),
+        })
     }
 
     pub(super) fn in_words(&self) -> String {
-        let changes = self.changes.iter().map(|Change { pipeline, key, from, to }| {
-            format!("  pipeline.{pipeline}.{key}: {from} → {to}\n")
-        });
-        let problems = self.problems.iter().map(|problem| format!("  it would not compile, {problem}\n"));
+        let changes = self.changes.iter().map(
+            |Change {
+                 pipeline,
+                 key,
+                 from,
+                 to,
+             }| { format!("  pipeline.{pipeline}.{key}: {from} → {to}\n") },
+        );
+        let problems = self
+            .problems
+            .iter()
+            .map(|problem| format!("  it would not compile, {problem}\n"));
         let lines: String = changes.chain(problems).collect();
         if lines.is_empty() {
             return "\nedition 2 would change nothing\n".to_owned();
@@ -65,9 +92,14 @@ impl Upgrade {
     }
 
     pub(super) fn in_json(&self) -> Value {
-        let changes = self.changes.iter().map(|Change { pipeline, key, from, to }| {
-            json!({ "pipeline": pipeline, "key": key, "from": from, "to": to })
-        });
+        let changes = self.changes.iter().map(
+            |Change {
+                 pipeline,
+                 key,
+                 from,
+                 to,
+             }| { json!({ "pipeline": pipeline, "key": key, "from": from, "to": to }) },
+        );
         json!({ "changes": changes.collect::<Vec<_>>(), "problems": self.problems })
     }
 }
@@ -89,7 +121,10 @@ fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String
         values.push(("handler.http.timeout", quoted(&in_words(http.timeout))));
         values.push(("handler.http.cloudevents", quoted(cloudevents)));
         values.extend(
-            pipeline.output.as_ref().map(|_| ("handler.http.output-headers", quoted(output_headers))),
+            pipeline
+                .output
+                .as_ref()
+                .map(|_| ("handler.http.output-headers", quoted(output_headers))),
         );
     }
     let default_id = match settings.engine.default_id {
@@ -109,7 +144,10 @@ fn values(topology: &Topology, pipeline: &Pipeline) -> Vec<(&'static str, String
     values.extend([
         ("identity.default-id", quoted(default_id)),
         ("retry.unknown", quoted(unknown(policy))),
-        ("retry.transient-statuses", format!("{:?}", transient_statuses(pipeline))),
+        (
+            "retry.transient-statuses",
+            format!("{:?}", transient_statuses(pipeline)),
+        ),
         ("limits.breaker", breaker.to_owned()),
         ("workers.drain", quoted(&in_words(policy.flow.drain))),
         ("workers.static-membership", membership.to_owned()),

@@ -33,10 +33,14 @@ pub(super) fn print(
     output: Output,
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    let all = pipelines.iter().map(|pipeline| (pipeline, Explanation::of(pipeline, question)));
+    let all = pipelines
+        .iter()
+        .map(|pipeline| (pipeline, Explanation::of(pipeline, question)));
     match output {
         Output::Text => {
-            let texts: Vec<_> = all.map(|(pipeline, told)| told.in_words(pipeline)).collect();
+            let texts: Vec<_> = all
+                .map(|(pipeline, told)| told.in_words(pipeline))
+                .collect();
             writeln!(out, "{}", texts.join("\n\n"))
         }
         Output::Json => {
@@ -74,11 +78,23 @@ impl Explanation {
     fn of(pipeline: &Pipeline, question: &Question) -> Self {
         let policy = &pipeline.policy;
         let rules = &policy.failure.rules;
-        let is_2xx = |failure: &Failure| matches!(failure.cause, Cause::Status { status: 200..300, .. });
+        let is_2xx = |failure: &Failure| {
+            matches!(
+                failure.cause,
+                Cause::Status {
+                    status: 200..300,
+                    ..
+                }
+            )
+        };
         let course = |failure| Course::of(policy, question, failure);
         let no_attempt = |failure, step| Course {
             in_place: Vec::new(),
-            steps: vec![Timed { attempt: None, at: question.elapsed, step }],
+            steps: vec![Timed {
+                attempt: None,
+                at: question.elapsed,
+                step,
+            }],
             ..course(failure)
         };
         Self::Failed(match &question.call {
@@ -109,24 +125,44 @@ impl Explanation {
                 };
                 match (verify.said(rules, &answer.cause), classify(rules, answer)) {
                     (Some(Said::Applied), failure) if is_2xx(answer) && failure.rule.is_some() => {
-                        Course { in_place: Vec::new(), verifies: true, ..course(failure) }
+                        Course {
+                            in_place: Vec::new(),
+                            verifies: true,
+                            ..course(failure)
+                        }
                     }
                     (Some(Said::Applied), _) => {
-                        return Self::Plain("applied", "the record is done, with this body as its result");
+                        return Self::Plain(
+                            "applied",
+                            "the record is done, with this body as its result",
+                        );
                     }
                     (Some(Said::NotApplied), _) => {
                         return Self::Plain("not-applied", "the record may be executed again");
                     }
                     (Some(Said::Pending), _) => {
-                        let verdict = Verdict { class: Class::Unknown, reason: Reason::Pending };
+                        let verdict = Verdict {
+                            class: Class::Unknown,
+                            reason: Reason::Pending,
+                        };
                         let step = route::after_pending(
                             policy,
                             moment(question.elapsed),
                             Some(moment(policy.deadline)),
                         );
-                        no_attempt(Classified { verdict, rule: None, retry_after: None }, step)
+                        no_attempt(
+                            Classified {
+                                verdict,
+                                rule: None,
+                                retry_after: None,
+                            },
+                            step,
+                        )
                     }
-                    (None, _) => Course { verifies: true, ..course(classify_unverified(rules, answer)) },
+                    (None, _) => Course {
+                        verifies: true,
+                        ..course(classify_unverified(rules, answer))
+                    },
                 }
             }
         })
@@ -143,7 +179,12 @@ impl Explanation {
     }
 
     fn in_json(&self, pipeline: &Pipeline) -> Value {
-        let Course { failure, verifies, in_place, steps } = match self {
+        let Course {
+            failure,
+            verifies,
+            in_place,
+            steps,
+        } = match self {
             Self::Plain(word, _) => return json!({ "name": pipeline.name, "outcome": word }),
             Self::Failed(course) => course,
         };
@@ -174,21 +215,36 @@ impl Course {
         let (class, deadline) = (failure.verdict.class, Some(moment(policy.deadline)));
         let (mut at, mut steps) = (question.elapsed, Vec::new());
         let has_time = failure.retry_after.is_none()
-            && route::fits_in_place(&policy.in_place, Duration::ZERO, Duration::ZERO, moment(at), deadline);
-        let in_place = (1..).map_while(|calls| match route::after_execution(policy, class, calls) {
-            Next::InPlace { at_most } => has_time.then_some(at_most),
-            Next::Over => None,
-        });
+            && route::fits_in_place(
+                &policy.in_place,
+                Duration::ZERO,
+                Duration::ZERO,
+                moment(at),
+                deadline,
+            );
+        let in_place =
+            (1..).map_while(|calls| match route::after_execution(policy, class, calls) {
+                Next::InPlace { at_most } => has_time.then_some(at_most),
+                Next::Over => None,
+            });
         for attempt in question.attempt.. {
             let step = route::after_attempt(policy, &failure, attempt, moment(at), deadline);
-            steps.push(Timed { attempt: Some(attempt), at, step: step.clone() });
+            steps.push(Timed {
+                attempt: Some(attempt),
+                at,
+                step: step.clone(),
+            });
             match step {
                 Step::Tier { wait, .. } => at = at.saturating_add(wait),
                 Step::DeadLetter(_) => break,
             }
             // A record is at least as old as its first attempt.
             if policy.failure.expires_after.is_some_and(|limit| at > limit) {
-                steps.push(Timed { attempt: None, at, step: Step::DeadLetter(Reason::Expired) });
+                steps.push(Timed {
+                    attempt: None,
+                    at,
+                    step: Step::DeadLetter(Reason::Expired),
+                });
                 break;
             }
         }
@@ -205,25 +261,46 @@ impl Course {
         line("class", format!("{class}, reason {reason}"));
         let rule = self.failure.rule.and_then(|place| {
             let words = rule_in_words(policy, policy.failure.rules.get(place)?);
-            Some(format!("{} ({}): {words}", place + 1, rule_place(*pipeline.rule_lines.get(place)?)))
+            Some(format!(
+                "{} ({}): {words}",
+                place + 1,
+                rule_place(*pipeline.rule_lines.get(place)?)
+            ))
         });
         line("rule", rule.unwrap_or_else(|| "built-in".to_owned()));
         if self.verifies {
             line(
                 "verify",
-                "before any further execution: applied ends it, only not-applied lets it run".to_owned(),
+                "before any further execution: applied ends it, only not-applied lets it run"
+                    .to_owned(),
             );
         }
         let waits: Vec<_> = self.in_place.iter().copied().map(spoken).collect();
-        let again =
-            format!("again after up to {}, within {}", waits.join(", then "), spoken(policy.in_place.budget));
-        line("in place", if waits.is_empty() { "not repeated".to_owned() } else { again });
+        let again = format!(
+            "again after up to {}, within {}",
+            waits.join(", then "),
+            spoken(policy.in_place.budget)
+        );
+        line(
+            "in place",
+            if waits.is_empty() {
+                "not repeated".to_owned()
+            } else {
+                again
+            },
+        );
         for (number, Timed { attempt, at, step }) in (1..).zip(&self.steps) {
-            let label =
-                attempt.map_or_else(|| "no attempt".to_owned(), |attempt| format!("attempt {attempt}"));
+            let label = attempt.map_or_else(
+                || "no attempt".to_owned(),
+                |attempt| format!("attempt {attempt}"),
+            );
             let then = match step {
                 Step::Tier { tier, wait } => {
-                    format!("{}, waits {}", pipeline.lane_label(Lane::Tier(*tier)), spoken(*wait))
+                    format!(
+                        "{}, waits {}",
+                        pipeline.lane_label(Lane::Tier(*tier)),
+                        spoken(*wait)
+                    )
                 }
                 Step::DeadLetter(reason) => format!("dead letter ({reason})"),
             };

@@ -18,14 +18,32 @@ use crate::topology::model::{HandlerSpec, Pipeline, PipelineSettings, Verify};
 /// Lines for people, each with its label.
 pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(String, String)> {
     let policy = &pipeline.policy;
-    let rules =
-        policy.failure.rules.iter().zip(&pipeline.rule_lines).zip(1..).map(|((rule, line), number)| {
-            (format!("rule {number}"), format!("{} ({})", rule_in_words(policy, rule), rule_place(*line)))
+    let rules = policy
+        .failure
+        .rules
+        .iter()
+        .zip(&pipeline.rule_lines)
+        .zip(1..)
+        .map(|((rule, line), number)| {
+            (
+                format!("rule {number}"),
+                format!("{} ({})", rule_in_words(policy, rule), rule_place(*line)),
+            )
         });
-    let Limits { rate, group, site_share, shares, breaker, flood } = &policy.limits;
+    let Limits {
+        rate,
+        group,
+        site_share,
+        shares,
+        breaker,
+        flood,
+    } = &policy.limits;
     let ByShare { new, retry, replay } = shares.0;
     let rate = rate.map(|rate| {
-        let whose = group.as_ref().map_or_else(|| "all workers".to_owned(), |group| format!("group {group}"));
+        let whose = group.as_ref().map_or_else(
+            || "all workers".to_owned(),
+            |group| format!("group {group}"),
+        );
         let site = (*site_share != Fraction::default())
             .then(|| format!(", {} of it at this site", percent(*site_share)));
         format!("{rate} for {whose} together{}", site.unwrap_or_default())
@@ -47,57 +65,101 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
         .crash_limit
         .map(|limit| format!("{limit} starts without progress, then one record at a time"));
     let others = [
-        ("code", code(pipeline).map(|place| format!("`{place}` of the answer"))),
+        (
+            "code",
+            code(pipeline).map(|place| format!("`{place}` of the answer")),
+        ),
         ("unknown", Some(unknown(policy).to_owned())),
         ("verify", pipeline.handler.verify().map(verify_in_words)),
-        ("due", policy.due.as_ref().map(|name| format!("at the time in header {}", name.as_str()))),
+        (
+            "due",
+            policy
+                .due
+                .as_ref()
+                .map(|name| format!("at the time in header {}", name.as_str())),
+        ),
         (
             "expires",
-            policy.failure.expires_after.map(|age| format!("{} after the record's timestamp", in_words(age))),
+            policy
+                .failure
+                .expires_after
+                .map(|age| format!("{} after the record's timestamp", in_words(age))),
         ),
-        ("crash-limit", Some(crashes.unwrap_or_else(|| "off".to_owned()))),
+        (
+            "crash-limit",
+            Some(crashes.unwrap_or_else(|| "off".to_owned())),
+        ),
         ("rate", rate),
-        ("shares", divides.then(|| format!("new {new}, retry {retry}, replay {replay}"))),
+        (
+            "shares",
+            divides.then(|| format!("new {new}, retry {retry}, replay {replay}")),
+        ),
         ("breaker", breaker),
         (
             "flood",
             flood.map(|flood| {
-                format!("stops at more than {} dead letters in {}", flood.count, in_words(flood.per))
+                format!(
+                    "stops at more than {} dead letters in {}",
+                    flood.count,
+                    in_words(flood.per)
+                )
             }),
         ),
     ];
-    let others = others.into_iter().filter_map(|(label, what)| Some((label.to_owned(), what?)));
-    let warnings = warnings(pipeline).into_iter().map(|warning| ("warning".to_owned(), warning));
+    let others = others
+        .into_iter()
+        .filter_map(|(label, what)| Some((label.to_owned(), what?)));
+    let warnings = warnings(pipeline)
+        .into_iter()
+        .map(|warning| ("warning".to_owned(), warning));
     rules.chain(others).chain(warnings).collect()
 }
 
 /// Where a rule is declared, by its entry in `rule_lines`.
 pub(super) fn rule_place(line: usize) -> String {
-    if line == 0 { "retry.transient-statuses".to_owned() } else { format!("line {line}") }
+    if line == 0 {
+        "retry.transient-statuses".to_owned()
+    } else {
+        format!("line {line}")
+    }
 }
 
 /// The value of `retry.transient-statuses`.
 pub(super) fn transient_statuses(pipeline: &Pipeline) -> Vec<u16> {
-    let rules =
-        pipeline.policy.failure.rules.iter().zip(&pipeline.rule_lines).filter(|(_, line)| **line == 0);
-    rules.flat_map(|(rule, _)| rule.when.status.iter().cloned().flatten()).collect()
+    let rules = pipeline
+        .policy
+        .failure
+        .rules
+        .iter()
+        .zip(&pipeline.rule_lines)
+        .filter(|(_, line)| **line == 0);
+    rules
+        .flat_map(|(rule, _)| rule.when.status.iter().cloned().flatten())
+        .collect()
 }
 
 /// `status 429 or 503 → throttled, tiers 1m 10m`
 pub(super) fn rule_in_words(policy: &Policy, rule: &Rule) -> String {
     let when = &rule.when;
-    let any_of =
-        |name, words: Vec<String>| (!words.is_empty()).then(|| format!("{name} {}", words.join(" or ")));
+    let any_of = |name, words: Vec<String>| {
+        (!words.is_empty()).then(|| format!("{name} {}", words.join(" or ")))
+    };
     let parts = [
         when.stage.map(|stage| format!("stage {}", stage.as_str())),
         when.sent.map(|sent| format!("sent {sent}")),
         any_of("status", when.status.iter().map(status).collect()),
         any_of("code", when.code.clone()),
     ];
-    let headers = when.headers.iter().map(|(name, value)| format!("header {name}: {value}"));
+    let headers = when
+        .headers
+        .iter()
+        .map(|(name, value)| format!("header {name}: {value}"));
     let parts: Vec<_> = parts.into_iter().flatten().chain(headers).collect();
-    let reason =
-        rule.reason.as_ref().map(|reason| format!(", reason {}", reason.as_str())).unwrap_or_default();
+    let reason = rule
+        .reason
+        .as_ref()
+        .map(|reason| format!(", reason {}", reason.as_str()))
+        .unwrap_or_default();
     let tiers = match tiers(policy, rule).as_deref() {
         None => String::new(),
         Some([]) => ", no tier".to_owned(),
@@ -108,20 +170,29 @@ pub(super) fn rule_in_words(policy: &Policy, rule: &Rule) -> String {
 
 pub(super) fn in_json(pipeline: &Pipeline) -> Value {
     let policy = &pipeline.policy;
-    let rules = policy.failure.rules.iter().zip(&pipeline.rule_lines).map(|(rule, line)| {
-        let headers = rule.when.headers.iter().map(|(name, value)| (name.clone(), json!(value)));
-        json!({
-            "line": (*line > 0).then_some(line),
-            "status": rule.when.status.iter().map(status).collect::<Vec<_>>(),
-            "code": rule.when.code,
-            "stage": rule.when.stage.map(Stage::as_str),
-            "sent": rule.when.sent,
-            "header": headers.collect::<Map<_, _>>(),
-            "class": rule.class.as_str(),
-            "reason": rule.reason.as_ref().map(ReasonName::as_str),
-            "tiers": tiers(policy, rule),
-        })
-    });
+    let rules = policy
+        .failure
+        .rules
+        .iter()
+        .zip(&pipeline.rule_lines)
+        .map(|(rule, line)| {
+            let headers = rule
+                .when
+                .headers
+                .iter()
+                .map(|(name, value)| (name.clone(), json!(value)));
+            json!({
+                "line": (*line > 0).then_some(line),
+                "status": rule.when.status.iter().map(status).collect::<Vec<_>>(),
+                "code": rule.when.code,
+                "stage": rule.when.stage.map(Stage::as_str),
+                "sent": rule.when.sent,
+                "header": headers.collect::<Map<_, _>>(),
+                "class": rule.class.as_str(),
+                "reason": rule.reason.as_ref().map(ReasonName::as_str),
+                "tiers": tiers(policy, rule),
+            })
+        });
     json!({
         "rules": rules.collect::<Vec<_>>(),
         "code": code(pipeline),
@@ -174,8 +245,14 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
              and the next owner then calls for the same key while it still runs; raise `drain` above `timeout`"
         ));
     }
-    let goes_by_origin = policy.identity.operation_id.is_none() && policy.identity.event_id.is_none();
-    if goes_by_origin && pipeline.handler.verify().is_some_and(Verify::has_id_in_path) {
+    let goes_by_origin =
+        policy.identity.operation_id.is_none() && policy.identity.event_id.is_none();
+    if goes_by_origin
+        && pipeline
+            .handler
+            .verify()
+            .is_some_and(Verify::has_id_in_path)
+    {
         warnings.push(
             "default operation ids contain `/`, and some servers answer 404 to any `%2F` in a path: \
              set `identity.operation-id`, or put `{operation-id}` into the query of `verify.url`"
@@ -183,14 +260,25 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
         );
     }
     if policy.unknown != UnknownOutcome::Retry && matches!(pipeline.handler, HandlerSpec::Http(_)) {
-        let causes = (300..600).map(Cause::status).chain([Cause::TimedOut, Cause::Cut]);
+        let causes = (300..600)
+            .map(Cause::status)
+            .chain([Cause::TimedOut, Cause::Cut]);
         let repeated = causes.filter_map(|cause| {
-            let failure = Failure { cause, detail: String::new(), retry_after: None };
-            let (built_in, ruled) =
-                (classify(&[], &failure).verdict, classify(&policy.failure.rules, &failure));
+            let failure = Failure {
+                cause,
+                detail: String::new(),
+                retry_after: None,
+            };
+            let (built_in, ruled) = (
+                classify(&[], &failure).verdict,
+                classify(&policy.failure.rules, &failure),
+            );
             let repeats = built_in.class == Class::Unknown
                 && matches!(ruled.verdict.class, Class::Transient | Class::Throttled);
-            ruled.rule.filter(|_| repeats).map(|place| format!("{} (rule {})", built_in.reason, place + 1))
+            ruled
+                .rule
+                .filter(|_| repeats)
+                .map(|place| format!("{} (rule {})", built_in.reason, place + 1))
         });
         let repeated = repeated.collect::<Vec<_>>().join(", ");
         if !repeated.is_empty() {
@@ -202,7 +290,16 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
     warnings
 }
 
-fn verify_in_words(Verify { url, method, timeout, applied, not_applied, pending }: &Verify) -> String {
+fn verify_in_words(
+    Verify {
+        url,
+        method,
+        timeout,
+        applied,
+        not_applied,
+        pending,
+    }: &Verify,
+) -> String {
     let (method, url, timeout) = (method.as_str(), shown_url(url), in_words(*timeout));
     format!(
         "{method} {url}, timeout {timeout}; applied {applied:?}, not-applied {not_applied:?}, pending {pending:?}"
@@ -210,7 +307,9 @@ fn verify_in_words(Verify { url, method, timeout, applied, not_applied, pending 
 }
 
 fn code(pipeline: &Pipeline) -> Option<&str> {
-    let HandlerSpec::Http(http) = &pipeline.handler else { return None };
+    let HandlerSpec::Http(http) = &pipeline.handler else {
+        return None;
+    };
     Some(http.code.as_ref()?.as_str())
 }
 
@@ -223,7 +322,14 @@ pub(super) const fn unknown(policy: &Policy) -> &'static str {
 }
 
 fn tiers(policy: &Policy, rule: &Rule) -> Option<Vec<String>> {
-    Some(rule.tiers.as_ref()?.iter().filter_map(|tier| policy.ladder.delay(*tier)).map(in_words).collect())
+    Some(
+        rule.tiers
+            .as_ref()?
+            .iter()
+            .filter_map(|tier| policy.ladder.delay(*tier))
+            .map(in_words)
+            .collect(),
+    )
 }
 
 fn status(range: &RangeInclusive<u16>) -> String {

@@ -11,13 +11,19 @@ pub(super) fn in_words(mask: &Mask) -> impl Iterator<Item = (&'static str, Strin
             ("mask", format!("header or field `{name}`, at any depth"))
         }
     });
-    names.chain(mask.pointers.iter().map(|path| ("mask", format!("field `{}` of the value", path.as_str()))))
+    names.chain(
+        mask.pointers
+            .iter()
+            .map(|path| ("mask", format!("field `{}` of the value", path.as_str()))),
+    )
 }
 
 /// Whether a name is probably a glob, a regular expression or a list. `*` is supported only as a whole step.
 fn looks_like_a_pattern(name: &str) -> bool {
     name.contains([',', '\\', '{', '(', '|', '^', '?', '+'])
-        || name.split(['.', '/', '[', ']']).any(|step| step != "*" && step.contains('*'))
+        || name
+            .split(['.', '/', '[', ']'])
+            .any(|step| step != "*" && step.contains('*'))
 }
 
 #[cfg(test)]
@@ -29,10 +35,19 @@ mod tests {
     fn patterns_are_warned_of_and_names_are_explained() {
         for (label, names) in [
             ("warning", ["*card*", "card, phone", r"\d{16}", "Bearer *"]),
-            ("mask", ["card", "x-api-key", "items[*].card", "items.*.card"]),
+            (
+                "mask",
+                ["card", "x-api-key", "items[*].card", "items.*.card"],
+            ),
         ] {
-            let mask = Mask { pointers: Vec::new(), headers: names.map(HeaderName::new).to_vec() };
-            assert_eq!(in_words(&mask).map(|(label, _)| label).collect::<Vec<_>>(), [label; 4]);
+            let mask = Mask {
+                pointers: Vec::new(),
+                headers: names.map(HeaderName::new).to_vec(),
+            };
+            assert_eq!(
+                in_words(&mask).map(|(label, _)| label).collect::<Vec<_>>(),
+                [label; 4]
+            );
         }
     }
 }

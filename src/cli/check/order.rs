@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use crate::core::policy::{
-    Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source, TombstoneVersion,
+    Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source,
+    TombstoneVersion,
 };
 use crate::core::time::in_words as in_words_of_time;
 
@@ -17,21 +18,35 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
     let parks = match order.parks() {
         None => "",
         Some(OnExhausted::Continue) => ", parked behind a record that waits in a tier",
-        Some(OnExhausted::Follow) => ", parked behind a record that waits in a tier and dead with it",
+        Some(OnExhausted::Follow) => {
+            ", parked behind a record that waits in a tier and dead with it"
+        }
     };
     match &order.guard {
         Guard::None if order.key == OrderKey::Record && parks.is_empty() => None,
         Guard::None => Some(format!("{key}{parks}")),
-        Guard::Contiguous(Contiguous { version, gap_timeout, first, stale_output: _ }) => {
+        Guard::Contiguous(Contiguous {
+            version,
+            gap_timeout,
+            first,
+            stale_output: _,
+        }) => {
             let version: Vec<_> = version.iter().map(source_in_words).collect();
             let first = match first {
                 First::Any => "any version".to_owned(),
                 First::At(first) => format!("version {first}"),
             };
             let (version, gap) = (version.join(" or "), in_words_of_time(*gap_timeout));
-            Some(format!("{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"))
+            Some(format!(
+                "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
+            ))
         }
-        Guard::Latest(Latest { version, equal, tombstone, stale_output: _ }) => {
+        Guard::Latest(Latest {
+            version,
+            equal,
+            tombstone,
+            stale_output: _,
+        }) => {
             let version: Vec<_> = version.iter().map(source_in_words).collect();
             let equal = match equal {
                 Equal::Conflict => "another value under it is a dead letter",
@@ -42,7 +57,10 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
                 TombstoneVersion::DeadLetter => "",
                 TombstoneVersion::Next => ", a tombstone without one is the next",
             };
-            Some(format!("{key}, latest version in {}, {equal}{tombstone}{parks}", version.join(" or ")))
+            Some(format!(
+                "{key}, latest version in {}, {equal}{tombstone}{parks}",
+                version.join(" or ")
+            ))
         }
     }
 }
@@ -58,7 +76,9 @@ pub(super) fn forgetting(order: &OrderPolicy) -> Option<String> {
 /// What is allowed, and right for few.
 pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
     let after = in_words_of_time(order.forget_after?);
-    let Guard::Contiguous(rules) = &order.guard else { return None };
+    let Guard::Contiguous(rules) = &order.guard else {
+        return None;
+    };
     let then = match rules.first {
         First::Any => {
             "starts a new count with whichever version comes first, and a gap before that is not seen"
@@ -68,7 +88,9 @@ pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
             format!("waits for version {first} again, and its records become dead letters `version-gap`")
         }
     };
-    Some(format!("a key that goes on after {after} {then}: keep `forget-after` only where keys end for good"))
+    Some(format!(
+        "a key that goes on after {after} {then}: keep `forget-after` only where keys end for good"
+    ))
 }
 
 pub(super) fn source_in_words(source: &Source) -> String {
@@ -111,7 +133,12 @@ pub(super) fn in_json(order: &OrderPolicy) -> Value {
 fn guard_in_json(guard: &Guard, key: Value) -> Value {
     match guard {
         Guard::None => json!({ "key": key, "guard": "none" }),
-        Guard::Contiguous(Contiguous { version, gap_timeout, first, stale_output: _ }) => json!({
+        Guard::Contiguous(Contiguous {
+            version,
+            gap_timeout,
+            first,
+            stale_output: _,
+        }) => json!({
             "key": key,
             "guard": "contiguous",
             "version": version.iter().map(source_in_json).collect::<Vec<_>>(),
@@ -121,7 +148,12 @@ fn guard_in_json(guard: &Guard, key: Value) -> Value {
                 First::At(first) => json!(first.0),
             },
         }),
-        Guard::Latest(Latest { version, equal, tombstone, stale_output: _ }) => json!({
+        Guard::Latest(Latest {
+            version,
+            equal,
+            tombstone,
+            stale_output: _,
+        }) => json!({
             "key": key,
             "guard": "latest",
             "version": version.iter().map(source_in_json).collect::<Vec<_>>(),

@@ -8,30 +8,51 @@ use crate::codec::Codec;
 use crate::core::time;
 use crate::topology::code::Code;
 use crate::topology::diagnostic::{Diagnostic, Diagnostics};
-use crate::topology::model::{Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology};
+use crate::topology::model::{
+    Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology,
+};
 
 /// The topology, if the schemas that stand in it can be read. No registry is asked.
 pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagnostics> {
     let name = file.display().to_string();
-    let errors = topology.pipelines.iter().filter_map(|pipeline| Codec::new(pipeline, None).err());
-    let bad: Vec<_> =
-        errors.map(|error| Diagnostic::of_file(Code::BadSchema, &name, error.to_string())).collect();
-    if bad.is_empty() { Ok(topology) } else { Err(Diagnostics::new(&name, bad)) }
+    let errors = topology
+        .pipelines
+        .iter()
+        .filter_map(|pipeline| Codec::new(pipeline, None).err());
+    let bad: Vec<_> = errors
+        .map(|error| Diagnostic::of_file(Code::BadSchema, &name, error.to_string()))
+        .collect();
+    if bad.is_empty() {
+        Ok(topology)
+    } else {
+        Err(Diagnostics::new(&name, bad))
+    }
 }
 
 pub(super) fn registry_in_words(registry: &SchemaRegistry) -> String {
-    let (urls, after) = (registry.urls.join(", "), time::in_words(registry.unknown_after));
+    let (urls, after) = (
+        registry.urls.join(", "),
+        time::in_words(registry.unknown_after),
+    );
     format!("schemas from {urls}; one that is unknown there is waited for {after}\n")
 }
 
 /// The lines of a pipeline, of what is not left as it is.
 pub(super) fn in_words(pipeline: &Pipeline) -> impl Iterator<Item = (&'static str, String)> {
-    let Payload { decode_key, schemas, body, encode } = &pipeline.payload;
+    let Payload {
+        decode_key,
+        schemas,
+        body,
+        encode,
+    } = &pipeline.payload;
     let said = |format: Format| (format != Format::Bytes).then(|| format.as_str().to_owned());
     let lines = [
         ("decode", said(pipeline.decode)),
         ("decode-key", said(*decode_key)),
-        ("schemas", (!schemas.is_empty()).then(|| format!("{} for single-object encoding", schemas.len()))),
+        (
+            "schemas",
+            (!schemas.is_empty()).then(|| format!("{} for single-object encoding", schemas.len())),
+        ),
         ("body", (*body == Body::Json).then(|| "json".to_owned())),
         (
             "encode",
@@ -46,10 +67,19 @@ pub(super) fn in_words(pipeline: &Pipeline) -> impl Iterator<Item = (&'static st
             }),
         ),
     ];
-    lines.into_iter().filter_map(|(name, what)| Some((name, what?)))
+    lines
+        .into_iter()
+        .filter_map(|(name, what)| Some((name, what?)))
 }
 
-pub(super) fn in_json(Payload { decode_key, schemas, body, encode }: &Payload) -> Value {
+pub(super) fn in_json(
+    Payload {
+        decode_key,
+        schemas,
+        body,
+        encode,
+    }: &Payload,
+) -> Value {
     json!({
         "decode_key": decode_key.as_str(),
         "schemas": schemas.len(),

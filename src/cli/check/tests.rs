@@ -7,12 +7,16 @@ struct Given(&'static str);
 impl Environment for Given {
     fn variable(&self, name: &str) -> Result<String, Unreadable> {
         let known = (name == "KAFKA_PASSWORD").then(|| "hunter2".to_owned());
-        known.ok_or_else(|| Unreadable { why: "it is not set".to_owned() })
+        known.ok_or_else(|| Unreadable {
+            why: "it is not set".to_owned(),
+        })
     }
 
     fn file(&self, path: &Path) -> Result<String, Unreadable> {
         let known = (path == Path::new("shop.toml")).then(|| self.0.to_owned());
-        known.ok_or_else(|| Unreadable { why: "no such file".to_owned() })
+        known.ok_or_else(|| Unreadable {
+            why: "no such file".to_owned(),
+        })
     }
 }
 
@@ -45,8 +49,19 @@ retry = { tiers = ["1h"], last-tier-repeats = 100 }
 
 fn checked(text: &'static str, output: Output) -> (Verdict, String, String) {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-    let verdict = check(Path::new("shop.toml"), output, &Given(text), &mut stdout, &mut stderr).unwrap();
-    (verdict, String::from_utf8(stdout).unwrap(), String::from_utf8(stderr).unwrap())
+    let verdict = check(
+        Path::new("shop.toml"),
+        output,
+        &Given(text),
+        &mut stdout,
+        &mut stderr,
+    )
+    .unwrap();
+    (
+        verdict,
+        String::from_utf8(stdout).unwrap(),
+        String::from_utf8(stderr).unwrap(),
+    )
 }
 
 #[test]
@@ -112,8 +127,11 @@ edition 2 would change (upgrade steps: docs/editions.md)
 
 #[test]
 fn a_timeout_that_is_longer_than_the_drain_time_gets_a_warning() {
-    let warns =
-        |text: String| checked(text.leak(), Output::Text).1.contains("is longer than `workers.drain`");
+    let warns = |text: String| {
+        checked(text.leak(), Output::Text)
+            .1
+            .contains("is longer than `workers.drain`")
+    };
     let slow = SHOP.replace("\"2s\"", "\"30s\"");
     assert!(warns(slow.clone()));
     assert!(!warns(format!("edition = 2\n{slow}")));
@@ -121,13 +139,22 @@ fn a_timeout_that_is_longer_than_the_drain_time_gets_a_warning() {
 
 #[test]
 fn check_says_if_a_file_would_not_compile_as_edition_2() {
-    let text = SHOP.replace(", timeout = \"2s\"", "").replace("\"2h\"", "\"20s\"").leak();
+    let text = SHOP
+        .replace(", timeout = \"2s\"", "")
+        .replace("\"2h\"", "\"20s\"")
+        .leak();
     let (verdict, stdout, _) = checked(text, Output::Text);
     assert_eq!(verdict, Verdict::Fine);
-    assert!(stdout.contains("it would not compile, line 16: deadline `20s` is shorter"), "{stdout}");
+    assert!(
+        stdout.contains("it would not compile, line 16: deadline `20s` is shorter"),
+        "{stdout}"
+    );
     let upgraded = checked(format!("edition = 2\n{SHOP}").leak(), Output::Json).1;
     let upgraded: Value = serde_json::from_str(&upgraded).unwrap();
-    assert_eq!((&upgraded["edition"], &upgraded["edition_2"]), (&json!(2), &Value::Null));
+    assert_eq!(
+        (&upgraded["edition"], &upgraded["edition_2"]),
+        (&json!(2), &Value::Null)
+    );
 }
 
 #[test]
@@ -161,7 +188,13 @@ fn a_topology_that_compiles_is_told_in_json_without_secrets() {
         [&order["key"], &order["version"][0]],
         [&json!({ "json": "/customer" }), &json!({ "json": "/v" })]
     );
-    assert_eq!([&told["pipelines"][0]["decode"], &told["pipelines"][1]["decode"]], ["bytes", "json"]);
+    assert_eq!(
+        [
+            &told["pipelines"][0]["decode"],
+            &told["pipelines"][1]["decode"]
+        ],
+        ["bytes", "json"]
+    );
     assert!(!stdout.contains("hunter"), "{stdout}");
 }
 
@@ -182,16 +215,26 @@ fn problems_go_to_stderr_and_in_json_to_stdout_too() {
 #[test]
 fn a_file_that_is_missing_is_a_problem_of_its_own() {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
-    let verdict = check(Path::new("no.toml"), Output::Text, &Given(""), &mut stdout, &mut stderr).unwrap();
+    let verdict = check(
+        Path::new("no.toml"),
+        Output::Text,
+        &Given(""),
+        &mut stdout,
+        &mut stderr,
+    )
+    .unwrap();
     assert_eq!(verdict, Verdict::Bad);
     assert!(
-        String::from_utf8(stderr).unwrap().contains("error[file-unreadable]: file `no.toml` cannot be read")
+        String::from_utf8(stderr)
+            .unwrap()
+            .contains("error[file-unreadable]: file `no.toml` cannot be read")
     );
 }
 
 #[test]
 fn times_are_spoken_in_all_their_units() {
-    let spoken = [0, 5, 1_000, 90_061_001, 86_400_000].map(|millis| spoken(Duration::from_millis(millis)));
+    let spoken =
+        [0, 5, 1_000, 90_061_001, 86_400_000].map(|millis| spoken(Duration::from_millis(millis)));
     assert_eq!(spoken, ["0ms", "5ms", "1s", "1d 1h 1m 1s 1ms", "1d"]);
 }
 
@@ -207,13 +250,24 @@ handler.passthrough = {}
 retry.tiers = ["5s"]
 order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m", first = 1, forget-after = "30d" }
 "#;
-    for (output, words) in
-        [(Output::Text, "forgets      a key 30d after"), (Output::Json, r#""forget_after": "30d""#)]
-    {
+    for (output, words) in [
+        (Output::Text, "forgets      a key 30d after"),
+        (Output::Json, r#""forget_after": "30d""#),
+    ] {
         let mut told = Vec::new();
-        check(Path::new("shop.toml"), output, &Given(FORGETS), &mut told, &mut io::stderr()).unwrap();
+        check(
+            Path::new("shop.toml"),
+            output,
+            &Given(FORGETS),
+            &mut told,
+            &mut io::stderr(),
+        )
+        .unwrap();
         let told = String::from_utf8(told).unwrap();
-        assert!(told.contains(words) && told.contains("waits for version 1 again"), "{told}");
+        assert!(
+            told.contains(words) && told.contains("waits for version 1 again"),
+            "{told}"
+        );
     }
 }
 
@@ -255,7 +309,11 @@ fn the_failure_policy_is_told_in_words_with_its_warnings() {
   breaker      opens when 50% of at least 20 calls in 30s fail, probes every 5s
   flood        stops at more than 100 dead letters in 1m
   warning      a version that waits for its `due` time does not hold a gap open";
-    for expected in [policy, "any `%2F` in a path", "repeated after http-502 (rule 3), http-504 (rule 3):"] {
+    for expected in [
+        policy,
+        "any `%2F` in a path",
+        "repeated after http-502 (rule 3), http-504 (rule 3):",
+    ] {
         assert!(stdout.contains(expected), "{stdout}{stderr}");
     }
 }
@@ -273,9 +331,16 @@ fn the_failure_policy_is_told_in_json_without_secrets() {
         ("/failure/crash_limit", Value::Null),
         ("/due/header", json!("deliver-at")),
         ("/limits/rate", json!("900/1s")),
-        ("/limits/breaker", json!({ "failing": 0.5, "over": "30s", "min": 20, "probe_every": "5s" })),
+        (
+            "/limits/breaker",
+            json!({ "failing": 0.5, "over": "30s", "min": 20, "probe_every": "5s" }),
+        ),
     ] {
-        assert_eq!(told["pipelines"][0].pointer(place), Some(&expected), "{place}");
+        assert_eq!(
+            told["pipelines"][0].pointer(place),
+            Some(&expected),
+            "{place}"
+        );
     }
     assert!(!stdout.contains("hunter"), "{stdout}");
 }

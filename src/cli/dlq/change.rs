@@ -69,7 +69,11 @@ fn lease(text: &str) -> Result<Duration, &'static str> {
 }
 
 fn closed(word: &str) -> Result<State, &'static str> {
-    let state = word.to_ascii_lowercase().parse().ok().filter(|state: &State| state.is_closed());
+    let state = word
+        .to_ascii_lowercase()
+        .parse()
+        .ok()
+        .filter(|state: &State| state.is_closed());
     state.ok_or("a case is closed as failed, compensated, duplicate, stale, wont-fix or cancelled")
 }
 
@@ -83,7 +87,13 @@ pub(super) fn close(args: &CloseArgs, counter: &Counter, out: &mut dyn Write) ->
         (false, true) => Followers::Blocked,
         (false, false) => Followers::Unsaid,
     };
-    change(&Change::Close(args.end, args.note.clone()), followers, &args.change, counter, out)
+    change(
+        &Change::Close(args.end, args.note.clone()),
+        followers,
+        &args.change,
+        counter,
+        out,
+    )
 }
 
 /// A change that ends no case.
@@ -103,17 +113,35 @@ fn change(
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (terms, actor) = (&counter.terms(&Shelf::Own, &args.terms)?, &args.asker.asking()?.0);
+    let (terms, actor) = (
+        &counter.terms(&Shelf::Own, &args.terms)?,
+        &args.asker.asking()?.0,
+    );
     needs_filter(terms.is_empty() && !args.all)?;
-    let wishes = counter.office.wishes(terms, what, (args.claim_version, followers), actor)?;
-    let action = Action { actor, what: what.word().to_owned(), filter: terms.words() };
-    ask(&action, &wishes, args.asker.yes(), "dlq groups --state any", counter, out)
+    let wishes = counter
+        .office
+        .wishes(terms, what, (args.claim_version, followers), actor)?;
+    let action = Action {
+        actor,
+        what: what.word().to_owned(),
+        filter: terms.words(),
+    };
+    ask(
+        &action,
+        &wishes,
+        args.asker.yes(),
+        "dlq groups --state any",
+        counter,
+        out,
+    )
 }
 
 /// Nothing is done to all by accident.
 pub(in crate::cli) fn needs_filter(is_missing: bool) -> Result<(), DlqError> {
     if is_missing {
-        Err(DlqError::Input("there is no filter\nhint: name one, or say --all".to_owned()))
+        Err(DlqError::Input(
+            "there is no filter\nhint: name one, or say --all".to_owned(),
+        ))
     } else {
         Ok(())
     }
@@ -139,16 +167,25 @@ pub(in crate::cli) fn ask(
     let (obeyed, others): (Vec<&Response>, Vec<_>) =
         responses.iter().partition(|response| response.is_obeyed());
     if counter.is_json() {
-        responses.iter().try_for_each(|response| json_line(out, response))?;
+        responses
+            .iter()
+            .try_for_each(|response| json_line(out, response))?;
     } else {
         let told = |response: &&Response| {
-            vec![response.subject.clone(), format!("{}: {}", response.result, response.words)]
+            vec![
+                response.subject.clone(),
+                format!("{}: {}", response.result, response.words),
+            ]
         };
         table::print(out, others.iter().chain(&obeyed).take(NAMED).map(told))?;
         writeln!(out, "{}: {}", action.what, counts(&tally(&responses)))?;
     }
     let queued = others.iter().filter(|response| response.result == QUEUED);
-    match queued.take(NAMED).map(|response| response.request.clone()).collect::<Vec<_>>() {
+    match queued
+        .take(NAMED)
+        .map(|response| response.request.clone())
+        .collect::<Vec<_>>()
+    {
         ids if ids.is_empty() => counter.next(out, look, &[])?,
         ids => counter.next(out, "answer", &ids)?,
     }
@@ -163,17 +200,30 @@ fn foretell(
 ) -> Result<ExitCode> {
     if counter.is_json() {
         let line = |wish: &Wish| json!({ "subject": wish.subject, "would_ask": action.what, "obstacle": wish.obstacle, "skips_version": wish.skips() });
-        wishes.iter().try_for_each(|wish| json_line(out, &line(wish)))?;
+        wishes
+            .iter()
+            .try_for_each(|wish| json_line(out, &line(wish)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (free, hindered): (Vec<&Wish>, Vec<_>) = wishes.iter().partition(|wish| wish.obstacle.is_none());
+    let (free, hindered): (Vec<&Wish>, Vec<_>) =
+        wishes.iter().partition(|wish| wish.obstacle.is_none());
     let told = |wish: &&Wish| {
-        let why = wish.obstacle.as_ref().map(|why| format!("would be refused: it {why}"));
-        let skips = wish.skips().then(|| "and its version would count as applied".to_owned());
+        let why = wish
+            .obstacle
+            .as_ref()
+            .map(|why| format!("would be refused: it {why}"));
+        let skips = wish
+            .skips()
+            .then(|| "and its version would count as applied".to_owned());
         vec![wish.subject.clone(), why.or(skips).unwrap_or_default()]
     };
     table::print(out, hindered.iter().chain(&free).take(NAMED).map(told))?;
     let (what, by) = (&action.what, &action.actor.by);
-    writeln!(out, "{what}: {} would be obeyed, {} refused  (by {by})", free.len(), hindered.len())?;
+    writeln!(
+        out,
+        "{what}: {} would be obeyed, {} refused  (by {by})",
+        free.len(),
+        hindered.len()
+    )?;
     counter.until_yes(out, "--yes")
 }

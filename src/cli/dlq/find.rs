@@ -79,14 +79,22 @@ pub(super) struct GroupsArgs {
 
 impl ShelfArgs {
     pub(super) fn shelf(&self) -> Shelf {
-        self.topic.as_deref().map_or(Shelf::Own, |topic| Shelf::Foreign(TopicName::new(topic), self.system))
+        self.topic.as_deref().map_or(Shelf::Own, |topic| {
+            Shelf::Foreign(TopicName::new(topic), self.system)
+        })
     }
 
     /// A case with these flags, as the words of a command.
     fn with(&self, case: &str) -> Vec<String> {
         let topic = self.topic.iter().map(|topic| format!("--topic={topic}"));
-        let system = self.system.map(|system| format!("--as={}", system.as_str()));
-        [case.to_owned()].into_iter().chain(topic).chain(system).collect()
+        let system = self
+            .system
+            .map(|system| format!("--as={}", system.as_str()));
+        [case.to_owned()]
+            .into_iter()
+            .chain(topic)
+            .chain(system)
+            .collect()
     }
 
     /// The topic, where it is that of another system.
@@ -99,25 +107,62 @@ impl SightArgs {
     /// What may be seen of the records that these words name.
     pub(in crate::cli) fn sight(&self, counter: &Counter, filter: Vec<String>) -> Result<Sight> {
         if !self.unmask {
-            return Ok(if self.show_values { Sight::Masked } else { Sight::Hidden });
+            return Ok(if self.show_values {
+                Sight::Masked
+            } else {
+                Sight::Hidden
+            });
         }
-        let action = Action { actor: &self.who.asking()?.0, what: "unmask".to_owned(), filter };
+        let action = Action {
+            actor: &self.who.asking()?.0,
+            what: "unmask".to_owned(),
+            filter,
+        };
         counter.office.audit(&action, "", Value::Null)?;
         Ok(Sight::Plain)
     }
 }
 
 pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let (FindArgs { terms, shelf, sight }, office) = (&args.find, &counter.office);
+    let (
+        FindArgs {
+            terms,
+            shelf,
+            sight,
+        },
+        office,
+    ) = (&args.find, &counter.office);
     let terms = &counter.terms(&shelf.shelf(), terms)?;
     let is_usual = terms.is_empty() && shelf.topic.is_none();
-    let since = if is_usual { Some("24h".to_owned()) } else { terms.since.clone() };
+    let since = if is_usual {
+        Some("24h".to_owned())
+    } else {
+        terms.since.clone()
+    };
     // A group is listed with the states that it was counted with.
-    let states = if terms.group.is_empty() { &[State::Open] } else { AWAITING };
-    let filter = Terms { since, ..terms.clone() }.read(states, office.now())?;
-    let (sight, rows) = (sight.sight(counter, terms.words())?, usize::from(args.limit));
-    let Page { letters, mut more, unread } = office.newest(&shelf.shelf(), &filter, rows, None)?;
-    let mut lines: Vec<Line> = letters.iter().map(|letter| office.line(letter, sight)).collect();
+    let states = if terms.group.is_empty() {
+        &[State::Open]
+    } else {
+        AWAITING
+    };
+    let filter = Terms {
+        since,
+        ..terms.clone()
+    }
+    .read(states, office.now())?;
+    let (sight, rows) = (
+        sight.sight(counter, terms.words())?,
+        usize::from(args.limit),
+    );
+    let Page {
+        letters,
+        mut more,
+        unread,
+    } = office.newest(&shelf.shelf(), &filter, rows, None)?;
+    let mut lines: Vec<Line> = letters
+        .iter()
+        .map(|letter| office.line(letter, sight))
+        .collect();
     if shelf.topic.is_none() && lines.len() < rows {
         let lost = office.lost_lines(&filter)?;
         more += u64::try_from(lost.len().saturating_sub(rows - lines.len())).unwrap_or(u64::MAX);
@@ -132,15 +177,24 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
         writeln!(out, "no case of the last 24 hours is open")?;
     } else {
         let head = [row(&["CASE", "AGE", "STATE"]), record_head(sight)].concat();
-        table::print(out, [head].into_iter().chain(lines.iter().map(|line| listed(line, sight, counter))))?;
+        table::print(
+            out,
+            [head]
+                .into_iter()
+                .chain(lines.iter().map(|line| listed(line, sight, counter))),
+        )?;
     }
     let rest = match (more, unread) {
         (0, 0) => None,
         (more, 0) => Some(format!("{more} more")),
-        (more, unread) => Some(format!("{more} more, and up to {unread} older ones that were not read")),
+        (more, unread) => Some(format!(
+            "{more} more, and up to {unread} older ones that were not read"
+        )),
     };
     match rest {
-        Some(rest) if counter.is_json() => talk(format_args!("{rest}: `redrive dlq export` prints all")),
+        Some(rest) if counter.is_json() => {
+            talk(format_args!("{rest}: `redrive dlq export` prints all"))
+        }
         Some(rest) => writeln!(out, "{rest}: `redrive dlq groups` counts all")?,
         None => {}
     }
@@ -152,15 +206,31 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
 }
 
 fn listed(line: &Line, sight: Sight, counter: &Counter) -> Vec<String> {
-    let owner = line.owner.as_ref().map(|owner| format!(" ({owner})")).unwrap_or_default();
-    let lost = if line.history_lost { " (history lost)" } else { "" };
-    let case = vec![line.case.clone(), counter.age(line.at), format!("{}{owner}{lost}", line.state)];
+    let owner = line
+        .owner
+        .as_ref()
+        .map(|owner| format!(" ({owner})"))
+        .unwrap_or_default();
+    let lost = if line.history_lost {
+        " (history lost)"
+    } else {
+        ""
+    };
+    let case = vec![
+        line.case.clone(),
+        counter.age(line.at),
+        format!("{}{owner}{lost}", line.state),
+    ];
     [case, record_cells(line, sight)].concat()
 }
 
 /// The headings of [`record_cells`].
 pub(in crate::cli) fn record_head(sight: Sight) -> Vec<String> {
-    let value: &[&str] = if sight == Sight::Hidden { &[] } else { &["VALUE"] };
+    let value: &[&str] = if sight == Sight::Hidden {
+        &[]
+    } else {
+        &["VALUE"]
+    };
     row(&[&["CLASS", "REASON", "KEY"], value, &["DETAIL"]].concat())
 }
 
@@ -169,17 +239,30 @@ pub(in crate::cli) fn record_cells(line: &Line, sight: Sight) -> Vec<String> {
     let key = Shown::in_words(line.decoded_key.as_ref().or(line.key.as_ref()));
     let mut cells = vec![line.class.clone(), line.full_reason(), cut(&key, 36)];
     if sight != Sight::Hidden {
-        cells.push(cut(&Shown::in_words(line.decoded_value.as_ref().or(line.value.as_ref())), 80));
+        cells.push(cut(
+            &Shown::in_words(line.decoded_value.as_ref().or(line.value.as_ref())),
+            80,
+        ));
     }
     // A detail starts with the status and usually ends with the cause.
     cells.push(cut_middle(&line.detail, 40, 120));
     cells
 }
 
-pub(super) fn groups(args: &GroupsArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let GroupsArgs { limit, terms, shelf } = args;
+pub(super) fn groups(
+    args: &GroupsArgs,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
+    let GroupsArgs {
+        limit,
+        terms,
+        shelf,
+    } = args;
     let terms = &counter.terms(&shelf.shelf(), terms)?;
-    let groups = counter.office.groups(&shelf.shelf(), &terms.read(AWAITING, counter.office.now())?)?;
+    let groups = counter
+        .office
+        .groups(&shelf.shelf(), &terms.read(AWAITING, counter.office.now())?)?;
     if groups.total == 0 && !terms.is_empty() {
         return Err(counter.no_case(terms, "awaits a person"));
     }
@@ -187,20 +270,50 @@ pub(super) fn groups(args: &GroupsArgs, counter: &Counter, out: &mut dyn Write) 
         counter.json_result(out, &groups)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let which = if terms.is_empty() { "await a person" } else { "match" };
+    let which = if terms.is_empty() {
+        "await a person"
+    } else {
+        "match"
+    };
     writeln!(out, "{} dead letters {which}", groups.total)?;
-    let listed = |Group { id, name, count, first, last, example }: &Group| {
+    let listed = |Group {
+                      id,
+                      name,
+                      count,
+                      first,
+                      last,
+                      example,
+                  }: &Group| {
         let id = id.clone().unwrap_or_default();
-        vec![count.to_string(), counter.age(*first), counter.age(*last), example.clone(), id, name.clone()]
+        vec![
+            count.to_string(),
+            counter.age(*first),
+            counter.age(*last),
+            example.clone(),
+            id,
+            name.clone(),
+        ]
     };
     for (kind, all) in Kind::ALL
         .map(Kind::as_str)
         .into_iter()
         .filter_map(|kind| Some((kind, groups.by.get(kind).filter(|all| !all.is_empty())?)))
     {
-        let head = row(&["COUNT", "OLDEST", "NEWEST", "EXAMPLE", "GROUP", &kind.to_uppercase()]);
+        let head = row(&[
+            "COUNT",
+            "OLDEST",
+            "NEWEST",
+            "EXAMPLE",
+            "GROUP",
+            &kind.to_uppercase(),
+        ]);
         writeln!(out)?;
-        table::print(out, [head].into_iter().chain(all.iter().take(*limit).map(listed)))?;
+        table::print(
+            out,
+            [head]
+                .into_iter()
+                .chain(all.iter().take(*limit).map(listed)),
+        )?;
         if all.len() > *limit {
             writeln!(out, "{} smaller groups", all.len() - limit)?;
         }
@@ -208,7 +321,11 @@ pub(super) fn groups(args: &GroupsArgs, counter: &Counter, out: &mut dyn Write) 
     let largest = groups.by.get("detail").and_then(|all| all.first());
     if let Some(id) = largest.and_then(|group| group.id.as_ref()) {
         let words = [terms.words(), shelf.with(&format!("--group={id}"))].concat();
-        writeln!(out, "\nto select a group: {}", counter.command("dlq ls", &words))?;
+        writeln!(
+            out,
+            "\nto select a group: {}",
+            counter.command("dlq ls", &words)
+        )?;
     }
     match largest {
         Some(largest) => counter.next(out, "dlq show", &shelf.with(&largest.example))?,
@@ -227,7 +344,11 @@ pub(super) fn export(args: &FindArgs, counter: &Counter, out: &mut dyn Write) ->
         let line = office.line(&letter, sight);
         (all, partial) = (all + 1, partial + u64::from(!line.is_whole()));
         written = json_line(&mut out, &line);
-        if written.is_ok() { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        if written.is_ok() {
+            ControlFlow::Continue(())
+        } else {
+            ControlFlow::Break(())
+        }
     })?;
     written.and_then(|()| out.flush())?;
     if all == 0 {

@@ -43,14 +43,21 @@ pub(super) struct ImportFromArgs {
     terms: Terms,
 }
 
-pub(super) fn from_file(args: &ImportArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn from_file(
+    args: &ImportArgs,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let path = &args.lines;
-    let unreadable = |error| DlqError::Input(format!("`{}` cannot be read: {error}", path.display()));
+    let unreadable =
+        |error| DlqError::Input(format!("`{}` cannot be read: {error}", path.display()));
     // It is read twice, and a pipe only once.
     let kept = match path.to_str() {
         Some("-") => Some(whole(io::stdin().lock())?),
         _ if path.is_file() => None,
-        _ => Some(whole(BufReader::new(File::open(path).map_err(unreadable)?))?),
+        _ => Some(whole(BufReader::new(
+            File::open(path).map_err(unreadable)?,
+        ))?),
     };
     let open = || -> io::Result<Box<dyn BufRead>> {
         Ok(match &kept {
@@ -80,11 +87,24 @@ fn whole(reader: impl BufRead) -> Result<Bytes, DlqError> {
     Ok(kept.into())
 }
 
-pub(super) fn from_topic(args: &ImportFromArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn from_topic(
+    args: &ImportFromArgs,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let filter = args.terms.read(AWAITING, counter.office.now())?;
-    let source = Source::Topic(Shelf::Foreign(TopicName::new(&args.topic), args.system), Box::new(filter));
+    let source = Source::Topic(
+        Shelf::Foreign(TopicName::new(&args.topic), args.system),
+        Box::new(filter),
+    );
     let what = format!("import-from {}", args.topic);
-    import(&source, (what, args.terms.words()), &args.asker, counter, out)
+    import(
+        &source,
+        (what, args.terms.words()),
+        &args.asker,
+        counter,
+        out,
+    )
 }
 
 fn import(
@@ -94,16 +114,32 @@ fn import(
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (office, action) = (&counter.office, Action { actor: &asker.asking()?.0, what, filter });
-    let done = if asker.yes() { office.import(source, &action)? } else { office.preview_import(source)? };
+    let (office, action) = (
+        &counter.office,
+        Action {
+            actor: &asker.asking()?.0,
+            what,
+            filter,
+        },
+    );
+    let done = if asker.yes() {
+        office.import(source, &action)?
+    } else {
+        office.preview_import(source)?
+    };
     if done.read == 0 {
-        return Err(DlqError::NotFound("nothing matches: no dead letter was read".to_owned()).into());
+        return Err(
+            DlqError::NotFound("nothing matches: no dead letter was read".to_owned()).into(),
+        );
     }
     if counter.is_json() {
         json_line(out, &done)?;
     } else {
         let sent = if asker.yes() { "sent" } else { "to send" };
-        let mut all = vec![("read", Some(done.read.to_string())), (sent, Some(done.sent.to_string()))];
+        let mut all = vec![
+            ("read", Some(done.read.to_string())),
+            (sent, Some(done.sent.to_string())),
+        ];
         all.extend(
             done.left_out
                 .iter()
@@ -116,8 +152,12 @@ fn import(
         return counter.until_yes(out, "--yes");
     }
     if done.results.contains_key("queued") {
-        talk(format_args!("queued: no worker is running; one that starts makes them dead letters"));
+        talk(format_args!(
+            "queued: no worker is running; one that starts makes them dead letters"
+        ));
     }
     counter.next(out, "dlq groups", &[])?;
-    Ok(ExitCode::from(u8::from(done.results.contains_key("queued") || done.results.contains_key("failed"))))
+    Ok(ExitCode::from(u8::from(
+        done.results.contains_key("queued") || done.results.contains_key("failed"),
+    )))
 }

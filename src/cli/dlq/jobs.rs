@@ -57,7 +57,11 @@ pub(super) struct SteerArgs {
     _yes: bool,
 }
 
-pub(super) fn run(command: &JobsCommand, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn run(
+    command: &JobsCommand,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     let (args, steer) = match command {
         JobsCommand::Ls { limit, .. } => return list(*limit, counter, out),
         JobsCommand::Show { id } => {
@@ -69,21 +73,32 @@ pub(super) fn run(command: &JobsCommand, counter: &Counter, out: &mut dyn Write)
             };
             let job = counter.office.job(id)?.ok_or_else(missing)?;
             report(&job, counter, out)?;
-            return Ok(ExitCode::from(u8::from(job.state.has_ended() && !job.is_success())));
+            return Ok(ExitCode::from(u8::from(
+                job.state.has_ended() && !job.is_success(),
+            )));
         }
         JobsCommand::Pause(args) => (args, Steer::Pause),
         JobsCommand::Resume(args) => (args, Steer::Resume),
         JobsCommand::Cancel(args) => (args, Steer::Cancel),
         JobsCommand::Rate { job, rate } => (job, Steer::Rate(rate.clone())),
     };
-    report(&counter.office.steer(&args.id, &steer, &args.who.asking()?.0)?, counter, out)?;
+    report(
+        &counter
+            .office
+            .steer(&args.id, &steer, &args.who.asking()?.0)?,
+        counter,
+        out,
+    )?;
     Ok(ExitCode::SUCCESS)
 }
 
 fn list(limit: usize, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
     let jobs = counter.office.jobs()?;
     let listed = |job: &Job| {
-        let (state, ticket) = (job.state.as_str().to_owned(), job.ticket.clone().unwrap_or_default());
+        let (state, ticket) = (
+            job.state.as_str().to_owned(),
+            job.ticket.clone().unwrap_or_default(),
+        );
         let sent = format!("{}/{}", job.sent, job.planned);
         vec![
             job.id.clone(),
@@ -96,10 +111,17 @@ fn list(limit: usize, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode
         ]
     };
     if counter.is_json() {
-        jobs.iter().take(limit).try_for_each(|job| json_line(out, job))?;
+        jobs.iter()
+            .take(limit)
+            .try_for_each(|job| json_line(out, job))?;
     } else if let Some(newest) = jobs.first() {
         let head = row(&["JOB", "STATE", "AGE", "BY", "TICKET", "SENT", "RESULTS"]);
-        table::print(out, [head].into_iter().chain(jobs.iter().take(limit).map(listed)))?;
+        table::print(
+            out,
+            [head]
+                .into_iter()
+                .chain(jobs.iter().take(limit).map(listed)),
+        )?;
         if jobs.len() > limit {
             writeln!(out, "{} more", jobs.len() - limit)?;
         }
@@ -116,12 +138,30 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
     if counter.is_json() {
         return json_line(out, job);
     }
-    let Job { id, by, ticket, state, why, planned, sent, .. } = job;
-    let ticket = ticket.as_ref().map(|ticket| format!(" ({ticket})")).unwrap_or_default();
-    let why = why.as_ref().map(|why| format!(": {why}")).unwrap_or_default();
+    let Job {
+        id,
+        by,
+        ticket,
+        state,
+        why,
+        planned,
+        sent,
+        ..
+    } = job;
+    let ticket = ticket
+        .as_ref()
+        .map(|ticket| format!(" ({ticket})"))
+        .unwrap_or_default();
+    let why = why
+        .as_ref()
+        .map(|why| format!(": {why}"))
+        .unwrap_or_default();
     let filter = Some(job.order.filter.words().join(" ")).filter(|words| !words.is_empty());
     let mut all = vec![
-        ("job", Some(format!("{id}, begun {} by {by}{ticket}", time(job.started)))),
+        (
+            "job",
+            Some(format!("{id}, begun {} by {by}{ticket}", time(job.started))),
+        ),
         ("state", Some(format!("{}{why}", state.as_str()))),
         (
             "last heard",
@@ -132,18 +172,38 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
         ("rate", (!state.has_ended()).then(|| rate(job.rate))),
         ("sent", Some(format!("{sent} of {planned}"))),
         ("results", Some(counts(&job.results))),
-        ("under way", Some(job.under_way()).filter(|count| *count > 0).map(|count| count.to_string())),
+        (
+            "under way",
+            Some(job.under_way())
+                .filter(|count| *count > 0)
+                .map(|count| count.to_string()),
+        ),
         (
             "not sent",
-            (!job.left.is_empty())
-                .then(|| format!("{}, in {}", planned.saturating_sub(*sent), job.left.join(" "))),
+            (!job.left.is_empty()).then(|| {
+                format!(
+                    "{}, in {}",
+                    planned.saturating_sub(*sent),
+                    job.left.join(" ")
+                )
+            }),
         ),
     ];
     all.extend(
-        job.left_out.iter().map(|(why, count)| ("left out", Some(format!("{count}: {}", why_in_words(why))))),
+        job.left_out
+            .iter()
+            .map(|(why, count)| ("left out", Some(format!("{count}: {}", why_in_words(why))))),
     );
-    all.extend(job.troubles.iter().map(|trouble| ("trouble", Some(trouble.clone()))));
-    all.extend(job.differences.iter().map(|difference| ("difference", Some(difference.clone()))));
+    all.extend(
+        job.troubles
+            .iter()
+            .map(|trouble| ("trouble", Some(trouble.clone()))),
+    );
+    all.extend(
+        job.differences
+            .iter()
+            .map(|difference| ("difference", Some(difference.clone()))),
+    );
     let is_as_expected = *state == JobState::Done && job.differences.is_empty();
     all.push((
         "expected",
@@ -166,9 +226,18 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
 
 /// Records per second, for people.
 pub(super) fn rate(rate: Option<f64>) -> String {
-    let Some(rate) = rate else { return "as fast as they are handled".to_owned() };
+    let Some(rate) = rate else {
+        return "as fast as they are handled".to_owned();
+    };
     let units = [("s", 1.0), ("m", 60.0), ("h", 3_600.0)];
-    let (unit, seconds) =
-        units.into_iter().find(|(_, seconds)| rate * seconds >= 1.0).unwrap_or(("d", 86_400.0));
-    format!("{}/{unit}", format!("{:.2}", rate * seconds).trim_end_matches('0').trim_end_matches('.'))
+    let (unit, seconds) = units
+        .into_iter()
+        .find(|(_, seconds)| rate * seconds >= 1.0)
+        .unwrap_or(("d", 86_400.0));
+    format!(
+        "{}/{unit}",
+        format!("{:.2}", rate * seconds)
+            .trim_end_matches('0')
+            .trim_end_matches('.')
+    )
 }

@@ -81,7 +81,11 @@ pub(crate) struct ResendArgs {
     /// The pipeline; may be left out where there is one
     pipeline: Option<String>,
     /// The same as the positional argument
-    #[arg(long = "pipeline", value_name = "PIPELINE", conflicts_with = "pipeline")]
+    #[arg(
+        long = "pipeline",
+        value_name = "PIPELINE",
+        conflicts_with = "pipeline"
+    )]
     pipeline_flag: Option<String>,
     /// TOPIC/PARTITION/FROM-TO, without TO itself
     #[arg(long)]
@@ -105,20 +109,44 @@ pub(crate) struct ResendArgs {
     job: JobArgs,
 }
 
-pub(super) fn replay(args: &ReplayArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+pub(super) fn replay(
+    args: &ReplayArgs,
+    counter: &Counter,
+    out: &mut dyn Write,
+) -> Result<ExitCode> {
     args.job.carry_out(
-        Order { filter: counter.terms(&Shelf::Own, &args.terms)?, ..Order::default() },
+        Order {
+            filter: counter.terms(&Shelf::Own, &args.terms)?,
+            ..Order::default()
+        },
         counter,
         out,
     )
 }
 
 pub(super) fn edit(args: &EditArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
-    let unreadable = |error| DlqError::Input(format!("`{}` cannot be read: {error}", args.value.display()));
+    let unreadable = |error| {
+        DlqError::Input(format!(
+            "`{}` cannot be read: {error}",
+            args.value.display()
+        ))
+    };
     let value = Some(std::fs::read(&args.value).map_err(unreadable)?.into());
-    let filter = Terms { cases: vec![args.case.clone()], ..Terms::default() };
+    let filter = Terms {
+        cases: vec![args.case.clone()],
+        ..Terms::default()
+    };
     let filter = counter.office.with_case_numbers(&Shelf::Own, &filter)?;
-    args.job.carry_out(Order { kind: Kind::Edit, filter, value, ..Order::default() }, counter, out)
+    args.job.carry_out(
+        Order {
+            kind: Kind::Edit,
+            filter,
+            value,
+            ..Order::default()
+        },
+        counter,
+        out,
+    )
 }
 
 pub(crate) fn resend(
@@ -129,7 +157,10 @@ pub(crate) fn resend(
 ) -> Result<ExitCode> {
     let counter = Counter::open(
         topology,
-        (args.pipeline.as_deref().or(args.pipeline_flag.as_deref()), args.output),
+        (
+            args.pipeline.as_deref().or(args.pipeline_flag.as_deref()),
+            args.output,
+        ),
         file,
     )?;
     let (origin, since, until) = (args.origin.clone(), args.since.clone(), args.until.clone());
@@ -141,7 +172,15 @@ pub(crate) fn resend(
         header: args.header.clone(),
         ..Terms::default()
     };
-    let done = args.job.carry_out(Order { kind: Kind::Resend, filter, ..Order::default() }, &counter, out);
+    let done = args.job.carry_out(
+        Order {
+            kind: Kind::Resend,
+            filter,
+            ..Order::default()
+        },
+        &counter,
+        out,
+    );
     counter.warn();
     done
 }
@@ -149,12 +188,23 @@ pub(crate) fn resend(
 impl JobArgs {
     fn carry_out(&self, order: Order, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
         let (office, actor) = (&counter.office, &self.who.asking()?.0);
-        let order = Order { options: self.options.clone(), ..order };
-        let Some(yes) = &self.yes else { return self.dry_run(&order, actor, counter, out) };
-        let id = self.replay_id.clone().unwrap_or_else(|| draw_id(order.kind.as_str(), office.now()));
+        let order = Order {
+            options: self.options.clone(),
+            ..order
+        };
+        let Some(yes) = &self.yes else {
+            return self.dry_run(&order, actor, counter, out);
+        };
+        let id = self
+            .replay_id
+            .clone()
+            .unwrap_or_else(|| draw_id(order.kind.as_str(), office.now()));
         if order.options.force_version && yes != FORCED {
-            let action =
-                Action { actor, what: format!("{} {id}", order.kind.as_str()), filter: order.filter.words() };
+            let action = Action {
+                actor,
+                what: format!("{} {id}", order.kind.as_str()),
+                filter: order.filter.words(),
+            };
             let why = format!(
                 "--force-version lets old records overwrite newer state\nhint: --yes={FORCED} says that you know"
             );
@@ -163,7 +213,10 @@ impl JobArgs {
         let runner = office.begin(&id, &order, actor)?;
         counter.warn();
         let Job { planned, sent, .. } = runner.job();
-        talk(format_args!("job {id}: {} to send", planned.saturating_sub(*sent)));
+        talk(format_args!(
+            "job {id}: {} to send",
+            planned.saturating_sub(*sent)
+        ));
         let go_on = counter.command(&format!("dlq replay --replay-id {id} --yes"), &[]);
         let job = runner.run(watcher(counter)?);
         let job = job.with_context(|| {
@@ -195,14 +248,25 @@ impl JobArgs {
         } else if preview.matched > 0 {
             foretell(&preview, out)?;
             if order.kind == Kind::Resend && !counter.office.pipeline().policy.order.is_guarded() {
-                writeln!(out, "there is no guard: every one is handled again, also if it was done")?;
+                writeln!(
+                    out,
+                    "there is no guard: every one is handled again, also if it was done"
+                )?;
             }
         }
         if let Some(why) = preview.refusal {
             return Err(DlqError::Refused(why).into());
         }
-        let ticket = if actor.ticket.is_none() { "--ticket TICKET " } else { "" };
-        let forced = if order.options.force_version { format!("={FORCED}") } else { String::new() };
+        let ticket = if actor.ticket.is_none() {
+            "--ticket TICKET "
+        } else {
+            ""
+        };
+        let forced = if order.options.force_version {
+            format!("={FORCED}")
+        } else {
+            String::new()
+        };
         counter.until_yes(out, &format!("{ticket}--yes{forced}"))
     }
 }
@@ -223,17 +287,28 @@ fn foretell(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
         ("matched", Some(matched.to_string())),
         ("to send", Some(format!("{to_send} to {destination}"))),
     ];
-    all.extend(groups.iter().map(|(name, count)| ("", Some(format!("{count} {name}")))));
+    all.extend(
+        groups
+            .iter()
+            .map(|(name, count)| ("", Some(format!("{count} {name}")))),
+    );
     all.push(("would be", (!foreseen.is_empty()).then(|| counts(foreseen))));
     all.push(("replayed before", Some(replayed_before.to_string())));
     for (why, count) in left_out {
         all.push(("left out", Some(format!("{count}: {}", why_in_words(why)))));
         all.extend(
-            left_out_first.iter().filter(|(_, its)| its == why).map(|(name, _)| ("", Some(name.clone()))),
+            left_out_first
+                .iter()
+                .filter(|(_, its)| its == why)
+                .map(|(name, _)| ("", Some(name.clone()))),
         );
     }
-    let takes = preview.seconds.and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
-    let takes = takes.map(|takes| format!(", so it takes {}", lasting(takes))).unwrap_or_default();
+    let takes = preview
+        .seconds
+        .and_then(|seconds| Duration::try_from_secs_f64(seconds).ok());
+    let takes = takes
+        .map(|takes| format!(", so it takes {}", lasting(takes)))
+        .unwrap_or_default();
     all.push(("rate", Some(format!("{}{takes}", jobs::rate(preview.rate)))));
     facts(out, all)
 }
@@ -251,7 +326,13 @@ fn watcher(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>>
     Ok(move |job: &Job| {
         let now = counter.office.now();
         if now.since(told) >= every {
-            let Job { state, sent, planned, results, .. } = job;
+            let Job {
+                state,
+                sent,
+                planned,
+                results,
+                ..
+            } = job;
             let line = format!(
                 "{}: {sent} of {planned} sent, {} under way; ended: {}",
                 state.as_str(),
@@ -261,13 +342,19 @@ fn watcher(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>>
             if line != words {
                 talk(format_args!("{line}"));
                 (words, changed) = (line, now);
-            } else if job.under_way() > 0 && (PATIENCE..PATIENCE + every).contains(&now.since(changed)) {
+            } else if job.under_way() > 0
+                && (PATIENCE..PATIENCE + every).contains(&now.since(changed))
+            {
                 talk(format_args!(
                     "no result comes: they wait in a tier, no worker takes them, or they were deleted; `redrive lag` says which"
                 ));
             }
             told = now;
         }
-        if enough.load(Ordering::Relaxed) { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
+        if enough.load(Ordering::Relaxed) {
+            ControlFlow::Break(())
+        } else {
+            ControlFlow::Continue(())
+        }
     })
 }

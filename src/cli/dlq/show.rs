@@ -31,21 +31,42 @@ pub(in crate::cli) type Fact = (&'static str, Option<String>);
 
 pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
     let sight = args.sight.sight(counter, vec![args.case.clone()])?;
-    let dossier = counter.office.dossier(&args.shelf.shelf(), &args.case, sight)?;
+    let dossier = counter
+        .office
+        .dossier(&args.shelf.shelf(), &args.case, sight)?;
     if counter.is_json() {
         counter.json_result(out, &dossier)?;
         return Ok(ExitCode::SUCCESS);
     }
-    let Dossier { case, state, claim_version, letter, applied_version, team, runbook, timeline } = dossier;
+    let Dossier {
+        case,
+        state,
+        claim_version,
+        letter,
+        applied_version,
+        team,
+        runbook,
+        timeline,
+    } = dossier;
     let mut all = vec![
         ("case", Some(case.clone())),
-        ("state", Some(format!("{state}; claim-version {claim_version}"))),
+        (
+            "state",
+            Some(format!("{state}; claim-version {claim_version}")),
+        ),
         ("owner", team),
         ("runbook", runbook),
     ];
-    all.extend(letter.iter().flat_map(|line| of_record(line, applied_version)));
+    all.extend(
+        letter
+            .iter()
+            .flat_map(|line| of_record(line, applied_version)),
+    );
     let is_hidden = letter.as_ref().is_some_and(|line| {
-        matches!(line.decoded_value.as_ref().or(line.value.as_ref()), Some(Shown::Hidden { .. }))
+        matches!(
+            line.decoded_value.as_ref().or(line.value.as_ref()),
+            Some(Shown::Hidden { .. })
+        )
     });
     let hint = if sight == Sight::Hidden {
         "--show-values shows the value"
@@ -57,14 +78,19 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
     writeln!(out)?;
     moments(out, &timeline)?;
     let (topic, letter) = (args.shelf.foreign(), letter.as_ref());
-    match (topic, letter.map(|line| (line.state.as_str(), &line.replay_id))) {
+    match (
+        topic,
+        letter.map(|line| (line.state.as_str(), &line.replay_id)),
+    ) {
         (Some(topic), _) => counter.next(out, "dlq import-from", &[topic.to_owned()])?,
         (None, _) if state == "evidence-lost" => {
             counter.next(out, "dlq close --as failed --note NOTE", &[case])?
         }
         (None, Some(("open" | "claimed", _))) => counter.next(out, "dlq replay", &[case])?,
         (None, Some(("failed", Some(_)))) => {
-            let origin = case.rsplit_once('#').map(|(origin, _)| format!("--origin={origin}"));
+            let origin = case
+                .rsplit_once('#')
+                .map(|(origin, _)| format!("--origin={origin}"));
             counter.next(out, "dlq ls --state any", origin.as_slice())?
         }
         (None, Some((_, Some(replay)))) => {
@@ -77,40 +103,83 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
 
 /// What a record says of itself; `applied` is the version that its key has now.
 pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> {
-    let applied = applied.map(|version| format!("; {version} is applied now")).unwrap_or_default();
+    let applied = applied
+        .map(|version| format!("; {version} is applied now"))
+        .unwrap_or_default();
     let mut facts = vec![
         ("class", Some(line.class.clone())),
         ("reason", Some(line.full_reason())),
-        ("detail", Some(line.detail.clone()).filter(|detail| !detail.is_empty())),
+        (
+            "detail",
+            Some(line.detail.clone()).filter(|detail| !detail.is_empty()),
+        ),
         ("attempts", Some(line.attempts.to_string())),
-        ("replays", (line.replays > 0).then(|| line.replays.to_string())),
+        (
+            "replays",
+            (line.replays > 0).then(|| line.replays.to_string()),
+        ),
         ("event id", line.event_id.clone()),
         ("operation id", line.operation_id.clone()),
-        ("version", line.version.map(|version| format!("{version}{applied}"))),
+        (
+            "version",
+            line.version.map(|version| format!("{version}{applied}")),
+        ),
         ("schema id", line.schema_id.map(|id| id.to_string())),
-        ("stands at", Some(format!("{}, since {}", line.place, time(line.at)))),
-        ("key", Some(Shown::in_words(line.decoded_key.as_ref().or(line.key.as_ref())))),
+        (
+            "stands at",
+            Some(format!("{}, since {}", line.place, time(line.at))),
+        ),
+        (
+            "key",
+            Some(Shown::in_words(
+                line.decoded_key.as_ref().or(line.key.as_ref()),
+            )),
+        ),
         match &line.payload_ref {
             Some(source) => ("value", Some(format!("only in the source, at {source}"))),
-            None => ("value", Some(Shown::in_words(line.decoded_value.as_ref().or(line.value.as_ref())))),
+            None => (
+                "value",
+                Some(Shown::in_words(
+                    line.decoded_value.as_ref().or(line.value.as_ref()),
+                )),
+            ),
         },
-        ("not decoded", line.not_decoded.clone().filter(|why| *why != line.detail)),
+        (
+            "not decoded",
+            line.not_decoded.clone().filter(|why| *why != line.detail),
+        ),
     ];
-    let foreign = line.headers.iter().filter(|(name, _)| !name.starts_with(PREFIX));
-    facts.extend(
-        foreign.map(|(name, value)| ("header", Some(format!("{name}: {}", Shown::in_words(value.as_ref()))))),
-    );
+    let foreign = line
+        .headers
+        .iter()
+        .filter(|(name, _)| !name.starts_with(PREFIX));
+    facts.extend(foreign.map(|(name, value)| {
+        (
+            "header",
+            Some(format!("{name}: {}", Shown::in_words(value.as_ref()))),
+        )
+    }));
     facts
 }
 
 /// Prints those that are known.
-pub(in crate::cli) fn facts(out: &mut dyn Write, facts: impl IntoIterator<Item = Fact>) -> io::Result<()> {
-    table::print(out, facts.into_iter().filter_map(|(name, what)| Some(vec![name.to_owned(), what?])))
+pub(in crate::cli) fn facts(
+    out: &mut dyn Write,
+    facts: impl IntoIterator<Item = Fact>,
+) -> io::Result<()> {
+    table::print(
+        out,
+        facts
+            .into_iter()
+            .filter_map(|(name, what)| Some(vec![name.to_owned(), what?])),
+    )
 }
 
 pub(in crate::cli) fn moments(out: &mut dyn Write, moments: &[Moment]) -> io::Result<()> {
     table::print(
         out,
-        moments.iter().map(|Moment { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
+        moments
+            .iter()
+            .map(|Moment { at, place, what }| vec![time(*at), place.clone(), what.clone()]),
     )
 }

@@ -6,8 +6,17 @@ use crate::core::forecast::approximate;
 use crate::lag::report::{Forecast, Numbers, PipelineLag};
 use crate::lag::state::span;
 
-const HEAD: [&str; 9] =
-    ["lane", "due", "due lag", "waiting", "next due", "uncommitted", "lost", "expires in", ""];
+const HEAD: [&str; 9] = [
+    "lane",
+    "due",
+    "due lag",
+    "waiting",
+    "next due",
+    "uncommitted",
+    "lost",
+    "expires in",
+    "",
+];
 
 /// What gets a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,33 +31,66 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
     let mut rows = Vec::from_iter(lag.total.map(|_| HEAD.map(str::to_owned)));
     for lane in &lag.lanes {
         let is_new = lane.partitions.iter().all(|it| it.committed.is_none());
-        rows.push(row(lane.lane.clone(), &lane.numbers, is_new.then(|| "no offset committed".to_owned())));
-        for it in lane.partitions.iter().filter(|it| shown == Rows::Partitions && it.numbers.classic > 0) {
-            let place = it.committed.map(|committed| format!("at offset {committed}"));
+        rows.push(row(
+            lane.lane.clone(),
+            &lane.numbers,
+            is_new.then(|| "no offset committed".to_owned()),
+        ));
+        for it in lane
+            .partitions
+            .iter()
+            .filter(|it| shown == Rows::Partitions && it.numbers.classic > 0)
+        {
+            let place = it
+                .committed
+                .map(|committed| format!("at offset {committed}"));
             rows.push(row(format!("  {}", it.partition), &it.numbers, place));
         }
     }
     let mut widths = HEAD.map(|_| 0);
     for row in &rows {
-        widths.iter_mut().zip(row).for_each(|(width, cell)| *width = cell.len().max(*width));
+        widths
+            .iter_mut()
+            .zip(row)
+            .for_each(|(width, cell)| *width = cell.len().max(*width));
     }
     let [first, widths @ .., _] = widths;
     let aligned = |[name, cells @ .., note]: [String; HEAD.len()]| {
-        let cells: Vec<_> = cells.iter().zip(widths).map(|(cell, width)| format!("{cell:>width$}")).collect();
-        format!("{name:<first$}  {}  {note}", cells.join("  ")).trim_end().to_owned()
+        let cells: Vec<_> = cells
+            .iter()
+            .zip(widths)
+            .map(|(cell, width)| format!("{cell:>width$}"))
+            .collect();
+        format!("{name:<first$}  {}  {note}", cells.join("  "))
+            .trim_end()
+            .to_owned()
     };
     let mut lines: Vec<String> = rows.into_iter().map(aligned).collect();
     if lag.held_records() > 0 {
-        let oldest = lag.held.iter().filter_map(|held| held.oldest_seconds).reduce(f64::max);
-        let oldest = oldest.map(|age| format!(", the oldest is {} old", span(age))).unwrap_or_default();
-        lines.push(labelled("held", &format!("{} behind their keys{oldest}", lag.held_records())));
+        let oldest = lag
+            .held
+            .iter()
+            .filter_map(|held| held.oldest_seconds)
+            .reduce(f64::max);
+        let oldest = oldest
+            .map(|age| format!(", the oldest is {} old", span(age)))
+            .unwrap_or_default();
+        lines.push(labelled(
+            "held",
+            &format!("{} behind their keys{oldest}", lag.held_records()),
+        ));
     }
     if let Some(cases) = &lag.cases
         && let Some(oldest) = cases.oldest_seconds.values().copied().reduce(f64::max)
     {
-        let awaiting =
-            cases.oldest_seconds.keys().filter_map(|state| Some((state, cases.states.get(state)?)));
-        lines.push(labelled("cases", &format!("{}; the oldest is {} old", counts(awaiting), span(oldest))));
+        let awaiting = cases
+            .oldest_seconds
+            .keys()
+            .filter_map(|state| Some((state, cases.states.get(state)?)));
+        lines.push(labelled(
+            "cases",
+            &format!("{}; the oldest is {} old", counts(awaiting), span(oldest)),
+        ));
     }
     if lag.cases.is_none() && lag.total.is_some() {
         lines.push(labelled(
@@ -56,15 +98,23 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             "not known until every task has a worker; `redrive dlq groups` counts them",
         ));
     }
-    lines.extend(lag.forecast.map(|forecast| labelled("forecast", &pace(forecast, lag.nothing_succeeds))));
+    lines.extend(
+        lag.forecast
+            .map(|forecast| labelled("forecast", &pace(forecast, lag.nothing_succeeds))),
+    );
     lines
 }
 
 fn row(name: String, it: &Numbers, note: Option<String>) -> [String; HEAD.len()] {
     // What lasts for less is the ordinary course of things.
-    let lasts = |what: &str, seconds: f64| (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)));
-    let notes =
-        [note, lasts("no commit", it.stalled_seconds), lasts("a transaction open", it.pinned_seconds)];
+    let lasts = |what: &str, seconds: f64| {
+        (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)))
+    };
+    let notes = [
+        note,
+        lasts("no commit", it.stalled_seconds),
+        lasts("a transaction open", it.pinned_seconds),
+    ];
     [
         name,
         it.due.to_string(),
@@ -79,7 +129,11 @@ fn row(name: String, it: &Numbers, note: Option<String>) -> [String; HEAD.len()]
 }
 
 fn time(seconds: f64) -> String {
-    if seconds > 0.0 && seconds < 10.0 { format!("{seconds:.1}s") } else { span(seconds) }
+    if seconds > 0.0 && seconds < 10.0 {
+        format!("{seconds:.1}s")
+    } else {
+        span(seconds)
+    }
 }
 
 fn pace(forecast: Forecast, nothing_succeeds: bool) -> String {
@@ -106,8 +160,18 @@ mod tests {
 
     #[test]
     fn only_partitions_with_anything_left_get_a_row_and_what_is_not_known_is_no_zero() {
-        let numbers = Numbers { due: 1200, classic: 1200, stalled_seconds: 70.0, ..Numbers::default() };
-        let behind = PartitionLag { partition: 1, committed: Some(5), numbers, ..PartitionLag::default() };
+        let numbers = Numbers {
+            due: 1200,
+            classic: 1200,
+            stalled_seconds: 70.0,
+            ..Numbers::default()
+        };
+        let behind = PartitionLag {
+            partition: 1,
+            committed: Some(5),
+            numbers,
+            ..PartitionLag::default()
+        };
         let lane = LaneLag {
             lane: "source".to_owned(),
             numbers,

@@ -80,42 +80,88 @@ struct Growth<'a> {
     layout: Layout,
 }
 
-pub(super) fn run(args: &GrowArgs, topology: &Topology, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
+pub(super) fn run(
+    args: &GrowArgs,
+    topology: &Topology,
+    out: &mut dyn Write,
+) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
     crate::fail_point::arm().map_err(BadInput::from)?;
-    let (kafka, pipeline) = (&topology.kafka, pipeline_of(topology, args.pipeline.as_deref())?);
-    ensure!(pipeline.policy.order.keeps_state(), BadInput::NothingToMove { name: pipeline.name.clone() });
-    let topology = Topology { pipelines: vec![pipeline.clone()], ..topology.clone() };
+    let (kafka, pipeline) = (
+        &topology.kafka,
+        pipeline_of(topology, args.pipeline.as_deref())?,
+    );
+    ensure!(
+        pipeline.policy.order.keeps_state(),
+        BadInput::NothingToMove {
+            name: pipeline.name.clone()
+        }
+    );
+    let topology = Topology {
+        pipelines: vec![pipeline.clone()],
+        ..topology.clone()
+    };
     let plan = admin::plan(&topology)?.released();
-    let source = plan.kept(&pipeline.source).filter(|_| plan.verdict() != Verdict::Refused);
-    let source = source.context("topics are not as they must be\nhint: `redrive topics plan` shows which")?;
+    let source = plan
+        .kept(&pipeline.source)
+        .filter(|_| plan.verdict() != Verdict::Refused);
+    let source = source
+        .context("topics are not as they must be\nhint: `redrive topics plan` shows which")?;
     let partitioner = match args.partitioner {
         Client::Java => Partitioner::Java,
         Client::Librdkafka => Partitioner::Librdkafka,
     };
     let census = census(kafka, pipeline)?;
-    let partitions = census.unfinished().map(|(_, to)| to).or(args.partitions).unwrap_or(source);
-    let layout = Layout { partitioner, partitions, source };
-    let growth = Growth { args, kafka, pipeline, plan, group: Group::open(kafka, pipeline)?, layout };
+    let partitions = census
+        .unfinished()
+        .map(|(_, to)| to)
+        .or(args.partitions)
+        .unwrap_or(source);
+    let layout = Layout {
+        partitioner,
+        partitions,
+        source,
+    };
+    let growth = Growth {
+        args,
+        kafka,
+        pipeline,
+        plan,
+        group: Group::open(kafka, pipeline)?,
+        layout,
+    };
     let mut report = growth.look(&census)?;
     let is_closed = !census.stages.is_empty();
-    let is_done = !is_closed && report.moved == 0 && layout.all().all(|on| census.placed.contains(&on));
+    let is_done =
+        !is_closed && report.moved == 0 && layout.all().all(|on| census.placed.contains(&on));
     // Whatever is refused, tasks that a killed growth has only closed are opened again: lanes may have to be drained.
-    let goes_on = (report.refusals.is_empty() && !is_done) || (is_closed && census.unfinished().is_none());
+    let goes_on =
+        (report.refusals.is_empty() && !is_done) || (is_closed && census.unfinished().is_none());
     drop(census);
     if goes_on && !args.dry_run {
         admin::apply(&topology, &growth.plan)?;
-        report = growth.carry_out().context("the growth is not finished; run the same command again")?;
+        report = growth
+            .carry_out()
+            .context("the growth is not finished; run the same command again")?;
     }
     report.print(args.view.output, out)?;
     let (verdict, words) = if !report.refusals.is_empty() {
-        (Verdict::Refused, "nothing is moved as long as something is refused")
+        (
+            Verdict::Refused,
+            "nothing is moved as long as something is refused",
+        )
     } else if args.dry_run && !is_done {
         (Verdict::Changes, "dry run: nothing is written")
     } else if partitions < source {
-        (Verdict::Changes, "done, but the source has yet more partitions: run `redrive topics grow` again")
+        (
+            Verdict::Changes,
+            "done, but the source has yet more partitions: run `redrive topics grow` again",
+        )
     } else {
-        (Verdict::Nothing, "done: redrive's own topics and the state fit the source; start the workers")
+        (
+            Verdict::Nothing,
+            "done: redrive's own topics and the state fit the source; start the workers",
+        )
     };
     told(args.view.output, words, out)?;
     Ok(planned(verdict))
@@ -123,14 +169,25 @@ pub(super) fn run(args: &GrowArgs, topology: &Topology, out: &mut dyn Write) -> 
 
 fn census(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<Census> {
     let mut census = Census::default();
-    StateLog::open(kafka, pipeline)?
-        .read(|it| census.take(it.partition, it.key.unwrap_or_default(), it.value, it.headers))?;
+    StateLog::open(kafka, pipeline)?.read(|it| {
+        census.take(
+            it.partition,
+            it.key.unwrap_or_default(),
+            it.value,
+            it.headers,
+        )
+    })?;
     Ok(census)
 }
 
 impl Growth<'_> {
     fn carry_out(&self) -> anyhow::Result<Report> {
-        let Self { kafka, pipeline, layout, .. } = *self;
+        let Self {
+            kafka,
+            pipeline,
+            layout,
+            ..
+        } = *self;
         let mark = |partitions, key, value: Option<Bytes>| {
             let put = move |partition| Put {
                 partition,
@@ -138,10 +195,20 @@ impl Growth<'_> {
                 value: value.clone(),
                 headers: Vec::new(),
             };
-            Layout { partitions, ..layout }.all().map(put)
+            Layout {
+                partitions,
+                ..layout
+            }
+            .all()
+            .map(put)
         };
-        let stage =
-            |stage: Option<Stage>| mark(layout.source, STAGE_KEY, stage.map(|stage| stage.to_bytes().into()));
+        let stage = |stage: Option<Stage>| {
+            mark(
+                layout.source,
+                STAGE_KEY,
+                stage.map(|stage| stage.to_bytes().into()),
+            )
+        };
         let mover = Mover::open(kafka, pipeline)?;
         let settled = || {
             until_answered(|| StateLog::open(kafka, pipeline)?.check_settled(kafka))?;
@@ -164,10 +231,16 @@ impl Growth<'_> {
             }
             return Ok(report);
         }
-        let mut puts: Vec<Put> = stage(Some(Stage::Moving(layout.partitioner, layout.partitions))).collect();
+        let mut puts: Vec<Put> =
+            stage(Some(Stage::Moving(layout.partitioner, layout.partitions))).collect();
         let mut bytes = 0;
         for of_key in census.moves(&pipeline.policy.order, layout) {
-            bytes += of_key.puts.iter().flat_map(|put| &put.value).map(Bytes::len).sum::<usize>();
+            bytes += of_key
+                .puts
+                .iter()
+                .flat_map(|put| &put.value)
+                .map(Bytes::len)
+                .sum::<usize>();
             puts.extend(of_key.puts);
             if puts.len() >= FULL.0 || bytes >= FULL.1 {
                 mover.write(puts.drain(..))?;
@@ -175,7 +248,14 @@ impl Growth<'_> {
             }
         }
         puts.extend(census.beginnings(&pipeline.policy, layout));
-        puts.extend(mark(layout.partitions, PLACED_KEY, Some(Bytes::from_static(PLACED))).chain(stage(None)));
+        puts.extend(
+            mark(
+                layout.partitions,
+                PLACED_KEY,
+                Some(Bytes::from_static(PLACED)),
+            )
+            .chain(stage(None)),
+        );
         mover.write(puts)?;
         Ok(report)
     }
@@ -188,9 +268,16 @@ impl Growth<'_> {
     }
 
     fn look(&self, census: &Census) -> anyhow::Result<Report> {
-        let Layout { partitioner, partitions, source } = self.layout;
-        let mut report =
-            Report { partitions: partitions.get(), source_partitions: source.get(), ..Report::default() };
+        let Layout {
+            partitioner,
+            partitions,
+            source,
+        } = self.layout;
+        let mut report = Report {
+            partitions: partitions.get(),
+            source_partitions: source.get(),
+            ..Report::default()
+        };
         let (mut conflicts, mut unexplained) = (Vec::new(), 0);
         for of_key in census.moves(&self.pipeline.policy.order, self.layout) {
             report.keys += 1;
@@ -214,7 +301,11 @@ impl Growth<'_> {
             )));
             return Ok(report);
         }
-        let begun = census.positions.keys().map(|(_, on)| on).chain(&census.placed);
+        let begun = census
+            .positions
+            .keys()
+            .map(|(_, on)| on)
+            .chain(&census.placed);
         let least = begun.max().map_or(1, |last| last.0.cast_unsigned() + 1);
         refusals.extend((partitions > source || partitions.get() < least).then(|| format!(
             "keys cannot be placed among `{partitions}` partitions\nhint: `--partitions` is from `{least}` to `{source}`"
@@ -230,7 +321,12 @@ impl Growth<'_> {
              hint: name the one that the producers use; if it is this one, `--accept-misplaced`"
             )
         }));
-        for step in self.plan.steps().iter().filter(|step| !matches!(step.change, Change::Create(_))) {
+        for step in self
+            .plan
+            .steps()
+            .iter()
+            .filter(|step| !matches!(step.change, Change::Create(_)))
+        {
             if ["source", "control", "replay"].contains(&step.role.as_str())
                 || step.role.starts_with("retry.")
             {
@@ -243,13 +339,19 @@ impl Growth<'_> {
     /// What of a lane has to be read before keys move.
     fn unread(&self, topic: &TopicName, census: &Census) -> anyhow::Result<Option<String>> {
         let is_source = *topic == self.pipeline.source;
-        if self.pipeline.policy.order.key == OrderKey::Partition || (is_source && self.args.accept_misplaced)
+        if self.pipeline.policy.order.key == OrderKey::Partition
+            || (is_source && self.args.accept_misplaced)
         {
             return Ok(None);
         }
-        let offsets = self.group.offsets(topic, self.layout.source.get().try_into()?)?;
+        let offsets = self
+            .group
+            .offsets(topic, self.layout.source.get().try_into()?)?;
         let from = |on| {
-            offsets.get(&on).copied().or_else(|| Some(census.positions.get(&(topic.clone(), on))?.offset))
+            offsets
+                .get(&on)
+                .copied()
+                .or_else(|| Some(census.positions.get(&(topic.clone(), on))?.offset))
         };
         let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
         StateLog::of(self.kafka, self.pipeline, topic)?.read_from(from, |it| {
@@ -257,14 +359,17 @@ impl Growth<'_> {
                 // A task that has never started answers after the growth.
                 from(it.partition).is_some()
             } else {
-                it.key.map_or(!is_source, |key| self.layout.strands(key, it.partition))
+                it.key
+                    .map_or(!is_source, |key| self.layout.strands(key, it.partition))
             };
             if is_in_the_way {
                 *counts.entry(it.partition).or_default() += 1;
             }
         })?;
-        let places: Vec<_> =
-            counts.iter().map(|(on, count)| format!("`{count}` in `{topic}/{on}`")).collect();
+        let places: Vec<_> = counts
+            .iter()
+            .map(|(on, count)| format!("`{count}` in `{topic}/{on}`"))
+            .collect();
         let (what, more) = if is_source {
             (
                 "records of keys that move are unread",
@@ -274,7 +379,10 @@ impl Growth<'_> {
             ("records wait", "")
         };
         Ok((!places.is_empty()).then(|| {
-            format!("{what}: {}\nhint: run the workers until they are handled{more}", places.join(", "))
+            format!(
+                "{what}: {}\nhint: run the workers until they are handled{more}",
+                places.join(", ")
+            )
         }))
     }
 }
@@ -284,9 +392,25 @@ impl Report {
         if output == Output::Json {
             return writeln!(out, "{}", serde_json::to_string_pretty(self)?);
         }
-        let Self { partitions, keys, moved, held, merged, copied, .. } = self;
-        writeln!(out, "{partitions} partitions: {moved} of {keys} keys move, with {held} held records")?;
-        writeln!(out, "{merged} merged from several tasks, {copied} copied to all for want of a record key")?;
-        self.refusals.iter().try_for_each(|refusal| writeln!(out, "refuse: {refusal}"))
+        let Self {
+            partitions,
+            keys,
+            moved,
+            held,
+            merged,
+            copied,
+            ..
+        } = self;
+        writeln!(
+            out,
+            "{partitions} partitions: {moved} of {keys} keys move, with {held} held records"
+        )?;
+        writeln!(
+            out,
+            "{merged} merged from several tasks, {copied} copied to all for want of a record key"
+        )?;
+        self.refusals
+            .iter()
+            .try_for_each(|refusal| writeln!(out, "refuse: {refusal}"))
     }
 }

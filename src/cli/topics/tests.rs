@@ -18,7 +18,11 @@ fn typed(line: &str, topology: &Topology, code: u8) -> String {
     let mut out = Vec::new();
     let exit = run(&args, topology, &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
-    assert_eq!(format!("{exit:?}"), format!("{:?}", ExitCode::from(code)), "{line}:\n{out}");
+    assert_eq!(
+        format!("{exit:?}"),
+        format!("{:?}", ExitCode::from(code)),
+        "{line}:\n{out}"
+    );
     out
 }
 
@@ -38,12 +42,18 @@ fn plan_exits_1_apply_0_and_plan_then_0() {
     broker.create(pipeline.source.as_str(), 2, &[]);
     broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[]);
     let planned = typed("plan", &topology, 1);
-    assert!(planned.ends_with("10 to create, 0 to grow, 0 refused, 2 as they must be\n"), "{planned}");
+    assert!(
+        planned.ends_with("10 to create, 0 to grow, 0 refused, 2 as they must be\n"),
+        "{planned}"
+    );
     assert_eq!(typed("apply --dry-run", &topology, 1), planned);
     assert_eq!(typed("apply", &topology, 0), format!("{planned}done\n"));
 
     let out = typed("plan", &topology, 0);
-    assert!(out.ends_with("0 to create, 0 to grow, 0 refused, 12 as they must be\n"), "{out}");
+    assert!(
+        out.ends_with("0 to create, 0 to grow, 0 refused, 12 as they must be\n"),
+        "{out}"
+    );
 }
 
 #[test]
@@ -54,11 +64,15 @@ fn json_says_the_same() {
     broker.create(pipeline.source.as_str(), 2, &[]);
     broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[]);
 
-    let out: serde_json::Value = serde_json::from_str(&typed("plan --output json", &topology, 1)).unwrap();
+    let out: serde_json::Value =
+        serde_json::from_str(&typed("plan --output json", &topology, 1)).unwrap();
 
     assert_eq!(out["verdict"], "changes");
     assert_eq!(out["topics"][0]["action"], "keep");
     assert_eq!(out["topics"][2]["action"], "create");
     assert_eq!(out["topics"][2]["role"], "retry.5s");
-    assert_eq!(out["topics"][2]["detail"]["config"]["cleanup.policy"], "delete");
+    assert_eq!(
+        out["topics"][2]["detail"]["config"]["cleanup.policy"],
+        "delete"
+    );
 }

@@ -11,8 +11,8 @@ use crate::core::policy::{Contiguous, First, Guard, OrderPolicy};
 use crate::core::position::{Offset, Origin, Partition, TopicName};
 use crate::core::record::{Header, Record};
 use crate::core::state::{
-    Applied, Blocker, Blockers, DeadPredecessor, Held, TaskClock, applied_key, blockers_key, clock_key,
-    held_key,
+    Applied, Blocker, Blockers, DeadPredecessor, Held, TaskClock, applied_key, blockers_key,
+    clock_key, held_key,
 };
 use crate::core::time::Timestamp;
 use crate::kafka::state_log::Logged;
@@ -22,12 +22,24 @@ pub(super) const AT: i64 = 1_700_000_000_000;
 
 pub(super) fn counting(first: First) -> OrderPolicy {
     let gap_timeout = Duration::from_secs(60);
-    let rules = Contiguous { version: Vec::new(), gap_timeout, first, stale_output: None };
-    OrderPolicy { guard: Guard::Contiguous(rules), ..OrderPolicy::default() }
+    let rules = Contiguous {
+        version: Vec::new(),
+        gap_timeout,
+        first,
+        stale_output: None,
+    };
+    OrderPolicy {
+        guard: Guard::Contiguous(rules),
+        ..OrderPolicy::default()
+    }
 }
 
 pub(super) fn origin(offset: i64) -> Origin {
-    Origin { topic: TopicName::new("orders"), partition: Partition(3), offset: Offset(offset) }
+    Origin {
+        topic: TopicName::new("orders"),
+        partition: Partition(3),
+        offset: Offset(offset),
+    }
 }
 
 /// A state topic. Entries are stamped a second apart.
@@ -42,8 +54,18 @@ struct Entry {
 }
 
 impl Log {
-    pub(super) fn raw(mut self, partition: i32, key: impl Into<Bytes>, value: Option<Bytes>) -> Self {
-        self.0.push(Entry { partition, key: Some(key.into()), value, headers: Vec::new() });
+    pub(super) fn raw(
+        mut self,
+        partition: i32,
+        key: impl Into<Bytes>,
+        value: Option<Bytes>,
+    ) -> Self {
+        self.0.push(Entry {
+            partition,
+            key: Some(key.into()),
+            value,
+            headers: Vec::new(),
+        });
         self
     }
 
@@ -58,7 +80,11 @@ impl Log {
             partition: Partition(partition),
             offset: Offset(version),
         };
-        self.raw(partition, applied_key(key.as_bytes()), Some(applied.to_bytes()))
+        self.raw(
+            partition,
+            applied_key(key.as_bytes()),
+            Some(applied.to_bytes()),
+        )
     }
 
     pub(super) fn held(mut self, partition: i32, key: &str, place: i64, due_seconds: u64) -> Self {
@@ -71,7 +97,10 @@ impl Log {
             unnamed_headers: 0,
             decoded: None,
         };
-        let envelope = Envelope { version: Some(Version(place)), ..headers::lenient(record, origin(place)) };
+        let envelope = Envelope {
+            version: Some(Version(place)),
+            ..headers::lenient(record, origin(place))
+        };
         let held = Held::of(&envelope, Duration::from_secs(due_seconds));
         self.0.push(Entry {
             partition,
@@ -86,24 +115,54 @@ impl Log {
         self.raw(partition, held_key(key.as_bytes(), place), None)
     }
 
-    pub(super) fn blocked(self, partition: i32, key: &str, waiting: &[i64], dead: Option<i64>) -> Self {
-        let waits = |version: &i64| Blocker { origin: origin(*version), version: Some(Version(*version)) };
+    pub(super) fn blocked(
+        self,
+        partition: i32,
+        key: &str,
+        waiting: &[i64],
+        dead: Option<i64>,
+    ) -> Self {
+        let waits = |version: &i64| Blocker {
+            origin: origin(*version),
+            version: Some(Version(*version)),
+        };
         let dead = dead.map(|version| DeadPredecessor {
             origin: origin(version),
             version: Some(Version(version)),
             followed_to: None,
         });
-        let blockers = Blockers { waiting: waiting.iter().map(waits).collect(), dead, ..Blockers::default() };
-        self.raw(partition, blockers_key(key.as_bytes()), Some(blockers.to_bytes()))
+        let blockers = Blockers {
+            waiting: waiting.iter().map(waits).collect(),
+            dead,
+            ..Blockers::default()
+        };
+        self.raw(
+            partition,
+            blockers_key(key.as_bytes()),
+            Some(blockers.to_bytes()),
+        )
     }
 
     pub(super) fn clock(self, partition: i32, seconds: u64) -> Self {
-        self.raw(partition, clock_key(), Some(TaskClock(Duration::from_secs(seconds)).to_bytes()))
+        self.raw(
+            partition,
+            clock_key(),
+            Some(TaskClock(Duration::from_secs(seconds)).to_bytes()),
+        )
     }
 
     /// Hands everything over, as it would be read.
     pub(super) fn read(&self, mut each: impl FnMut(&Logged<'_>)) {
-        for (offset, Entry { partition, key, value, headers }) in (0i64..).zip(&self.0) {
+        for (
+            offset,
+            Entry {
+                partition,
+                key,
+                value,
+                headers,
+            },
+        ) in (0i64..).zip(&self.0)
+        {
             each(&Logged {
                 partition: Partition(*partition),
                 offset: Offset(offset),

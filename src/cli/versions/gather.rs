@@ -91,13 +91,22 @@ impl OfKey {
     /// Since when something of it is held or waits.
     pub(super) fn since(&self) -> Option<Timestamp> {
         let waiting = self.blocked_since.filter(|_| self.blockers.in_tiers());
-        self.held.values().map(|held| held.since).chain(waiting).min()
+        self.held
+            .values()
+            .map(|held| held.since)
+            .chain(waiting)
+            .min()
     }
 }
 
 impl Gathered {
     pub(super) fn new(wanted: Wanted) -> Self {
-        Self { wanted, keys: BTreeMap::new(), clocks: BTreeMap::new(), decoded: BTreeMap::new() }
+        Self {
+            wanted,
+            keys: BTreeMap::new(),
+            clocks: BTreeMap::new(),
+            decoded: BTreeMap::new(),
+        }
     }
 
     /// A key as it is printed.
@@ -110,7 +119,10 @@ impl Gathered {
         let (entry_key, partition) = (logged.key.unwrap_or_default(), logged.partition);
         let entry = StateEntry::read(logged.key, logged.value);
         if let Ok(StateEntry::Clock(clock)) = entry {
-            self.clocks.insert(partition, clock.map_or(Duration::ZERO, |TaskClock(clock)| clock));
+            self.clocks.insert(
+                partition,
+                clock.map_or(Duration::ZERO, |TaskClock(clock)| clock),
+            );
             return;
         }
         let Some(key) = key_of(&entry) else { return };
@@ -126,15 +138,23 @@ impl Gathered {
         let of_key = self.keys.entry(at.clone()).or_default();
         of_key.unreadable.remove(entry_key);
         match entry {
-            Ok(StateEntry::Applied { applied, .. }) => of_key.applied = applied.as_ref().map(applied_version),
-            Ok(StateEntry::Held { place, held: Some(held), .. }) => match held_at(&held, logged, whole) {
+            Ok(StateEntry::Applied { applied, .. }) => {
+                of_key.applied = applied.as_ref().map(applied_version)
+            }
+            Ok(StateEntry::Held {
+                place,
+                held: Some(held),
+                ..
+            }) => match held_at(&held, logged, whole) {
                 Ok(held) => drop(of_key.held.insert(place, held)),
                 Err(problem) => {
                     of_key.held.remove(&place);
                     of_key.unreadable.insert(entry_key.to_vec(), problem);
                 }
             },
-            Ok(StateEntry::Held { place, held: None, .. }) => drop(of_key.held.remove(&place)),
+            Ok(StateEntry::Held {
+                place, held: None, ..
+            }) => drop(of_key.held.remove(&place)),
             Ok(StateEntry::Blockers { blockers, .. }) => {
                 of_key.blocked_since = blockers.is_some().then_some(logged.at);
                 of_key.blockers = blockers.unwrap_or_default();
@@ -147,7 +167,9 @@ impl Gathered {
             ) => {}
             Err(bad) => {
                 of_key.forget(&bad);
-                of_key.unreadable.insert(entry_key.to_vec(), bad.to_string());
+                of_key
+                    .unreadable
+                    .insert(entry_key.to_vec(), bad.to_string());
             }
         }
         if of_key.is_empty() {
@@ -160,7 +182,9 @@ impl Gathered {
 pub(super) fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'a [u8]> {
     match entry {
         Ok(
-            StateEntry::Applied { key, .. } | StateEntry::Held { key, .. } | StateEntry::Blockers { key, .. },
+            StateEntry::Applied { key, .. }
+            | StateEntry::Held { key, .. }
+            | StateEntry::Blockers { key, .. },
         ) => Some(key),
         Err(
             BadStateEntry::Applied { key, .. }
@@ -168,21 +192,41 @@ pub(super) fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Op
             | BadStateEntry::Blockers { key, .. },
         ) => Some(key),
         Ok(
-            StateEntry::Position { .. } | StateEntry::Clock(_) | StateEntry::Pause(_) | StateEntry::Unknown,
+            StateEntry::Position { .. }
+            | StateEntry::Clock(_)
+            | StateEntry::Pause(_)
+            | StateEntry::Unknown,
         )
-        | Err(BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. }) => None,
+        | Err(BadStateEntry::Key | BadStateEntry::Position { .. } | BadStateEntry::Clock { .. }) => {
+            None
+        }
     }
 }
 
 fn applied_version(applied: &Applied<'_>) -> AppliedVersion {
-    let Applied { version, first, at, .. } = *applied;
-    AppliedVersion { version, first, at, origin: applied.origin() }
+    let Applied {
+        version, first, at, ..
+    } = *applied;
+    AppliedVersion {
+        version,
+        first,
+        at,
+        origin: applied.origin(),
+    }
 }
 
 fn held_at(held: &Held<'_>, logged: &Logged<'_>, whole: bool) -> Result<HeldAt, String> {
     let origin = match whole {
-        true => Some(held.envelope((logged.headers)()).map_err(|bad| bad.to_string())?.origin),
+        true => Some(
+            held.envelope((logged.headers)())
+                .map_err(|bad| bad.to_string())?
+                .origin,
+        ),
         false => None,
     };
-    Ok(HeldAt { since: logged.at, due: held.due, origin })
+    Ok(HeldAt {
+        since: logged.at,
+        due: held.due,
+        origin,
+    })
 }

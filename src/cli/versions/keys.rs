@@ -18,9 +18,13 @@ pub(super) struct KeyDecoder(Option<Codec>);
 
 impl KeyDecoder {
     pub(super) fn open(topology: &Topology, pipeline: &Pipeline) -> Result<Self> {
-        let has_schema =
-            pipeline.payload.decode_key.has_schema() && matches!(pipeline.policy.order.key, OrderKey::Record);
-        Ok(Self(has_schema.then(|| Codec::for_operators(topology, pipeline)).transpose()?))
+        let has_schema = pipeline.payload.decode_key.has_schema()
+            && matches!(pipeline.policy.order.key, OrderKey::Record);
+        Ok(Self(
+            has_schema
+                .then(|| Codec::for_operators(topology, pipeline))
+                .transpose()?,
+        ))
     }
 
     /// Whether keys are typed in their decoded form.
@@ -35,14 +39,19 @@ impl KeyDecoder {
         common: &Common,
         log: &StateLog,
     ) -> Result<BTreeSet<Vec<u8>>> {
-        let typed = texts.iter().map(|text| common.key(text)).collect::<Result<BTreeSet<_>, _>>()?;
+        let typed = texts
+            .iter()
+            .map(|text| common.key(text))
+            .collect::<Result<BTreeSet<_>, _>>()?;
         if !self.applies(common) {
             return Ok(typed);
         }
         let (mut unmatched, mut found, mut unavailable) = (typed.clone(), BTreeSet::new(), None);
         log.read(|logged| {
             let entry = StateEntry::read(logged.key, logged.value);
-            let Some(key) = key_of(&entry).filter(|_| unavailable.is_none()) else { return };
+            let Some(key) = key_of(&entry).filter(|_| unavailable.is_none()) else {
+                return;
+            };
             match self.decode(key) {
                 Ok(Some(decoded)) => {
                     for text in typed.iter().filter(|text| decoded.matches(text)) {
@@ -67,13 +76,17 @@ impl KeyDecoder {
     pub(super) fn add_decoded(&mut self, gathered: &mut Gathered) {
         for (key, _) in gathered.keys.keys() {
             match self.decode(key) {
-                Ok(decoded) => gathered.decoded.extend(decoded.map(|decoded| (key.clone(), decoded.text()))),
+                Ok(decoded) => gathered
+                    .decoded
+                    .extend(decoded.map(|decoded| (key.clone(), decoded.text()))),
                 Err(_) => return,
             }
         }
     }
 
     fn decode(&mut self, key: &[u8]) -> Result<Option<DecodedKey>, String> {
-        self.0.as_mut().map_or(Ok(None), |codec| codec.decode_key(&Bytes::copy_from_slice(key), &[]))
+        self.0.as_mut().map_or(Ok(None), |codec| {
+            codec.decode_key(&Bytes::copy_from_slice(key), &[])
+        })
     }
 }

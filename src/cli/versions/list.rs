@@ -52,7 +52,12 @@ pub(super) fn run(
     super::warn_of_open_transactions(topology, pipeline);
     StateLog::open(&topology.kafka, pipeline)?.read(|logged| gathered.take(logged))?;
     KeyDecoder::open(topology, pipeline)?.add_decoded(&mut gathered);
-    let list = List::of(&pipeline.name, &pipeline.policy.order, &gathered, args.limit);
+    let list = List::of(
+        &pipeline.name,
+        &pipeline.policy.order,
+        &gathered,
+        args.limit,
+    );
     match common.output {
         Output::Text => list.in_text(file, out)?,
         Output::Json => {
@@ -87,28 +92,38 @@ struct Line {
 impl List {
     fn of(pipeline: &str, order: &OrderPolicy, gathered: &Gathered, limit: usize) -> Self {
         let keys = gathered.keys.iter().filter(|(_, of_key)| of_key.holds());
-        let mut keys: Vec<_> = keys.map(|(at, of_key)| (of_key.since(), at, of_key)).collect();
+        let mut keys: Vec<_> = keys
+            .map(|(at, of_key)| (of_key.since(), at, of_key))
+            .collect();
         keys.sort_unstable_by_key(|(since, at, _)| (*since, *at));
         let counts = matches!(order.guard, Guard::Contiguous(_));
-        let line =
-            |(since, (key, partition), of_key): &(Option<Timestamp>, &(Vec<u8>, Partition), &OfKey)| {
-                let clock = clock_of(&gathered.clocks, *partition);
-                let due = of_key.held.values().map(|held| held.due).min().filter(|_| counts);
-                Line {
-                    key: gathered.shown(key),
-                    key_base64: words::base64(key),
-                    partition: partition.0,
-                    held: of_key.held.len(),
-                    waiting: of_key
-                        .blockers
-                        .aside
-                        .iter()
-                        .map(|run| run.size_hint().0)
-                        .fold(of_key.blockers.waiting.len(), usize::saturating_add),
-                    since: since.map_or(0, Timestamp::as_millis),
-                    gap_left_ms: due.map(|due| millis(due.saturating_sub(clock))),
-                }
-            };
+        let line = |(since, (key, partition), of_key): &(
+            Option<Timestamp>,
+            &(Vec<u8>, Partition),
+            &OfKey,
+        )| {
+            let clock = clock_of(&gathered.clocks, *partition);
+            let due = of_key
+                .held
+                .values()
+                .map(|held| held.due)
+                .min()
+                .filter(|_| counts);
+            Line {
+                key: gathered.shown(key),
+                key_base64: words::base64(key),
+                partition: partition.0,
+                held: of_key.held.len(),
+                waiting: of_key
+                    .blockers
+                    .aside
+                    .iter()
+                    .map(|run| run.size_hint().0)
+                    .fold(of_key.blockers.waiting.len(), usize::saturating_add),
+                since: since.map_or(0, Timestamp::as_millis),
+                gap_left_ms: due.map(|due| millis(due.saturating_sub(clock))),
+            }
+        };
         Self {
             pipeline: pipeline.to_owned(),
             keys: keys.iter().take(limit).map(line).collect(),
@@ -123,16 +138,32 @@ impl List {
                 "nothing is held, and nothing waits in a tier behind which anything would be"
             );
         }
-        for Line { key, partition, held, waiting, since, gap_left_ms, .. } in &self.keys {
+        for Line {
+            key,
+            partition,
+            held,
+            waiting,
+            since,
+            gap_left_ms,
+            ..
+        } in &self.keys
+        {
             let since = Timestamp::from_millis(*since).to_rfc3339();
             let gap = gap_left_ms.map(|left| lasting(Duration::from_millis(left)));
             let gap = gap.map(|gap| format!("  gap {gap}")).unwrap_or_default();
-            writeln!(out, "task {partition}  held {held}  waiting {waiting}  since {since}{gap}  `{key}`")?;
+            writeln!(
+                out,
+                "task {partition}  held {held}  waiting {waiting}  since {since}{gap}  `{key}`"
+            )?;
         }
         if self.left_off > 0 {
             writeln!(out, "{} more are left off: --limit", self.left_off)?;
         }
-        writeln!(out, "next: redrive versions KEY --pipeline {}{file} says why", self.pipeline)
+        writeln!(
+            out,
+            "next: redrive versions KEY --pipeline {}{file} says why",
+            self.pipeline
+        )
     }
 }
 

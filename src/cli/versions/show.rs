@@ -34,8 +34,10 @@ pub(super) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let pipeline = common.pipeline(topology)?;
-    let (log, mut decoder) =
-        (StateLog::open(&topology.kafka, pipeline)?, KeyDecoder::open(topology, pipeline)?);
+    let (log, mut decoder) = (
+        StateLog::open(&topology.kafka, pipeline)?,
+        KeyDecoder::open(topology, pipeline)?,
+    );
     let wanted = decoder.resolve(keys, common, &log)?;
     let mut gathered = Gathered::new(Wanted::Keys(wanted.clone()));
     super::warn_of_open_transactions(topology, pipeline);
@@ -49,7 +51,11 @@ pub(super) fn run(
             writeln!(out)?;
         }
     }
-    Ok(if shown.unknown.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+    Ok(if shown.unknown.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(1)
+    })
 }
 
 /// What is known of the keys that were asked for.
@@ -122,14 +128,22 @@ struct ShownHeld {
 }
 
 impl Shown {
-    fn of(pipeline: &str, order: &OrderPolicy, wanted: &BTreeSet<Vec<u8>>, gathered: &Gathered) -> Self {
+    fn of(
+        pipeline: &str,
+        order: &OrderPolicy,
+        wanted: &BTreeSet<Vec<u8>>,
+        gathered: &Gathered,
+    ) -> Self {
         let known: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
         let unknown = wanted.iter().filter(|key| !known.contains(key));
-        let unknown =
-            unknown.map(|key| UnknownKey { key: words::shown(key), key_base64: words::base64(key) });
+        let unknown = unknown.map(|key| UnknownKey {
+            key: words::shown(key),
+            key_base64: words::base64(key),
+        });
         let keys = gathered.keys.iter();
-        let keys =
-            keys.map(|((key, partition), of_key)| ShownKey::of(order, (key, *partition), of_key, gathered));
+        let keys = keys.map(|((key, partition), of_key)| {
+            ShownKey::of(order, (key, *partition), of_key, gathered)
+        });
         Self {
             pipeline: pipeline.to_owned(),
             keys: keys.collect(),
@@ -142,9 +156,16 @@ impl Shown {
         for key in &self.keys {
             key.in_text(&self.pipeline, file, out)?;
         }
-        let forgets = self.forget_after.as_ref().map(|after| format!("; keys are forgotten after {after}"));
+        let forgets = self
+            .forget_after
+            .as_ref()
+            .map(|after| format!("; keys are forgotten after {after}"));
         for UnknownKey { key, .. } in &self.unknown {
-            writeln!(out, "`{key}`  nothing is known of it{}", forgets.as_deref().unwrap_or_default())?;
+            writeln!(
+                out,
+                "`{key}`  nothing is known of it{}",
+                forgets.as_deref().unwrap_or_default()
+            )?;
         }
         if !self.unknown.is_empty() {
             writeln!(
@@ -171,10 +192,11 @@ impl ShownKey {
         gathered: &Gathered,
     ) -> Self {
         let clock = clock_of(&gathered.clocks, partition);
-        let origin = |origin: &crate::core::position::Origin, version: Option<Version>| ShownOrigin {
-            origin: origin.to_string(),
-            version: version.map(|version| version.0),
-        };
+        let origin =
+            |origin: &crate::core::position::Origin, version: Option<Version>| ShownOrigin {
+                origin: origin.to_string(),
+                version: version.map(|version| version.0),
+            };
         let waiting = of_key.blockers.waiting.iter();
         let dead = of_key.blockers.dead.as_ref();
         Self {
@@ -186,9 +208,27 @@ impl ShownKey {
                 .applied
                 .as_ref()
                 .and_then(|applied| Some(applied.at.plus(order.forget_after?).as_millis())),
-            waiting: waiting.map(|Blocker { origin: of, version }| origin(of, *version)).collect(),
-            aside: of_key.blockers.aside.iter().map(|run| (*run.start(), *run.end())).collect(),
-            dead: dead.map(|DeadPredecessor { origin: of, version, .. }| origin(of, *version)),
+            waiting: waiting
+                .map(
+                    |Blocker {
+                         origin: of,
+                         version,
+                     }| origin(of, *version),
+                )
+                .collect(),
+            aside: of_key
+                .blockers
+                .aside
+                .iter()
+                .map(|run| (*run.start(), *run.end()))
+                .collect(),
+            dead: dead.map(
+                |DeadPredecessor {
+                     origin: of,
+                     version,
+                     ..
+                 }| origin(of, *version),
+            ),
             held: of_key
                 .held
                 .iter()
@@ -204,22 +244,53 @@ impl ShownKey {
         writeln!(out, "`{}`  task {}", self.key, self.partition)?;
         match &self.applied {
             None => writeln!(out, "  applied  nothing")?,
-            Some(ShownApplied { version: Some(version), first, origin, when, .. }) => {
-                let count = first.map(|first| format!("; its count began with {first}")).unwrap_or_default();
-                writeln!(out, "  applied  version {version} at {when} by {origin}{count}")?;
+            Some(ShownApplied {
+                version: Some(version),
+                first,
+                origin,
+                when,
+                ..
+            }) => {
+                let count = first
+                    .map(|first| format!("; its count began with {first}"))
+                    .unwrap_or_default();
+                writeln!(
+                    out,
+                    "  applied  version {version} at {when} by {origin}{count}"
+                )?;
             }
             // With a record that has no effect yet, or with a skip.
-            Some(ShownApplied { version: None, first, origin, when, .. }) => {
+            Some(ShownApplied {
+                version: None,
+                first,
+                origin,
+                when,
+                ..
+            }) => {
                 let first = first.unwrap_or_default();
-                writeln!(out, "  applied  nothing since its count began with {first} at {when} by {origin}")?;
+                writeln!(
+                    out,
+                    "  applied  nothing since its count began with {first} at {when} by {origin}"
+                )?;
             }
         }
         if let Some(until) = self.kept_until.map(Timestamp::from_millis) {
-            writeln!(out, "  kept     until {} at least (`forget-after`)", until.to_rfc3339())?;
+            writeln!(
+                out,
+                "  kept     until {} at least (`forget-after`)",
+                until.to_rfc3339()
+            )?;
         }
-        let version =
-            |version: Option<i64>| version.map(|version| format!("version {version}, ")).unwrap_or_default();
-        for ShownOrigin { origin, version: of } in &self.waiting {
+        let version = |version: Option<i64>| {
+            version
+                .map(|version| format!("version {version}, "))
+                .unwrap_or_default()
+        };
+        for ShownOrigin {
+            origin,
+            version: of,
+        } in &self.waiting
+        {
             writeln!(out, "  waits    {}{origin}, in a tier", version(*of))?;
         }
         for run in &self.aside {
@@ -229,20 +300,32 @@ impl ShownKey {
                 why::run_in_words(*run)
             )?;
         }
-        if let Some(ShownOrigin { origin, version: of }) = &self.dead {
+        if let Some(ShownOrigin {
+            origin,
+            version: of,
+        }) = &self.dead
+        {
             writeln!(out, "  dead     {}dead letter {origin}#1", version(*of))?;
         }
         for held in self.held.iter().take(TOLD) {
-            let what = held
-                .version
-                .map_or_else(|| format!("place {}", held.place), |version| format!("version {version}"));
+            let what = held.version.map_or_else(
+                || format!("place {}", held.place),
+                |version| format!("version {version}"),
+            );
             let origin = held.origin.as_deref().unwrap_or_default();
-            writeln!(out, "  held     {what} ({origin}) since {}: {}", held.when, held.why)?;
+            writeln!(
+                out,
+                "  held     {what} ({origin}) since {}: {}",
+                held.when, held.why
+            )?;
             match held.gap_left_ms {
                 Some(0) => writeln!(out, "           its gap may be over")?,
                 Some(left) => {
                     let left = lasting(Duration::from_millis(left));
-                    writeln!(out, "           its gap is over after at most {left} of processing time")?;
+                    writeln!(
+                        out,
+                        "           its gap is over after at most {left} of processing time"
+                    )?;
                 }
                 None => {}
             }
@@ -260,7 +343,10 @@ impl ShownKey {
             writeln!(out, "  unreadable  {problem}")?;
         }
         if !self.unreadable.is_empty() {
-            writeln!(out, "  next: redrive versions verify --pipeline {pipeline}{file}")?;
+            writeln!(
+                out,
+                "  next: redrive versions verify --pipeline {pipeline}{file}"
+            )?;
         }
         Ok(())
     }
@@ -268,7 +354,12 @@ impl ShownKey {
 
 impl ShownApplied {
     fn of(applied: &AppliedVersion) -> Self {
-        let AppliedVersion { version, first, at, origin } = applied;
+        let AppliedVersion {
+            version,
+            first,
+            at,
+            origin,
+        } = applied;
         let is_applied = first.is_none_or(|first| *version >= first);
         Self {
             version: is_applied.then_some(version.0),
@@ -281,7 +372,12 @@ impl ShownApplied {
 }
 
 impl ShownHeld {
-    fn of(order: &OrderPolicy, of_key: &OfKey, (place, held): (i64, &HeldAt), clock: Duration) -> Self {
+    fn of(
+        order: &OrderPolicy,
+        of_key: &OfKey,
+        (place, held): (i64, &HeldAt),
+        clock: Duration,
+    ) -> Self {
         let counts = matches!(order.guard, Guard::Contiguous(_));
         let since: Timestamp = held.since;
         Self {

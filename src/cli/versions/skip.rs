@@ -50,33 +50,62 @@ pub(super) fn run(
 ) -> Result<ExitCode> {
     let pipeline = common.pipeline(topology)?;
     if !matches!(pipeline.policy.order.guard, Guard::Contiguous(_)) {
-        return Err(BadInput::NotCounted { name: pipeline.name.clone() }.into());
+        return Err(BadInput::NotCounted {
+            name: pipeline.name.clone(),
+        }
+        .into());
     }
     let (asking, to) = (args.asker.asking()?, Version(args.to));
-    let (log, mut decoder) =
-        (StateLog::open(&topology.kafka, pipeline)?, KeyDecoder::open(topology, pipeline)?);
-    let mut gathered =
-        Gathered::new(Wanted::Keys(decoder.resolve(slice::from_ref(&args.key), common, &log)?));
+    let (log, mut decoder) = (
+        StateLog::open(&topology.kafka, pipeline)?,
+        KeyDecoder::open(topology, pipeline)?,
+    );
+    let mut gathered = Gathered::new(Wanted::Keys(decoder.resolve(
+        slice::from_ref(&args.key),
+        common,
+        &log,
+    )?));
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| gathered.take(logged))?;
-    let key =
-        if decoder.applies(common) { only_key(&gathered, &args.key)? } else { common.key(&args.key)? };
+    let key = if decoder.applies(common) {
+        only_key(&gathered, &args.key)?
+    } else {
+        common.key(&args.key)?
+    };
     let partition = task_of(&gathered, &key, args.partition.map(Partition))?;
     let known = gathered.keys.get(&(key.clone(), partition));
-    let command = Command::SkipVersions { key: Bytes::from(key.clone()), to };
+    let command = Command::SkipVersions {
+        key: Bytes::from(key.clone()),
+        to,
+    };
     if !args.asker.yes() {
         let next = format!(
             "redrive versions skip {} --to {to} --pipeline {}{}{}{file} --yes",
             words::argument(&key),
             pipeline.name,
-            args.partition.map(|partition| format!(" --partition {partition}")).unwrap_or_default(),
+            args.partition
+                .map(|partition| format!(" --partition {partition}"))
+                .unwrap_or_default(),
             asking.flags()
         );
-        let asked = Asked { partition, command, by: asking.by(), known, to, next };
+        let asked = Asked {
+            partition,
+            command,
+            by: asking.by(),
+            known,
+            to,
+            next,
+        };
         asked.print(common.output, &pipeline.name, out)?;
         return Ok(ExitCode::SUCCESS);
     }
-    asking.ask((topology, pipeline), file, [(partition, command)], common.output, out)
+    asking.ask(
+        (topology, pipeline),
+        file,
+        [(partition, command)],
+        common.output,
+        out,
+    )
 }
 
 /// The bytes of the one stored key that a decoded key means.
@@ -89,8 +118,16 @@ fn only_key(gathered: &Gathered, typed: &str) -> Result<Vec<u8>, BadInput> {
 }
 
 /// The task that has a key.
-fn task_of(gathered: &Gathered, key: &[u8], named: Option<Partition>) -> Result<Partition, BadInput> {
-    let tasks: Vec<Partition> = gathered.keys.keys().map(|(_, partition)| *partition).collect();
+fn task_of(
+    gathered: &Gathered,
+    key: &[u8],
+    named: Option<Partition>,
+) -> Result<Partition, BadInput> {
+    let tasks: Vec<Partition> = gathered
+        .keys
+        .keys()
+        .map(|(_, partition)| *partition)
+        .collect();
     let key = words::shown(key);
     match (tasks.as_slice(), named) {
         ([only], None) => Ok(*only),
@@ -112,7 +149,11 @@ fn task_of(gathered: &Gathered, key: &[u8], named: Option<Partition>) -> Result<
 }
 
 fn in_words(partitions: &[Partition]) -> String {
-    partitions.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
+    partitions
+        .iter()
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 /// What would be asked.
@@ -127,14 +168,27 @@ struct Asked<'a> {
 
 impl Asked<'_> {
     fn print(&self, output: Output, pipeline: &str, out: &mut dyn Write) -> io::Result<()> {
-        let Self { partition: Partition(partition), command, by, known, to, next } = self;
-        let applied = known.and_then(|of_key| of_key.applied.as_ref()).map(|applied| applied.version.0);
+        let Self {
+            partition: Partition(partition),
+            command,
+            by,
+            known,
+            to,
+            next,
+        } = self;
+        let applied = known
+            .and_then(|of_key| of_key.applied.as_ref())
+            .map(|applied| applied.version.0);
         let dropped = known.map_or(0, |of_key| of_key.held.range(..=to.0).count());
         let behind = known.map_or(0, |of_key| of_key.held.len().saturating_sub(dropped));
         match output {
             Output::Text => {
-                writeln!(out, "task {partition}  would be asked: {command}  (by {by})")?;
-                let applied = applied.map_or_else(|| "nothing".to_owned(), |version| version.to_string());
+                writeln!(
+                    out,
+                    "task {partition}  would be asked: {command}  (by {by})"
+                )?;
+                let applied =
+                    applied.map_or_else(|| "nothing".to_owned(), |version| version.to_string());
                 writeln!(
                     out,
                     "applied so far: {applied}; held up to {to}, which end without effect: {dropped}; held behind it: {behind}"
@@ -143,7 +197,10 @@ impl Asked<'_> {
                     .and_then(|of_key| of_key.applied.as_ref())
                     .is_some_and(|applied| applied.version > *to)
                 {
-                    return writeln!(out, "next: it would be refused: `--to` is before what is applied");
+                    return writeln!(
+                        out,
+                        "next: it would be refused: `--to` is before what is applied"
+                    );
                 }
                 writeln!(out, "next: {next}")
             }
@@ -176,29 +233,53 @@ mod tests {
 
     #[test]
     fn a_key_has_the_task_that_knows_it_and_else_the_one_that_is_named() {
-        let known = || Log::default().applied(3, "k", 4, 1).applied(5, "other", 4, 1);
+        let known = || {
+            Log::default()
+                .applied(3, "k", 4, 1)
+                .applied(5, "other", 4, 1)
+        };
         assert_eq!(task(&known(), None), Ok(Partition(3)));
         assert_eq!(task(&known(), Some(3)), Ok(Partition(3)));
         let wrong = task(&known(), Some(5)).unwrap_err();
         assert!(wrong.contains("a key of task 3, not of task 5"), "{wrong}");
         assert_eq!(task(&Log::default(), Some(5)), Ok(Partition(5)));
         let unknown = task(&Log::default(), None).unwrap_err();
-        assert!(unknown.contains("nothing is known") && unknown.contains("--partition P"), "{unknown}");
+        assert!(
+            unknown.contains("nothing is known") && unknown.contains("--partition P"),
+            "{unknown}"
+        );
         let twice = || known().held(4, "k", 9, 1);
-        assert!(task(&twice(), None).unwrap_err().contains("several tasks: 3, 4"));
+        assert!(
+            task(&twice(), None)
+                .unwrap_err()
+                .contains("several tasks: 3, 4")
+        );
         assert_eq!(task(&twice(), Some(4)), Ok(Partition(4)));
     }
 
     #[test]
     fn what_would_be_asked_says_what_becomes_of_what_is_held() {
-        let log =
-            Log::default().applied(3, "k", 4, 1).held(3, "k", 6, 1).held(3, "k", 8, 1).held(3, "k", 9, 1);
+        let log = Log::default()
+            .applied(3, "k", 4, 1)
+            .held(3, "k", 6, 1)
+            .held(3, "k", 8, 1)
+            .held(3, "k", 9, 1);
         let mut gathered = Gathered::new(Wanted::Keys(BTreeSet::from([b"k".to_vec()])));
         log.read(|logged| gathered.take(logged));
-        let command = Command::SkipVersions { key: Bytes::from_static(b"k"), to: Version(7) };
+        let command = Command::SkipVersions {
+            key: Bytes::from_static(b"k"),
+            to: Version(7),
+        };
         let known = gathered.keys.get(&(b"k".to_vec(), Partition(3)));
         let next = "redrive …".to_owned();
-        let asked = Asked { partition: Partition(3), command, by: "ada", known, to: Version(7), next };
+        let asked = Asked {
+            partition: Partition(3),
+            command,
+            by: "ada",
+            known,
+            to: Version(7),
+            next,
+        };
         let said = |output| {
             let mut out = Vec::new();
             asked.print(output, "payments", &mut out).unwrap();
@@ -211,6 +292,9 @@ mod tests {
              next: redrive …\n"
         );
         let told: serde_json::Value = serde_json::from_str(&said(Output::Json)).unwrap();
-        assert_eq!((&told["applied"], &told["held_behind"]), (&4.into(), &2.into()));
+        assert_eq!(
+            (&told["applied"], &told["held_behind"]),
+            (&4.into(), &2.into())
+        );
     }
 }

@@ -52,7 +52,11 @@ pub(super) fn run(
         log.read(|logged| names.take(logged))?;
     }
     print((args, common), pipeline, keys, &flaws, &names, out)?;
-    Ok(if flaws.is_empty() { ExitCode::SUCCESS } else { ExitCode::from(1) })
+    Ok(if flaws.is_empty() {
+        ExitCode::SUCCESS
+    } else {
+        ExitCode::from(1)
+    })
 }
 
 fn print(
@@ -82,8 +86,7 @@ fn print(
         }
         Output::Json => {
             let found: Vec<_> = listed.map(|flaw| in_json(flaw, pipeline, names)).collect();
-            let told =
-                json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
+            let told = json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
             writeln!(out, "{told:#}")
         }
     }
@@ -97,24 +100,52 @@ fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
     match flaw {
         Flaw::Apart { key: of, places } => {
             let place = |(place, applied): &(Place, Option<_>)| {
-                let applied = applied
-                    .map_or_else(|| "nothing applied".to_owned(), |version| format!("version {version}"));
+                let applied = applied.map_or_else(
+                    || "nothing applied".to_owned(),
+                    |version| format!("version {version}"),
+                );
                 format!("{} ({applied})", at(place))
             };
             let places: Vec<_> = places.iter().map(place).collect();
-            format!("`{}` has entries on {} partitions: {}", key(of), places.len(), places.join(", "))
+            format!(
+                "`{}` has entries on {} partitions: {}",
+                key(of),
+                places.len(),
+                places.join(", ")
+            )
         }
         Flaw::Unreadable { place, problem } => format!("{}: {problem}", at(place)),
         Flaw::Foreign { place } => format!("{}: the key is none of redrive's", at(place)),
         Flaw::Misfit { key: of, place } => {
-            format!("{}: a record of `{}` is held by another `order`", at(place), key(of))
+            format!(
+                "{}: a record of `{}` is held by another `order`",
+                at(place),
+                key(of)
+            )
         }
         Flaw::Growing { place } => format!("{}: a growth is not finished", at(place)),
-        Flaw::Passed { key: of, place, version, applied } => {
-            format!("{}: version {version} of `{}` is held, and {applied} is applied", at(place), key(of))
+        Flaw::Passed {
+            key: of,
+            place,
+            version,
+            applied,
+        } => {
+            format!(
+                "{}: version {version} of `{}` is held, and {applied} is applied",
+                at(place),
+                key(of)
+            )
         }
-        Flaw::Uncounted { key: of, place, version } => {
-            format!("{}: version {version} of `{}` is held, and no count of it has begun", at(place), key(of))
+        Flaw::Uncounted {
+            key: of,
+            place,
+            version,
+        } => {
+            format!(
+                "{}: version {version} of `{}` is held, and no count of it has begun",
+                at(place),
+                key(of)
+            )
         }
     }
 }
@@ -122,9 +153,10 @@ fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
 /// For scripts.
 fn in_json(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> serde_json::Value {
     let places: Vec<(&Place, Option<i64>)> = match flaw {
-        Flaw::Apart { places, .. } => {
-            places.iter().map(|(place, applied)| (place, applied.map(|version| version.0))).collect()
-        }
+        Flaw::Apart { places, .. } => places
+            .iter()
+            .map(|(place, applied)| (place, applied.map(|version| version.0)))
+            .collect(),
         Flaw::Unreadable { place, .. } | Flaw::Foreign { place } => vec![(place, None)],
         Flaw::Passed { place, applied, .. } => vec![(place, Some(applied.0))],
         Flaw::Uncounted { place, .. } | Flaw::Misfit { place, .. } | Flaw::Growing { place } => {
@@ -133,9 +165,17 @@ fn in_json(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> serde_json::Value
     };
     let places: Vec<_> = places
         .iter()
-        .map(|(Place { partition: Partition(partition), offset: Offset(offset) }, applied)| {
-            json!({ "partition": partition, "offset": offset, "applied": applied })
-        })
+        .map(
+            |(
+                Place {
+                    partition: Partition(partition),
+                    offset: Offset(offset),
+                },
+                applied,
+            )| {
+                json!({ "partition": partition, "offset": offset, "applied": applied })
+            },
+        )
         .collect();
     let key = flaw.key().map(|key| names.get(key));
     json!({

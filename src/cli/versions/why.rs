@@ -14,7 +14,11 @@ const TOLD: usize = 3;
 pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
     match &order.guard {
         Guard::None | Guard::Latest(_)
-            if !order.holds() || of_key.held.get(&place).is_some_and(|held| !held.due.is_zero()) =>
+            if !order.holds()
+                || of_key
+                    .held
+                    .get(&place)
+                    .is_some_and(|held| !held.due.is_zero()) =>
         {
             "another `order` has held it: its task begins only with that one".to_owned()
         }
@@ -26,7 +30,9 @@ pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
 /// Up to which version a key would have to skip so that the first of its held records goes on; `None` where that has its turn, or
 /// something that may be missing waits in a tier.
 pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
-    let Guard::Contiguous(rules) = &order.guard else { return None };
+    let Guard::Contiguous(rules) = &order.guard else {
+        return None;
+    };
     let (first, next) = (*of_key.held.first_key_value()?.0, next(rules, of_key)?);
     // What is put aside has come, too.
     let first = of_key
@@ -36,7 +42,9 @@ pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
         .next()
         .map_or(first, |run| first.min(*run.start()));
     let waits = !of_key.blockers.waiting.is_empty();
-    Version(first).before().filter(|before| *before >= next && !waits)
+    Version(first)
+        .before()
+        .filter(|before| *before >= next && !waits)
 }
 
 /// The version that is handled next; `None` where the count has not begun.
@@ -56,7 +64,11 @@ fn by_count(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
         return "its turn has come: it is released where its task runs".to_owned();
     }
     let runs = missing(&of_key.held, next, place);
-    let mut told: Vec<String> = runs.iter().take(TOLD).map(|run| run_in_words(*run)).collect();
+    let mut told: Vec<String> = runs
+        .iter()
+        .take(TOLD)
+        .map(|run| run_in_words(*run))
+        .collect();
     let more = runs.len().saturating_sub(TOLD);
     if more > 0 {
         told.push(format!("{more} more"));
@@ -66,26 +78,64 @@ fn by_count(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
         [(first, last)] if first == last => format!("version {} is missing", told.join(", ")),
         _ => format!("versions {} are missing", told.join(", ")),
     };
-    let is_before =
-        |version: Option<Version>| version.is_some_and(|Version(version)| (next..place).contains(&version));
-    let waiting = of_key.blockers.waiting.iter().filter(|blocker| is_before(blocker.version));
+    let is_before = |version: Option<Version>| {
+        version.is_some_and(|Version(version)| (next..place).contains(&version))
+    };
+    let waiting = of_key
+        .blockers
+        .waiting
+        .iter()
+        .filter(|blocker| is_before(blocker.version));
     let waiting = waiting.map(|Blocker { origin, version }| {
-        format!("version {} waits in a tier ({origin})", version.unwrap_or(Version(0)))
+        format!(
+            "version {} waits in a tier ({origin})",
+            version.unwrap_or(Version(0))
+        )
     });
-    let aside = of_key.blockers.aside.overlapping(next..=place.saturating_sub(1)).take(TOLD);
-    let aside = aside.map(|run| format!("{} put aside in a tier", run_in_words((*run.start(), *run.end()))));
-    let dead = of_key.blockers.dead.iter().filter(|dead| is_before(dead.version));
-    let dead = dead.map(|DeadPredecessor { origin, version, .. }| {
-        format!("version {} is the dead letter {origin}#1", version.unwrap_or(Version(0)))
+    let aside = of_key
+        .blockers
+        .aside
+        .overlapping(next..=place.saturating_sub(1))
+        .take(TOLD);
+    let aside = aside.map(|run| {
+        format!(
+            "{} put aside in a tier",
+            run_in_words((*run.start(), *run.end()))
+        )
     });
-    [versions].into_iter().chain(waiting).chain(aside).chain(dead).collect::<Vec<_>>().join("; ")
+    let dead = of_key
+        .blockers
+        .dead
+        .iter()
+        .filter(|dead| is_before(dead.version));
+    let dead = dead.map(
+        |DeadPredecessor {
+             origin, version, ..
+         }| {
+            format!(
+                "version {} is the dead letter {origin}#1",
+                version.unwrap_or(Version(0))
+            )
+        },
+    );
+    [versions]
+        .into_iter()
+        .chain(waiting)
+        .chain(aside)
+        .chain(dead)
+        .collect::<Vec<_>>()
+        .join("; ")
 }
 
 /// The runs of versions from `next` to the one before `place` that are not held.
 fn missing(held: &BTreeMap<i64, HeldAt>, next: i64, place: i64) -> Vec<(i64, i64)> {
     let mut runs = Vec::new();
     let mut from = next;
-    for there in held.range(next..place).map(|(there, _)| *there).chain([place]) {
+    for there in held
+        .range(next..place)
+        .map(|(there, _)| *there)
+        .chain([place])
+    {
         if from < there {
             runs.push((from, there.saturating_sub(1)));
         }
@@ -95,7 +145,11 @@ fn missing(held: &BTreeMap<i64, HeldAt>, next: i64, place: i64) -> Vec<(i64, i64
 }
 
 pub(super) fn run_in_words((first, last): (i64, i64)) -> String {
-    if first == last { first.to_string() } else { format!("{first} to {last}") }
+    if first == last {
+        first.to_string()
+    } else {
+        format!("{first} to {last}")
+    }
 }
 
 fn parked(of_key: &OfKey, place: i64) -> String {
@@ -103,7 +157,10 @@ fn parked(of_key: &OfKey, place: i64) -> String {
     if let Some(dead) = dead.filter(|dead| dead.followed_to.is_some_and(|last| place <= last)) {
         return format!("it follows the dead letter {}#1", dead.origin);
     }
-    match (of_key.blockers.waiting.as_slice(), of_key.held.range(..place).next_back()) {
+    match (
+        of_key.blockers.waiting.as_slice(),
+        of_key.held.range(..place).next_back(),
+    ) {
         ([first, ..], None) => format!("{} of its key waits in a tier", first.origin),
         (_, Some((before, _))) => format!("the record held at place {before} has its turn first"),
         ([], None) => "its turn has come: it is released where its task runs".to_owned(),
@@ -121,13 +178,25 @@ mod tests {
     use crate::core::time::Timestamp;
 
     fn origin(offset: i64) -> Origin {
-        Origin { topic: TopicName::new("orders"), partition: Partition(0), offset: Offset(offset) }
+        Origin {
+            topic: TopicName::new("orders"),
+            partition: Partition(0),
+            offset: Offset(offset),
+        }
     }
 
     fn counting(first: First) -> OrderPolicy {
         let gap_timeout = Duration::from_secs(60);
-        let rules = Contiguous { version: Vec::new(), gap_timeout, first, stale_output: None };
-        OrderPolicy { guard: Guard::Contiguous(rules), ..OrderPolicy::default() }
+        let rules = Contiguous {
+            version: Vec::new(),
+            gap_timeout,
+            first,
+            stale_output: None,
+        };
+        OrderPolicy {
+            guard: Guard::Contiguous(rules),
+            ..OrderPolicy::default()
+        }
     }
 
     fn key(applied: Option<i64>, held: &[i64]) -> OfKey {
@@ -138,8 +207,21 @@ mod tests {
             at,
             origin: origin(0),
         });
-        let record = |place: &i64| (*place, HeldAt { since: at, due: Duration::ZERO, origin: None });
-        OfKey { applied, held: held.iter().map(record).collect(), ..OfKey::default() }
+        let record = |place: &i64| {
+            (
+                *place,
+                HeldAt {
+                    since: at,
+                    due: Duration::ZERO,
+                    origin: None,
+                },
+            )
+        };
+        OfKey {
+            applied,
+            held: held.iter().map(record).collect(),
+            ..OfKey::default()
+        }
     }
 
     #[test]
@@ -154,8 +236,14 @@ mod tests {
         ] {
             assert_eq!(held(&any, &of_key, place), words);
         }
-        assert_eq!(held(&any, &key(Some(10), &[13]), 13), "versions 11 to 12 are missing");
-        assert_eq!(held(&any, &key(Some(10), &[11, 12]), 12), "those before it have their turn first");
+        assert_eq!(
+            held(&any, &key(Some(10), &[13]), 13),
+            "versions 11 to 12 are missing"
+        );
+        assert_eq!(
+            held(&any, &key(Some(10), &[11, 12]), 12),
+            "those before it have their turn first"
+        );
         assert!(held(&any, &key(Some(10), &[11]), 11).starts_with("its turn has come"));
         assert!(held(&any, &key(None, &[3]), 3).contains("not known"));
         assert_eq!(
@@ -172,18 +260,30 @@ mod tests {
         assert_eq!(skips_to(&any, &key(Some(10), &[13, 15])), Some(Version(12)));
         assert_eq!(skips_to(&any, &key(Some(10), &[11, 15])), None);
         assert_eq!(skips_to(&any, &key(Some(10), &[])), None);
-        assert_eq!(skips_to(&OrderPolicy::default(), &key(Some(10), &[13])), None);
+        assert_eq!(
+            skips_to(&OrderPolicy::default(), &key(Some(10), &[13])),
+            None
+        );
         let mut waits = key(Some(10), &[13]);
-        waits.blockers.waiting = vec![Blocker { origin: origin(4), version: Some(Version(11)) }];
+        waits.blockers.waiting = vec![Blocker {
+            origin: origin(4),
+            version: Some(Version(11)),
+        }];
         assert_eq!(skips_to(&any, &waits), None);
     }
 
     #[test]
     fn what_waits_or_is_dead_among_those_missing_is_named() {
         let mut of_key = key(Some(10), &[13]);
-        of_key.blockers.waiting = vec![Blocker { origin: origin(4), version: Some(Version(11)) }];
-        of_key.blockers.dead =
-            Some(DeadPredecessor { origin: origin(5), version: Some(Version(12)), followed_to: None });
+        of_key.blockers.waiting = vec![Blocker {
+            origin: origin(4),
+            version: Some(Version(11)),
+        }];
+        of_key.blockers.dead = Some(DeadPredecessor {
+            origin: origin(5),
+            version: Some(Version(12)),
+            followed_to: None,
+        });
         let words = "versions 11 to 12 are missing; version 11 waits in a tier (orders/0/4); version 12 is the dead letter \
                      orders/0/5#1";
         assert_eq!(held(&counting(First::Any), &of_key, 13), words);
@@ -193,7 +293,10 @@ mod tests {
     fn what_is_put_aside_is_named_and_not_proposed_to_be_skipped() {
         let (any, mut of_key) = (counting(First::Any), key(Some(10), &[15]));
         of_key.blockers.aside.insert(13..=14);
-        assert_eq!(held(&any, &of_key, 15), "versions 11 to 14 are missing; 13 to 14 put aside in a tier");
+        assert_eq!(
+            held(&any, &of_key, 15),
+            "versions 11 to 14 are missing; 13 to 14 put aside in a tier"
+        );
         assert_eq!(skips_to(&any, &of_key), Some(Version(12)));
         of_key.blockers.aside.insert(11..=11);
         assert_eq!(skips_to(&any, &of_key), None);
@@ -201,16 +304,33 @@ mod tests {
 
     #[test]
     fn a_parked_record_names_what_it_is_behind() {
-        let parks =
-            OrderPolicy { retrying: WhileRetrying::Park(OnExhausted::Follow), ..OrderPolicy::default() };
+        let parks = OrderPolicy {
+            retrying: WhileRetrying::Park(OnExhausted::Follow),
+            ..OrderPolicy::default()
+        };
         let mut of_key = key(None, &[0, 1]);
         assert!(held(&parks, &of_key, 0).starts_with("its turn has come"));
         assert!(held(&OrderPolicy::default(), &of_key, 0).starts_with("another `order`"));
-        of_key.blockers.waiting = vec![Blocker { origin: origin(4), version: None }];
-        assert_eq!(held(&parks, &of_key, 0), "orders/0/4 of its key waits in a tier");
-        assert_eq!(held(&parks, &of_key, 1), "the record held at place 0 has its turn first");
-        of_key.blockers.dead =
-            Some(DeadPredecessor { origin: origin(5), version: None, followed_to: Some(1) });
-        assert_eq!(held(&parks, &of_key, 1), "it follows the dead letter orders/0/5#1");
+        of_key.blockers.waiting = vec![Blocker {
+            origin: origin(4),
+            version: None,
+        }];
+        assert_eq!(
+            held(&parks, &of_key, 0),
+            "orders/0/4 of its key waits in a tier"
+        );
+        assert_eq!(
+            held(&parks, &of_key, 1),
+            "the record held at place 0 has its turn first"
+        );
+        of_key.blockers.dead = Some(DeadPredecessor {
+            origin: origin(5),
+            version: None,
+            followed_to: Some(1),
+        });
+        assert_eq!(
+            held(&parks, &of_key, 1),
+            "it follows the dead letter orders/0/5#1"
+        );
     }
 }

@@ -10,7 +10,9 @@ pub(super) fn key(text: &str, base64: bool) -> Result<Vec<u8>, BadInput> {
     if !base64 {
         return Ok(text.as_bytes().to_vec());
     }
-    STANDARD.decode(text).map_err(|_| BadInput::NoBase64 { text: text.to_owned() })
+    STANDARD.decode(text).map_err(|_| BadInput::NoBase64 {
+        text: text.to_owned(),
+    })
 }
 
 /// A key in base64.
@@ -30,7 +32,9 @@ pub(super) fn shown(key: &[u8]) -> String {
 pub(super) fn argument(key: &[u8]) -> String {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/@+".contains(byte);
     match str::from_utf8(key) {
-        Ok(text) if !key.is_empty() && !text.starts_with('-') && key.iter().all(plain) => text.to_owned(),
+        Ok(text) if !key.is_empty() && !text.starts_with('-') && key.iter().all(plain) => {
+            text.to_owned()
+        }
         Ok(_) | Err(_) => format!("--base64 '{}'", base64(key)),
     }
 }
@@ -49,9 +53,20 @@ mod tests {
     #[test]
     fn an_argument_means_the_same_key_whatever_the_shell_does() {
         assert_eq!(argument(b"order-7"), "order-7");
-        for key in [&b""[..], b"--yes", b"a b", b"$(rm)", b"\xff", "ö".as_bytes()] {
+        for key in [
+            &b""[..],
+            b"--yes",
+            b"a b",
+            b"$(rm)",
+            b"\xff",
+            "ö".as_bytes(),
+        ] {
             let argument = argument(key);
-            let text = argument.strip_prefix("--base64 '").unwrap().strip_suffix('\'').unwrap();
+            let text = argument
+                .strip_prefix("--base64 '")
+                .unwrap()
+                .strip_suffix('\'')
+                .unwrap();
             assert_eq!(super::key(text, true).unwrap(), key);
         }
         assert!(super::key("%%", true).is_err());

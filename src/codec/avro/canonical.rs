@@ -15,7 +15,9 @@ impl Schema {
         let step = |print: u64, _| (print >> 1) ^ (EMPTY & (print & 1).wrapping_neg());
         self.canonical(self.root, &mut BTreeSet::new())
             .bytes()
-            .fold(EMPTY, |print, byte| (0..8).fold(print ^ u64::from(byte), step))
+            .fold(EMPTY, |print, byte| {
+                (0..8).fold(print ^ u64::from(byte), step)
+            })
     }
 
     fn canonical(&self, id: TypeId, defined: &mut BTreeSet<String>) -> String {
@@ -42,17 +44,28 @@ impl Schema {
             Type::Array(items) => format!(r#"{{"type":"array","items":{}}}"#, inner(items)),
             Type::Map(values) => format!(r#"{{"type":"map","values":{}}}"#, inner(values)),
             Type::Union(branches) => {
-                format!("[{}]", branches.iter().map(inner).collect::<Vec<_>>().join(","))
+                format!(
+                    "[{}]",
+                    branches.iter().map(inner).collect::<Vec<_>>().join(",")
+                )
             }
             Type::Record { name, fields } => {
                 let field = |field: &Field| named(&field.name, &inner(&field.of), String::new());
                 let fields: Vec<_> = fields.iter().map(field).collect();
-                named(name, &quoted("record"), format!(r#","fields":[{}]"#, fields.join(",")))
+                named(
+                    name,
+                    &quoted("record"),
+                    format!(r#","fields":[{}]"#, fields.join(",")),
+                )
             }
-            Type::Enum { name, symbols } => {
-                named(name, &quoted("enum"), format!(r#","symbols":{}"#, Value::from(symbols.to_vec())))
+            Type::Enum { name, symbols } => named(
+                name,
+                &quoted("enum"),
+                format!(r#","symbols":{}"#, Value::from(symbols.to_vec())),
+            ),
+            Type::Fixed { name, size, .. } => {
+                named(name, &quoted("fixed"), format!(r#","size":{size}"#))
             }
-            Type::Fixed { name, size, .. } => named(name, &quoted("fixed"), format!(r#","size":{size}"#)),
         }
     }
 }

@@ -85,7 +85,10 @@ impl Schema {
         let root = cursor.begin(self.root, 0)?;
         if let Type::Record { fields, .. } = root {
             for (place, field) in fields.iter().enumerate() {
-                starts.get_mut(place).into_iter().for_each(|start| *start = cursor.at());
+                starts
+                    .get_mut(place)
+                    .into_iter()
+                    .for_each(|start| *start = cursor.at());
                 cursor.skip(field.of, 1)?;
             }
         } else {
@@ -97,7 +100,9 @@ impl Schema {
 
 /// How many values may be gone through for so many bytes.
 pub(super) const fn most_values(bytes: usize) -> usize {
-    bytes.saturating_mul(VALUES_A_BYTE).saturating_add(FREE_VALUES)
+    bytes
+        .saturating_mul(VALUES_A_BYTE)
+        .saturating_add(FREE_VALUES)
 }
 
 /// Takes a `long` off the front of some bytes.
@@ -122,7 +127,12 @@ pub(in crate::codec) fn zigzag(bytes: &mut &[u8]) -> Option<i64> {
 
 impl<'a> Cursor<'a> {
     pub(super) const fn new(schema: &'a Schema, bytes: &'a [u8]) -> Self {
-        Self { schema, rest: bytes, length: bytes.len(), values_left: most_values(bytes.len()) }
+        Self {
+            schema,
+            rest: bytes,
+            length: bytes.len(),
+            values_left: most_values(bytes.len()),
+        }
     }
 
     /// Reads what begins here, within `depth` others; of a union, its branch.
@@ -143,7 +153,9 @@ impl<'a> Cursor<'a> {
         }
         let mut of = self.schema.type_of(of);
         if let Type::Union(branches) = of {
-            of = self.schema.type_of(*self.one_of(branches, "a branch of its union")?);
+            of = self
+                .schema
+                .type_of(*self.one_of(branches, "a branch of its union")?);
         }
         Ok(of)
     }
@@ -152,18 +164,26 @@ impl<'a> Cursor<'a> {
     fn item_begun(&mut self, of: &'a Type) -> Result<Item<'a>, NotAvro> {
         Ok(match of {
             Type::Null => Item::Null,
-            Type::Boolean => Item::Boolean(self.take("a boolean", |rest| match rest.split_off_first()? {
-                0 => Some(false),
-                1 => Some(true),
-                _ => None,
-            })?),
+            Type::Boolean => {
+                Item::Boolean(
+                    self.take("a boolean", |rest| match rest.split_off_first()? {
+                        0 => Some(false),
+                        1 => Some(true),
+                        _ => None,
+                    })?,
+                )
+            }
             Type::Int => {
                 let number = self.take("an int", |rest| i32::try_from(zigzag(rest)?).ok())?;
-                Item::Whole { number: number.into(), per_milli: 1 }
+                Item::Whole {
+                    number: number.into(),
+                    per_milli: 1,
+                }
             }
-            Type::Long { per_milli } => {
-                Item::Whole { number: self.take("a long", zigzag)?, per_milli: *per_milli }
-            }
+            Type::Long { per_milli } => Item::Whole {
+                number: self.take("a long", zigzag)?,
+                per_milli: *per_milli,
+            },
             Type::Float => Item::Float(f32::from_le_bytes(self.take("a float", chunk)?)),
             Type::Double => Item::Double(f64::from_le_bytes(self.take("a double", chunk)?)),
             Type::Bytes(meaning) => self.bytes(*meaning, "a length, and so many bytes", counted)?,
@@ -171,7 +191,9 @@ impl<'a> Cursor<'a> {
                 self.bytes(*meaning, "a whole fixed", |rest| rest.split_off(..*size))?
             }
             Type::String => Item::Text(self.text()?),
-            Type::Enum { symbols, .. } => Item::Symbol(self.one_of(symbols, "a symbol of its enum")?),
+            Type::Enum { symbols, .. } => {
+                Item::Symbol(self.one_of(symbols, "a symbol of its enum")?)
+            }
             Type::Array(items) => Item::Array(*items),
             Type::Map(values) => Item::Map(*values),
             Type::Record { fields, .. } => Item::Record(fields),
@@ -241,7 +263,8 @@ impl<'a> Cursor<'a> {
     #[inline(always)]
     fn skip_text(&mut self) -> Result<(), NotAvro> {
         let is_text = |bytes: &&[u8]| bytes.is_ascii() || str::from_utf8(bytes).is_ok();
-        self.take(TEXT, |rest| counted(rest).filter(is_text)).map(drop)
+        self.take(TEXT, |rest| counted(rest).filter(is_text))
+            .map(drop)
     }
 
     /// Goes on behind so many bytes of the value, which are not before where it stands.
@@ -254,11 +277,19 @@ impl<'a> Cursor<'a> {
     }
 
     pub(super) fn end(&self) -> Result<(), NotAvro> {
-        if self.rest.is_empty() { Ok(()) } else { Err(self.flaw("the end")) }
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(self.flaw("the end"))
+        }
     }
 
     pub(super) const fn flaw(&self, expected: &'static str) -> NotAvro {
-        NotAvro { at: self.at(), length: self.length, expected }
+        NotAvro {
+            at: self.at(),
+            length: self.length,
+            expected,
+        }
     }
 
     fn bytes(
@@ -276,7 +307,9 @@ impl<'a> Cursor<'a> {
     }
 
     fn one_of<T>(&mut self, all: &'a [T], expected: &'static str) -> Result<&'a T, NotAvro> {
-        self.take(expected, |rest| all.get(usize::try_from(zigzag(rest)?).ok()?))
+        self.take(expected, |rest| {
+            all.get(usize::try_from(zigzag(rest)?).ok()?)
+        })
     }
 
     /// Goes on only where `read` finds something.

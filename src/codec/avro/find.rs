@@ -15,18 +15,23 @@ const DECIMAL: &str = "a decimal (its digits depend on the scale of its schema)"
 
 impl Schema {
     /// Of a value that was checked. `None` where there is nothing, or a null: that is how Avro leaves something out.
-    pub(in crate::codec) fn find(&self, value: &Bytes, outline: &Outline, place: &Pointer) -> Option<Typed> {
+    pub(in crate::codec) fn find(
+        &self,
+        value: &Bytes,
+        outline: &Outline,
+        place: &Pointer,
+    ) -> Option<Typed> {
         let mut cursor = Cursor::new(self, value);
         let mut outline = Some(outline);
-        let of = place
-            .steps()
-            .iter()
-            .try_fold(self.root, |of, step| enter(&mut cursor, of, step, outline.take()))?;
+        let of = place.steps().iter().try_fold(self.root, |of, step| {
+            enter(&mut cursor, of, step, outline.take())
+        })?;
         Some(match cursor.item(of, 0).ok()? {
             Item::Null => return None,
-            Item::Whole { number, per_milli } => {
-                Typed::Whole { digits: number.into(), version: Some(number.div_euclid(per_milli)) }
-            }
+            Item::Whole { number, per_milli } => Typed::Whole {
+                digits: number.into(),
+                version: Some(number.div_euclid(per_milli)),
+            },
             Item::Text(text) => Typed::Text(value.slice_ref(text.as_bytes())),
             Item::Symbol(symbol) => Typed::Text(Bytes::copy_from_slice(symbol.as_bytes())),
             Item::Bytes(_, Meaning::Decimal { .. }) => Typed::Unfit(DECIMAL),
@@ -50,11 +55,17 @@ pub(super) fn in_letters(bytes: &[u8], meaning: Meaning) -> String {
 }
 
 /// Goes to where a step leads within the value that begins here, and tells its type. Only the whole value has an outline.
-fn enter(cursor: &mut Cursor<'_>, of: TypeId, step: &Step, outline: Option<&Outline>) -> Option<TypeId> {
+fn enter(
+    cursor: &mut Cursor<'_>,
+    of: TypeId,
+    step: &Step,
+    outline: Option<&Outline>,
+) -> Option<TypeId> {
     let (item, mut block) = (cursor.item(of, 0).ok()?, Block::default());
     if let Item::Record(fields) = item {
         let named = fields.iter().position(|field| field.name == *step.name);
-        let meant = named.or_else(|| fields.iter().position(|field| field.is_called(&step.name)))?;
+        let meant =
+            named.or_else(|| fields.iter().position(|field| field.is_called(&step.name)))?;
         let mut from = 0;
         if let Some((nearest, start)) = outline.and_then(|outline| outline.nearest(meant)) {
             cursor.leap_to(start)?;
@@ -63,7 +74,9 @@ fn enter(cursor: &mut Cursor<'_>, of: TypeId, step: &Step, outline: Option<&Outl
         cursor.skip_fields(fields.get(from..meant)?, 0).ok()?;
         return fields.get(meant).map(|field| field.of);
     }
-    let (Item::Array(inner) | Item::Map(inner)) = item else { return None };
+    let (Item::Array(inner) | Item::Map(inner)) = item else {
+        return None;
+    };
     let mut place = 0;
     while cursor.has_more(&mut block).ok()? {
         let is_meant = if matches!(item, Item::Map(_)) {

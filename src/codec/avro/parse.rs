@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Once;
 
 use apache_avro::schema::{
-    Aliases, DecimalSchema, FixedSchema, InnerDecimalSchema, Name, RecordField, Schema as Parsed, UuidSchema,
+    Aliases, DecimalSchema, FixedSchema, InnerDecimalSchema, Name, RecordField, Schema as Parsed,
+    UuidSchema,
 };
 use apache_avro::{AvroResult, validator};
 use serde_json::{Value, json};
@@ -36,15 +37,27 @@ impl Schema {
             loosen(&mut json);
             Ok(json!({ "name": format!("f{place}"), "type": json }))
         };
-        let fields: Vec<Value> =
-            before.iter().chain([&text]).enumerate().map(field).collect::<Result<_, _>>()?;
-        let all = Parsed::parse(&json!({ "type": "record", "name": "RedriveReferences", "fields": fields }));
+        let fields: Vec<Value> = before
+            .iter()
+            .chain([&text])
+            .enumerate()
+            .map(field)
+            .collect::<Result<_, _>>()?;
+        let all = Parsed::parse(
+            &json!({ "type": "record", "name": "RedriveReferences", "fields": fields }),
+        );
         let Parsed::Record(all) = all.map_err(|error| BadSchema(error.to_string()))? else {
             return Err(BadSchema("it is no record".to_owned()));
         };
         let mut graph = Graph::default();
-        let root = all.fields.iter().try_fold(TypeId(0), |_, field| graph.add(&field.schema))?;
-        Ok(Self { types: graph.types, root })
+        let root = all
+            .fields
+            .iter()
+            .try_fold(TypeId(0), |_, field| graph.add(&field.schema))?;
+        Ok(Self {
+            types: graph.types,
+            root,
+        })
     }
 }
 
@@ -55,14 +68,20 @@ fn loosen(json: &mut Value) {
         Value::Object(members) => {
             members.remove("default");
             members.retain(|name, value| name != "logicalType" || value.is_string());
-            if members.contains_key("fields") && members.get("type").is_some_and(|kind| kind == "error") {
+            if members.contains_key("fields")
+                && members.get("type").is_some_and(|kind| kind == "error")
+            {
                 members.insert("type".to_owned(), "record".into());
             }
             for key in ["type", "items", "values"] {
                 members.get_mut(key).into_iter().for_each(loosen);
             }
             let fields = members.get_mut("fields").and_then(Value::as_array_mut);
-            for field in fields.into_iter().flatten().filter_map(Value::as_object_mut) {
+            for field in fields
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_object_mut)
+            {
                 if let Some(default) = field.remove("default") {
                     field.insert(DEFAULT.to_owned(), default);
                 }
@@ -96,11 +115,16 @@ impl Graph {
             Parsed::Null | Parsed::Ref { .. } => Type::Null,
             Parsed::Boolean => Type::Boolean,
             Parsed::Int | Parsed::Date | Parsed::TimeMillis => Type::Int,
-            Parsed::Long | Parsed::TimeMicros | Parsed::TimestampMillis | Parsed::LocalTimestampMillis => {
-                Type::Long { per_milli: 1 }
+            Parsed::Long
+            | Parsed::TimeMicros
+            | Parsed::TimestampMillis
+            | Parsed::LocalTimestampMillis => Type::Long { per_milli: 1 },
+            Parsed::TimestampMicros | Parsed::LocalTimestampMicros => {
+                Type::Long { per_milli: 1_000 }
             }
-            Parsed::TimestampMicros | Parsed::LocalTimestampMicros => Type::Long { per_milli: 1_000 },
-            Parsed::TimestampNanos | Parsed::LocalTimestampNanos => Type::Long { per_milli: 1_000_000 },
+            Parsed::TimestampNanos | Parsed::LocalTimestampNanos => Type::Long {
+                per_milli: 1_000_000,
+            },
             Parsed::Float => Type::Float,
             Parsed::Double => Type::Double,
             Parsed::Bytes | Parsed::BigDecimal | Parsed::Uuid(UuidSchema::Bytes) => {
@@ -109,12 +133,20 @@ impl Graph {
             Parsed::String | Parsed::Uuid(UuidSchema::String) => Type::String,
             Parsed::Array(array) => Type::Array(self.add(&array.items)?),
             Parsed::Map(map) => Type::Map(self.add(&map.types)?),
-            Parsed::Union(union) => {
-                Type::Union(union.variants().iter().map(|branch| self.add(branch)).collect::<Result<_, _>>()?)
-            }
+            Parsed::Union(union) => Type::Union(
+                union
+                    .variants()
+                    .iter()
+                    .map(|branch| self.add(branch))
+                    .collect::<Result<_, _>>()?,
+            ),
             Parsed::Record(record) => Type::Record {
                 name: self.name(id, &record.name, &record.aliases),
-                fields: record.fields.iter().map(|field| self.field(field)).collect::<Result<_, _>>()?,
+                fields: record
+                    .fields
+                    .iter()
+                    .map(|field| self.field(field))
+                    .collect::<Result<_, _>>()?,
             },
             Parsed::Enum(all) => Type::Enum {
                 name: self.name(id, &all.name, &all.aliases),
@@ -122,11 +154,18 @@ impl Graph {
             },
             Parsed::Fixed(fixed) | Parsed::Duration(fixed) => self.fixed(id, fixed, Meaning::None),
             Parsed::Uuid(UuidSchema::Fixed(fixed)) => self.fixed(id, fixed, Meaning::Uuid),
-            Parsed::Decimal(DecimalSchema { precision, scale, inner }) => {
+            Parsed::Decimal(DecimalSchema {
+                precision,
+                scale,
+                inner,
+            }) => {
                 let (precision, scale) = (*precision, *scale);
                 // A logical type that cannot be used is ignored, says the specification.
-                let meaning =
-                    if scale <= MOST_DIGITS { Meaning::Decimal { precision, scale } } else { Meaning::None };
+                let meaning = if scale <= MOST_DIGITS {
+                    Meaning::Decimal { precision, scale }
+                } else {
+                    Meaning::None
+                };
                 match inner {
                     InnerDecimalSchema::Bytes => Type::Bytes(meaning),
                     InnerDecimalSchema::Fixed(fixed) => self.fixed(id, fixed, meaning),
@@ -141,14 +180,20 @@ impl Graph {
 
     fn name(&mut self, id: TypeId, name: &Name, aliases: &Aliases) -> String {
         for alias in aliases.iter().flatten() {
-            self.named.entry(alias.fullname(name.namespace())).or_insert(id);
+            self.named
+                .entry(alias.fullname(name.namespace()))
+                .or_insert(id);
         }
         self.named.insert(name.fullname(None), id);
         name.fullname(None)
     }
 
     fn fixed(&mut self, id: TypeId, fixed: &FixedSchema, meaning: Meaning) -> Type {
-        Type::Fixed { name: self.name(id, &fixed.name, &fixed.aliases), size: fixed.size, meaning }
+        Type::Fixed {
+            name: self.name(id, &fixed.name, &fixed.aliases),
+            size: fixed.size,
+            meaning,
+        }
     }
 
     fn field(&mut self, field: &RecordField) -> Result<Field, BadSchema> {

@@ -16,7 +16,10 @@ impl Schema {
     /// As [`Self::check`], and where that would be more than 16 MiB.
     pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
         let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
-        let mut render = Render { cursor: Cursor::new(self, bytes), json };
+        let mut render = Render {
+            cursor: Cursor::new(self, bytes),
+            json,
+        };
         render.value(self.root, 0)?;
         render.cursor.end()?;
         Ok(render.json)
@@ -57,7 +60,12 @@ impl Render<'_> {
         self.within_bounds()
     }
 
-    fn blocks(&mut self, [opens, closes]: [u8; 2], of: TypeId, depth: usize) -> Result<(), NotAvro> {
+    fn blocks(
+        &mut self,
+        [opens, closes]: [u8; 2],
+        of: TypeId,
+        depth: usize,
+    ) -> Result<(), NotAvro> {
         let mut block = Block::default();
         self.json.push(opens);
         while self.cursor.has_more(&mut block)? {

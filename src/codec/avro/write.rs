@@ -33,12 +33,12 @@ impl Schema {
                 error.column()
             ))
         })?;
-        Write { schema: self, avro, values_left: most_values(json.len()) }.value(
-            self.root,
-            &value,
-            Spelling::Mapping,
-            0,
-        )
+        Write {
+            schema: self,
+            avro,
+            values_left: most_values(json.len()),
+        }
+        .value(self.root, &value, Spelling::Mapping, 0)
     }
 }
 
@@ -59,10 +59,19 @@ struct Write<'a> {
 }
 
 impl Write<'_> {
-    fn value(&mut self, of: TypeId, json: &Value, spelling: Spelling, depth: usize) -> Result<(), Unfit> {
-        let left =
-            self.values_left.checked_sub(1).filter(|_| depth <= DEEPEST && self.avro.len() <= LARGEST_JSON);
-        self.values_left = left.ok_or_else(|| unfit("simpler: it takes too many tries, levels or bytes"))?;
+    fn value(
+        &mut self,
+        of: TypeId,
+        json: &Value,
+        spelling: Spelling,
+        depth: usize,
+    ) -> Result<(), Unfit> {
+        let left = self
+            .values_left
+            .checked_sub(1)
+            .filter(|_| depth <= DEEPEST && self.avro.len() <= LARGEST_JSON);
+        self.values_left =
+            left.ok_or_else(|| unfit("simpler: it takes too many tries, levels or bytes"))?;
         let of = self.schema.type_of(of);
         match (of, json) {
             (Type::Union(branches), _) => self.branch(branches, json, spelling, depth),
@@ -75,11 +84,16 @@ impl Write<'_> {
                         .map_err(|unfit| unfit.within(&place.to_string()))
                 })
             }
-            (Type::Map(values), Value::Object(all)) => self.block(all.iter(), |this, (key, value)| {
-                this.counted(key.as_bytes());
-                this.value(*values, value, spelling, depth + 1).map_err(|unfit| unfit.within("*"))
-            }),
-            _ => self.scalar(of, json, spelling).ok_or_else(|| unfit(in_words(of))),
+            (Type::Map(values), Value::Object(all)) => {
+                self.block(all.iter(), |this, (key, value)| {
+                    this.counted(key.as_bytes());
+                    this.value(*values, value, spelling, depth + 1)
+                        .map_err(|unfit| unfit.within("*"))
+                })
+            }
+            _ => self
+                .scalar(of, json, spelling)
+                .ok_or_else(|| unfit(in_words(of))),
         }
     }
 
@@ -91,19 +105,26 @@ impl Write<'_> {
             Type::Long { .. } => self.long(json.as_i64()?),
             Type::Float => {
                 let wide = double(json)?;
-                #[expect(clippy::as_conversions, reason = "the nearest float is what a float field means")]
+                #[expect(
+                    clippy::as_conversions,
+                    reason = "the nearest float is what a float field means"
+                )]
                 let narrow = wide as f32;
-                (narrow.is_finite() == wide.is_finite()).then(|| self.avro.extend(narrow.to_le_bytes()))?;
+                (narrow.is_finite() == wide.is_finite())
+                    .then(|| self.avro.extend(narrow.to_le_bytes()))?;
             }
             Type::Double => self.avro.extend(double(json)?.to_le_bytes()),
             Type::String => self.counted(json.as_str()?.as_bytes()),
             Type::Bytes(meaning) => self.counted(&bytes(json, *meaning, None, spelling)?),
             Type::Fixed { size, meaning, .. } => {
                 self.avro.extend(
-                    bytes(json, *meaning, Some(*size), spelling).filter(|bytes| bytes.len() == *size)?,
+                    bytes(json, *meaning, Some(*size), spelling)
+                        .filter(|bytes| bytes.len() == *size)?,
                 );
             }
-            Type::Enum { symbols, .. } => self.count(symbols.iter().position(|symbol| json == symbol)?),
+            Type::Enum { symbols, .. } => {
+                self.count(symbols.iter().position(|symbol| json == symbol)?)
+            }
             Type::Array(_) | Type::Map(_) | Type::Union(_) | Type::Record { .. } => return None,
         }
         Some(())
@@ -125,9 +146,15 @@ impl Write<'_> {
         };
         let mut deepest: Option<Unfit> = None;
         for turn in 0..3 {
-            for (place, branch) in branches.iter().enumerate().filter(|(_, branch)| rank(**branch) == turn) {
+            for (place, branch) in branches
+                .iter()
+                .enumerate()
+                .filter(|(_, branch)| rank(**branch) == turn)
+            {
                 self.count(place);
-                let Err(unfit) = self.value(*branch, json, spelling, depth) else { return Ok(()) };
+                let Err(unfit) = self.value(*branch, json, spelling, depth) else {
+                    return Ok(());
+                };
                 if self.values_left == 0 {
                     return Err(unfit);
                 }
@@ -138,7 +165,11 @@ impl Write<'_> {
             }
         }
         let all = || {
-            branches.iter().map(|branch| in_words(schema.type_of(*branch))).collect::<Vec<_>>().join(" or ")
+            branches
+                .iter()
+                .map(|branch| in_words(schema.type_of(*branch)))
+                .collect::<Vec<_>>()
+                .join(" or ")
         };
         Err(deepest.unwrap_or_else(|| unfit(all())))
     }
@@ -160,9 +191,9 @@ impl Write<'_> {
                 (Some(member), _) => self.value(field.of, member, spelling, depth),
                 (None, Some(default)) => self.value(field.of, default, Spelling::Default, depth),
                 // Many writers of JSON leave nulls out.
-                (None, None) => {
-                    self.value(field.of, &Value::Null, spelling, depth).map_err(|_| unfit("there"))
-                }
+                (None, None) => self
+                    .value(field.of, &Value::Null, spelling, depth)
+                    .map_err(|_| unfit("there")),
             };
             written.map_err(|unfit| unfit.within(&field.name))?;
         }
@@ -171,7 +202,11 @@ impl Write<'_> {
                 field.name == name || field.is_called(name) && !members.contains_key(&field.name)
             })
         };
-        match members.keys().filter(|_| used < members.len()).find(|name| !is_used(name)) {
+        match members
+            .keys()
+            .filter(|_| used < members.len())
+            .find(|name| !is_used(name))
+        {
             Some(name) => Err(unfit("left out: the schema has no such field")
                 .within(&name.chars().take(64).collect::<String>())),
             None => Ok(()),
@@ -223,13 +258,24 @@ fn double(json: &Value) -> Option<f64> {
     }
 }
 
-fn bytes(json: &Value, meaning: Meaning, size: Option<usize>, spelling: Spelling) -> Option<Vec<u8>> {
+fn bytes(
+    json: &Value,
+    meaning: Meaning,
+    size: Option<usize>,
+    spelling: Spelling,
+) -> Option<Vec<u8>> {
     match (meaning, json) {
-        _ if spelling == Spelling::Default => {
-            json.as_str()?.chars().map(|letter| letter.try_into().ok()).collect()
-        }
+        _ if spelling == Spelling::Default => json
+            .as_str()?
+            .chars()
+            .map(|letter| letter.try_into().ok())
+            .collect(),
         (Meaning::Decimal { precision, scale }, Value::Number(number)) => {
-            let precision = if number.is_f64() { precision.min(DIGITS_OF_DOUBLE) } else { precision };
+            let precision = if number.is_f64() {
+                precision.min(DIGITS_OF_DOUBLE)
+            } else {
+                precision
+            };
             decimal::bytes(&number.to_string(), (precision, scale), size)
         }
         (Meaning::Decimal { precision, scale }, _) => {
@@ -237,8 +283,15 @@ fn bytes(json: &Value, meaning: Meaning, size: Option<usize>, spelling: Spelling
         }
         (Meaning::Uuid, _) => {
             let digits = json.as_str()?.replace('-', "");
-            let is_whole = digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
-            Some(u128::from_str_radix(&digits, 16).ok().filter(|_| is_whole)?.to_be_bytes().to_vec())
+            let is_whole =
+                digits.len() == 32 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());
+            Some(
+                u128::from_str_radix(&digits, 16)
+                    .ok()
+                    .filter(|_| is_whole)?
+                    .to_be_bytes()
+                    .to_vec(),
+            )
         }
         (Meaning::None, _) => STANDARD.decode(json.as_str()?).ok(),
     }
@@ -256,12 +309,18 @@ fn in_words(of: &Type) -> String {
         Type::Map(_) | Type::Record { .. } | Type::Union(_) => "an object",
         Type::Enum { name, .. } => return format!("a symbol of `{name}`"),
         Type::Bytes(Meaning::Decimal { precision, scale })
-        | Type::Fixed { meaning: Meaning::Decimal { precision, scale }, .. } => {
+        | Type::Fixed {
+            meaning: Meaning::Decimal { precision, scale },
+            ..
+        } => {
             return format!(
                 "a decimal of up to {precision} digits, {scale} of them behind the point, best as a string"
             );
         }
-        Type::Fixed { meaning: Meaning::Uuid, .. } => "a UUID",
+        Type::Fixed {
+            meaning: Meaning::Uuid,
+            ..
+        } => "a UUID",
         Type::Fixed { size, .. } => return format!("{size} bytes in base64"),
         Type::Bytes(_) => "base64",
     };
@@ -269,7 +328,10 @@ fn in_words(of: &Type) -> String {
 }
 
 fn unfit(expected: impl Into<String>) -> Unfit {
-    Unfit { path: Vec::new(), expected: expected.into() }
+    Unfit {
+        path: Vec::new(),
+        expected: expected.into(),
+    }
 }
 
 impl Unfit {

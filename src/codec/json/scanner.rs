@@ -73,7 +73,11 @@ impl<'d> Scanner<'d> {
                 self.at += 1;
                 Ok(false)
             }
-            Some(_) | None => Err(Expected(if close == b'}' { "`,` or `}`" } else { "`,` or `]`" })),
+            Some(_) | None => Err(Expected(if close == b'}' {
+                "`,` or `}`"
+            } else {
+                "`,` or `]`"
+            })),
         }
     }
 
@@ -135,7 +139,9 @@ impl<'d> Scanner<'d> {
                 Some(_) | None => return Err(Expected("the beginning of a value")),
             }
             loop {
-                let Some(close) = open.last().copied() else { return Ok(()) };
+                let Some(close) = open.last().copied() else {
+                    return Ok(());
+                };
                 if self.goes_on(close)? {
                     if close == b'}' {
                         self.skip_name()?;

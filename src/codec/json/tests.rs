@@ -25,14 +25,15 @@ fn text(text: &str) -> Option<Scalar<'_>> {
 }
 
 fn refused(document: &[u8]) -> NotJson {
-    let found = Finder::new(vec![pointer("/a")]).read(document).map(Iterator::count);
+    let found = Finder::new(vec![pointer("/a")])
+        .read(document)
+        .map(Iterator::count);
     found.expect_err(&String::from_utf8_lossy(document))
 }
 
 #[test]
 fn places_are_found_wherever_they_are() {
-    let document =
-        r#" { "operation" : {"id":"o-1","n":[10,{"x":true}]}, "version":7 , "":"empty", "a/b":1, "m~n":2 } "#;
+    let document = r#" { "operation" : {"id":"o-1","n":[10,{"x":true}]}, "version":7 , "":"empty", "a/b":1, "m~n":2 } "#;
     let places = [
         "/operation/id",
         "/version",
@@ -49,7 +50,17 @@ fn places_are_found_wherever_they_are() {
     let (truth, empty) = (Some(Scalar::Other("true")), text("empty"));
     assert_eq!(
         found,
-        [text("o-1"), whole("7"), whole("10"), truth, empty, whole("1"), whole("2"), None, None]
+        [
+            text("o-1"),
+            whole("7"),
+            whole("10"),
+            truth,
+            empty,
+            whole("1"),
+            whole("2"),
+            None,
+            None
+        ]
     );
     assert_eq!(one("", " 12 "), whole("12"));
 }
@@ -61,10 +72,16 @@ fn the_pointers_of_the_specification_lead_where_it_says() {
         "foo": ["bar", "baz"], "": 0, "a/b": 1, "c%d": 2, "e^f": 3, "g|h": 4, "i\\j": 5, "k\"l": 6, " ": 7, "m~n": 8
     }"#;
     assert_eq!(one("", document), Some(Scalar::Other(document)));
-    assert_eq!(one("/foo", document), Some(Scalar::Other(r#"["bar", "baz"]"#)));
+    assert_eq!(
+        one("/foo", document),
+        Some(Scalar::Other(r#"["bar", "baz"]"#))
+    );
     assert_eq!(one("/foo/0", document), text("bar"));
-    let places = ["/", "/a~1b", "/c%d", "/e^f", "/g|h", "/i\\j", "/k\"l", "/ ", "/m~0n"];
-    let expected = ["0", "1", "2", "3", "4", "5", "6", "7", "8"].map(|digits| Some(Scalar::Whole(digits)));
+    let places = [
+        "/", "/a~1b", "/c%d", "/e^f", "/g|h", "/i\\j", "/k\"l", "/ ", "/m~0n",
+    ];
+    let expected =
+        ["0", "1", "2", "3", "4", "5", "6", "7", "8"].map(|digits| Some(Scalar::Whole(digits)));
     assert_eq!(read(&places, document).unwrap(), expected);
 }
 
@@ -72,14 +89,24 @@ fn the_pointers_of_the_specification_lead_where_it_says() {
 fn a_place_may_lie_in_another_and_be_looked_for_twice() {
     let found = read(&["/a", "/a/b", "/a", "/a/b/c"], r#"{"a":{"b":1}}"#).unwrap();
     let outer = Some(Scalar::Other(r#"{"b":1}"#));
-    assert_eq!(found, [outer.clone(), Some(Scalar::Whole("1")), outer, None]);
+    assert_eq!(
+        found,
+        [outer.clone(), Some(Scalar::Whole("1")), outer, None]
+    );
 }
 
 #[test]
 fn of_several_members_of_one_name_the_last_counts() {
     assert_eq!(one("/a", r#"{"a":1,"a":2}"#), Some(Scalar::Whole("2")));
-    assert_eq!(one("/a/b", r#"{"a":{"b":1},"a":{"b":2}}"#), Some(Scalar::Whole("2")));
-    assert_eq!(one("/a/b", r#"{"a":{"b":1},"a":{}}"#), None, "the last `a` has no `b`");
+    assert_eq!(
+        one("/a/b", r#"{"a":{"b":1},"a":{"b":2}}"#),
+        Some(Scalar::Whole("2"))
+    );
+    assert_eq!(
+        one("/a/b", r#"{"a":{"b":1},"a":{}}"#),
+        None,
+        "the last `a` has no `b`"
+    );
     assert_eq!(one("/a/b", r#"{"a":{"b":1},"a":5}"#), None);
     assert_eq!(one("/a", r#"{"a":1,"\u0061":2}"#), Some(Scalar::Whole("2")));
 }
@@ -87,8 +114,11 @@ fn of_several_members_of_one_name_the_last_counts() {
 #[test]
 fn one_document_leaves_nothing_for_the_next() {
     let mut finder = Finder::new(vec![pointer("/a")]);
-    let mut found =
-        |document: &'static str| finder.read(document.as_bytes()).map(|found| found.flatten().count());
+    let mut found = |document: &'static str| {
+        finder
+            .read(document.as_bytes())
+            .map(|found| found.flatten().count())
+    };
     assert_eq!(found(r#"{"a":1}"#), Ok(1));
     assert_eq!(found("{}"), Ok(0));
     assert_eq!(found("[[[1]]]"), Ok(0));
@@ -101,7 +131,11 @@ fn an_item_is_not_a_member_and_a_member_not_an_item() {
     assert_eq!(one("/0", r#"{"0":"member"}"#), text("member"));
     assert_eq!(one("/0", r#"["item"]"#), text("item"));
     assert_eq!(one("/00", r#"["item"]"#), None);
-    assert_eq!(one("/-", r#"["item"]"#), None, "what is behind the last item is not there");
+    assert_eq!(
+        one("/-", r#"["item"]"#),
+        None,
+        "what is behind the last item is not there"
+    );
     assert_eq!(one("/length", "[1]"), None);
 }
 
@@ -112,11 +146,16 @@ fn numbers_are_whole_only_without_fraction_and_exponent() {
         ("-0", "0"),
         ("-5", "-5"),
         ("9223372036854775808", "9223372036854775808"),
-        ("123456789012345678901234567890", "123456789012345678901234567890"),
+        (
+            "123456789012345678901234567890",
+            "123456789012345678901234567890",
+        ),
     ] {
         assert_eq!(one("", written), Some(Scalar::Whole(digits)), "{written}");
     }
-    for written in ["1.0", "-0.0", "1e3", "1E3", "0e0", "1e999", "1.5e-3", "null", "false", "[1]", "{}"] {
+    for written in [
+        "1.0", "-0.0", "1e3", "1E3", "0e0", "1e999", "1.5e-3", "null", "false", "[1]", "{}",
+    ] {
         assert_eq!(one("", written), Some(Scalar::Other(written)));
     }
 }
@@ -125,26 +164,52 @@ fn numbers_are_whole_only_without_fraction_and_exponent() {
 fn escapes_are_resolved_in_texts_and_names() {
     let document = r#"{"\u006b\"":"a\"b\\c\/d\b\f\n\r\t\u00e9\ud83d\ude00é"}"#;
     assert_eq!(one("/k\"", document), text("a\"b\\c/d\u{8}\u{c}\n\r\té😀é"));
-    assert!(matches!(one("", r#""plain é""#), Some(Scalar::Text(Cow::Borrowed("plain é")))));
+    assert!(matches!(
+        one("", r#""plain é""#),
+        Some(Scalar::Text(Cow::Borrowed("plain é")))
+    ));
 }
 
 #[test]
 fn half_a_surrogate_pair_is_no_text_and_spoils_nothing_else() {
-    for half in
-        [r"\ud800", r"\udc00", r"\ud800x", r"\ud800\n", r"\ud800\ud800", r"\udc00\ud800", r"\ud83d\u0041"]
-    {
+    for half in [
+        r"\ud800",
+        r"\udc00",
+        r"\ud800x",
+        r"\ud800\n",
+        r"\ud800\ud800",
+        r"\udc00\ud800",
+        r"\ud83d\u0041",
+    ] {
         let document = format!(r#"{{"{half}":1,"a":"{half}","b":"{half}","c":"good"}}"#);
         let found = read(&["/a", "/c", "/\u{fffd}"], &document).unwrap();
-        assert_eq!(found, [Some(Scalar::Other(&format!("\"{half}\""))), text("good"), None], "{half}");
+        assert_eq!(
+            found,
+            [
+                Some(Scalar::Other(&format!("\"{half}\""))),
+                text("good"),
+                None
+            ],
+            "{half}"
+        );
     }
 }
 
 #[test]
 fn what_is_no_json_is_told_with_its_place() {
     let told = |document: &[u8]| refused(document).to_string();
-    assert_eq!(told(b""), "no JSON: byte 0 of 0 should be the beginning of a value");
-    assert_eq!(told(br#"{"a":1 "b"}"#), "no JSON: byte 7 of 11 should be `,` or `}`");
-    assert_eq!(told(b"{\"a\":\"\xff\"}"), "no JSON: byte 6 of 9 should be UTF-8");
+    assert_eq!(
+        told(b""),
+        "no JSON: byte 0 of 0 should be the beginning of a value"
+    );
+    assert_eq!(
+        told(br#"{"a":1 "b"}"#),
+        "no JSON: byte 7 of 11 should be `,` or `}`"
+    );
+    assert_eq!(
+        told(b"{\"a\":\"\xff\"}"),
+        "no JSON: byte 6 of 9 should be UTF-8"
+    );
     assert_eq!(told(b"[1,2] x"), "no JSON: byte 6 of 7 should be the end");
 }
 
@@ -241,7 +306,11 @@ fn every_byte_is_seen_wherever_it_stands_in_a_text() {
 fn no_depth_exhausts_the_stack() {
     let depth = 1_000_000;
     let place = "/0".repeat(Pointer::MOST_STEPS);
-    for (open, inner, close) in [("[", "", "]"), ("{\"a\":", "1", "}"), ("[{\"a\":", "1", "}]")] {
+    for (open, inner, close) in [
+        ("[", "", "]"),
+        ("{\"a\":", "1", "}"),
+        ("[{\"a\":", "1", "}]"),
+    ] {
         let document = [open.repeat(depth), inner.to_owned(), close.repeat(depth)].concat();
         assert!(read(&[&place, "/a/a/a"], &document).is_ok());
         assert!(read(&["/a"], &open.repeat(depth)).is_err());
@@ -259,15 +328,44 @@ enum Draft {
 
 /// Few names, so that members meet places and each other.
 const NAMES: [&str; 6] = ["a", "b", "0", "1", "a/b", "é\"~"];
-const PLACES: [&str; 12] =
-    ["", "/a", "/b", "/a/b", "/a/a/a", "/0", "/1/0", "/a/1", "/a~1b", "/é\"~0", "/b/é\"~0/0", "/none"];
+const PLACES: [&str; 12] = [
+    "",
+    "/a",
+    "/b",
+    "/a/b",
+    "/a/a/a",
+    "/0",
+    "/1/0",
+    "/a/1",
+    "/a~1b",
+    "/é\"~0",
+    "/b/é\"~0/0",
+    "/none",
+];
 
 fn draft() -> impl Strategy<Value = Draft> {
-    const WORDS: [&str; 11] =
-        ["null", "true", "false", "0", "-0", "7", "-12", "9223372036854775807", "1.5", "1e3", "-0.0"];
-    let text = prop_oneof![Just(String::new()), "[a-z\"\\\\/\u{0}-\u{1f}é😀]{0,12}", Just("x".repeat(30))];
-    let leaf =
-        prop_oneof![prop::sample::select(&WORDS[..]).prop_map(Draft::Word), text.prop_map(Draft::Text)];
+    const WORDS: [&str; 11] = [
+        "null",
+        "true",
+        "false",
+        "0",
+        "-0",
+        "7",
+        "-12",
+        "9223372036854775807",
+        "1.5",
+        "1e3",
+        "-0.0",
+    ];
+    let text = prop_oneof![
+        Just(String::new()),
+        "[a-z\"\\\\/\u{0}-\u{1f}é😀]{0,12}",
+        Just("x".repeat(30))
+    ];
+    let leaf = prop_oneof![
+        prop::sample::select(&WORDS[..]).prop_map(Draft::Word),
+        text.prop_map(Draft::Text)
+    ];
     leaf.prop_recursive(4, 40, 6, |inner| {
         let name = prop::sample::select(&NAMES[..]).prop_map(str::to_owned);
         prop_oneof![
@@ -306,7 +404,11 @@ fn write(draft: &Draft, luck: &mut impl Iterator<Item = u8>, to: &mut String) {
             for (place, item) in items.iter().enumerate() {
                 to.push_str(if place == 0 { "" } else { "," });
                 write(item, luck, to);
-                to.push_str(if luck.next().unwrap_or_default().is_multiple_of(3) { " " } else { "" });
+                to.push_str(if luck.next().unwrap_or_default().is_multiple_of(3) {
+                    " "
+                } else {
+                    ""
+                });
             }
             to.push(']');
         }
@@ -315,7 +417,11 @@ fn write(draft: &Draft, luck: &mut impl Iterator<Item = u8>, to: &mut String) {
             for (place, (name, member)) in members.iter().enumerate() {
                 to.push_str(if place == 0 { "" } else { "," });
                 write(&Draft::Text(name.clone()), luck, to);
-                to.push_str(if luck.next().unwrap_or_default().is_multiple_of(3) { " :" } else { ":" });
+                to.push_str(if luck.next().unwrap_or_default().is_multiple_of(3) {
+                    " :"
+                } else {
+                    ":"
+                });
                 write(member, luck, to);
             }
             to.push('}');
@@ -330,17 +436,22 @@ fn as_found(value: &Value, written: &Scalar<'_>) -> bool {
             number.is_i64() && number.to_string() == *digits
                 || (*digits == "0" && number.as_f64() == Some(0.0))
         }
-        (Value::String(_) | Value::Number(_), _) => number_of(written).is_some_and(|number| value == &number),
-        (Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_), Scalar::Other(written)) => {
-            serde_json::from_str::<Value>(written).is_ok_and(|written| written == *value)
+        (Value::String(_) | Value::Number(_), _) => {
+            number_of(written).is_some_and(|number| value == &number)
         }
+        (
+            Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_),
+            Scalar::Other(written),
+        ) => serde_json::from_str::<Value>(written).is_ok_and(|written| written == *value),
         (_, Scalar::Text(_) | Scalar::Whole(_)) => false,
     }
 }
 
 /// A number that is not whole.
 fn number_of(written: &Scalar<'_>) -> Option<Value> {
-    let Scalar::Other(written) = written else { return None };
+    let Scalar::Other(written) = written else {
+        return None;
+    };
     assert!(written.contains(['.', 'e', 'E']), "{written}");
     serde_json::from_str(written).ok()
 }

@@ -5,7 +5,9 @@ use std::borrow::Cow;
 /// The text that is written so between its quotes; `None` where an escape stands for no character by itself. What is
 /// written is well formed.
 pub(super) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
-    let Some((plain, mut rest)) = written.split_once('\\') else { return Some(Cow::Borrowed(written)) };
+    let Some((plain, mut rest)) = written.split_once('\\') else {
+        return Some(Cow::Borrowed(written));
+    };
     let mut text = String::with_capacity(written.len());
     text.push_str(plain);
     loop {
@@ -40,7 +42,10 @@ pub(super) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
 /// two escapes, a surrogate pair.
 fn character(digits: &str) -> Option<(char, &str)> {
     let (first, rest) = unit(digits)?;
-    let Some(second) = rest.strip_prefix("\\u").filter(|_| (0xd800..0xdc00).contains(&first)) else {
+    let Some(second) = rest
+        .strip_prefix("\\u")
+        .filter(|_| (0xd800..0xdc00).contains(&first))
+    else {
         return Some((char::from_u32(first)?, rest));
     };
     let (second, rest) = unit(second)?;

@@ -32,9 +32,10 @@ struct Checkpoint(Option<Validator>);
 /// Runs a validation; `None` if its CPU time exceeds the limit.
 pub(super) fn within<T>(limit: Duration, validate: impl FnOnce() -> T) -> Option<T> {
     // Unwinding would end a program that is built with `panic = "abort"`.
-    BUDGET.set(
-        cfg!(panic = "unwind").then(|| Budget { cpu_limit: cpu_time() + limit, check_at: now() + limit }),
-    );
+    BUDGET.set(cfg!(panic = "unwind").then(|| Budget {
+        cpu_limit: cpu_time() + limit,
+        check_at: now() + limit,
+    }));
     // A validator keeps no state between documents.
     let result = panic::catch_unwind(AssertUnwindSafe(validate));
     BUDGET.set(None);
@@ -56,11 +57,16 @@ pub(super) fn options() -> ValidationOptions<'static> {
     // Custom keywords run last, so a slow pattern that fails would never reach a separate checkpoint.
     options.with_keyword("pattern", |_, pattern, _| {
         let build = |pattern: &Value| {
-            jsonschema::options().should_validate_formats(false).build(&json!({ "pattern": pattern }))
+            jsonschema::options()
+                .should_validate_formats(false)
+                .build(&json!({ "pattern": pattern }))
         };
         // Java and JavaScript read the hyphen in `[\w-.]` as a literal. The library refuses it as a range.
         let validator = build(pattern).or_else(|error| {
-            pattern.as_str().and_then(|text| build(&text.replace(r"\w-", r"\w\-").into()).ok()).ok_or(error)
+            pattern
+                .as_str()
+                .and_then(|text| build(&text.replace(r"\w-", r"\w\-").into()).ok())
+                .ok_or(error)
         })?;
         Ok(Box::new(Checkpoint(Some(validator))))
     })
@@ -71,7 +77,9 @@ pub(super) fn add_checkpoints(schema: &mut Value) {
     if let Some(schemas) = schema.as_array_mut() {
         schemas.iter_mut().for_each(add_checkpoints);
     }
-    let Some(keywords) = schema.as_object_mut() else { return };
+    let Some(keywords) = schema.as_object_mut() else {
+        return;
+    };
     for (keyword, value) in keywords.iter_mut() {
         match keyword.as_str() {
             "$defs" | "definitions" | "dependencies" | "dependentSchemas" | "patternProperties"
@@ -117,19 +125,29 @@ impl<'i> Keyword<'i> for Checkpoint {
             let Some(left) = budget.cpu_limit.checked_sub(cpu_time()) else {
                 panic::resume_unwind(Box::new(Expired))
             };
-            BUDGET.set(Some(Budget { check_at: now() + left, ..budget }));
+            BUDGET.set(Some(Budget {
+                check_at: now() + left,
+                ..budget
+            }));
         }
-        self.0.as_ref().is_none_or(|pattern| pattern.is_valid(instance))
+        self.0
+            .as_ref()
+            .is_none_or(|pattern| pattern.is_valid(instance))
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "limits real processing time, outside the simulated core")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "limits real processing time, outside the simulated core"
+)]
 fn now() -> Instant {
     Instant::now()
 }
 
 fn cpu_time() -> Duration {
-    clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
+    clock_gettime(ClockId::ThreadCPUTime)
+        .try_into()
+        .unwrap_or_default()
 }
 
 #[cfg(test)]

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use prost_reflect::prost_types::{
-    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto, UninterpretedOption,
+    DescriptorProto, EnumDescriptorProto, FieldDescriptorProto, FileDescriptorProto,
+    UninterpretedOption,
 };
 use prost_reflect::{FileDescriptor, Kind, MessageDescriptor};
 use protox::file::{File, FileResolver};
@@ -24,12 +25,18 @@ struct Files(BTreeMap<String, Result<FileDescriptorProto, String>>);
 impl Schema {
     pub(in crate::codec) fn parse(text: &str, referred: &[Referred]) -> Result<Self, String> {
         let (mut files, mut generated_entries) = (BTreeMap::new(), BTreeSet::new());
-        let texts = referred.iter().map(|file| (file.name.as_str(), file.text.as_str()));
+        let texts = referred
+            .iter()
+            .map(|file| (file.name.as_str(), file.text.as_str()));
         for (name, text) in texts.chain([(OWN, text)]) {
             let file = match from_base64(name, text) {
                 Some(file) => Ok(file),
                 None => from_text(name, text).inspect(|file| {
-                    find_generated_entries(file.package(), &file.message_type, &mut generated_entries);
+                    find_generated_entries(
+                        file.package(),
+                        &file.message_type,
+                        &mut generated_entries,
+                    );
                 }),
             };
             files.insert(name.to_owned(), file);
@@ -38,10 +45,16 @@ impl Schema {
         compiler.open_file(OWN).map_err(|error| error.to_string())?;
         let pool = compiler.descriptor_pool();
         if let Some(entry) = pool.all_messages().find(is_malformed_map_entry) {
-            return Err(format!("the map entry `{}` has no valid key and value", entry.full_name()));
+            return Err(format!(
+                "the map entry `{}` has no valid key and value",
+                entry.full_name()
+            ));
         }
         let own = pool.get_file_by_name(OWN).ok_or("it is no file")?;
-        Ok(Self { file: indexed_file(own), generated_entries })
+        Ok(Self {
+            file: indexed_file(own),
+            generated_entries,
+        })
     }
 }
 
@@ -59,23 +72,35 @@ impl FileResolver for Files {
 /// Some clients register descriptors, and some registries return them unchanged.
 fn from_base64(name: &str, text: &str) -> Option<FileDescriptorProto> {
     let file = File::decode_file_descriptor_proto(&*STANDARD.decode(text).ok()?).ok()?;
-    Some(FileDescriptorProto { name: Some(name.to_owned()), ..file.into() })
+    Some(FileDescriptorProto {
+        name: Some(name.to_owned()),
+        ..file.into()
+    })
 }
 
 fn from_text(name: &str, text: &str) -> Result<FileDescriptorProto, String> {
     if is_too_deep(text) {
         return Err(format!("it exceeds the nesting limit of {DEEPEST} levels"));
     }
-    File::from_source(name, text).map(Into::into).map_err(|error| error.to_string())
+    File::from_source(name, text)
+        .map(Into::into)
+        .map_err(|error| error.to_string())
 }
 
 /// The parser sets `map_entry` only on entries that it generates. A written `option map_entry` is still uninterpreted here.
 fn find_generated_entries(scope: &str, messages: &[DescriptorProto], found: &mut BTreeSet<String>) {
     for message in messages {
-        let name =
-            if scope.is_empty() { message.name().to_owned() } else { format!("{scope}.{}", message.name()) };
+        let name = if scope.is_empty() {
+            message.name().to_owned()
+        } else {
+            format!("{scope}.{}", message.name())
+        };
         find_generated_entries(&name, &message.nested_type, found);
-        if message.options.as_ref().is_some_and(|options| options.map_entry()) {
+        if message
+            .options
+            .as_ref()
+            .is_some_and(|options| options.map_entry())
+        {
             found.insert(name);
         }
     }
@@ -83,9 +108,17 @@ fn find_generated_entries(scope: &str, messages: &[DescriptorProto], found: &mut
 
 /// The decoder panics on such an entry.
 fn is_malformed_map_entry(message: &MessageDescriptor) -> bool {
-    let is_key =
-        |kind| !matches!(kind, Kind::Message(_) | Kind::Enum(_) | Kind::Float | Kind::Double | Kind::Bytes);
-    let has_key = || message.get_field(1).is_some_and(|key| !key.is_list() && is_key(key.kind()));
+    let is_key = |kind| {
+        !matches!(
+            kind,
+            Kind::Message(_) | Kind::Enum(_) | Kind::Float | Kind::Double | Kind::Bytes
+        )
+    };
+    let has_key = || {
+        message
+            .get_field(1)
+            .is_some_and(|key| !key.is_list() && is_key(key.kind()))
+    };
     message.is_map_entry() && !(has_key() && message.get_field(2).is_some())
 }
 
@@ -106,10 +139,23 @@ fn relax_file(file: &mut FileDescriptorProto) {
 }
 
 fn relax_message(message: &mut DescriptorProto) {
-    message.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_standard));
-    message.oneof_decl.iter_mut().for_each(|oneof| oneof.options = None);
-    message.extension_range.iter_mut().for_each(|range| range.options = None);
-    message.field.iter_mut().chain(&mut message.extension).for_each(relax_field);
+    message
+        .options
+        .iter_mut()
+        .for_each(|options| options.uninterpreted_option.retain(is_standard));
+    message
+        .oneof_decl
+        .iter_mut()
+        .for_each(|oneof| oneof.options = None);
+    message
+        .extension_range
+        .iter_mut()
+        .for_each(|range| range.options = None);
+    message
+        .field
+        .iter_mut()
+        .chain(&mut message.extension)
+        .for_each(relax_field);
     message.nested_type.iter_mut().for_each(relax_message);
     message.enum_type.iter_mut().for_each(relax_enum);
     // The compiler refuses names that differ only in case or underscores, such as a column `op` beside Debezium's `__op`.
@@ -123,12 +169,21 @@ fn relax_message(message: &mut DescriptorProto) {
 }
 
 fn relax_field(field: &mut FieldDescriptorProto) {
-    field.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_standard));
+    field
+        .options
+        .iter_mut()
+        .for_each(|options| options.uninterpreted_option.retain(is_standard));
 }
 
 fn relax_enum(values: &mut EnumDescriptorProto) {
-    values.options.iter_mut().for_each(|options| options.uninterpreted_option.retain(is_standard));
-    values.value.iter_mut().for_each(|value| value.options = None);
+    values
+        .options
+        .iter_mut()
+        .for_each(|options| options.uninterpreted_option.retain(is_standard));
+    values
+        .value
+        .iter_mut()
+        .for_each(|value| value.options = None);
 }
 
 fn is_standard(option: &UninterpretedOption) -> bool {

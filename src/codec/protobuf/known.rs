@@ -7,7 +7,13 @@ pub(super) fn file(name: &str) -> Result<File, protox::Error> {
     let Some(((folder, _), types)) = name.rsplit_once('/').zip(types(name)) else {
         return GoogleFileResolver::new().open_file(name);
     };
-    File::from_source(name, &format!("syntax = \"proto3\"; package {}; {types}", folder.replace('/', ".")))
+    File::from_source(
+        name,
+        &format!(
+            "syntax = \"proto3\"; package {}; {types}",
+            folder.replace('/', ".")
+        ),
+    )
 }
 
 /// The imports and types of a file. Definitions of custom options are left out, because their uses are ignored.

@@ -26,8 +26,14 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
     let (mut missing_for, mut last_pause) = (Duration::ZERO, Duration::ZERO);
     loop {
         let is_first = backoff == FIRST_PAUSE;
-        let mut turn =
-            if is_first { &shared.first_tries } else { &shared.further_tries }.acquire().await.ok();
+        let mut turn = if is_first {
+            &shared.first_tries
+        } else {
+            &shared.further_tries
+        }
+        .acquire()
+        .await
+        .ok();
         let mut pause = backoff;
         let state = match shared.client.fetch(&question.wanted).await {
             Ok(schema) => State::Known(Arc::new(schema)),
@@ -48,7 +54,11 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
         last_pause = if is_away { Duration::ZERO } else { pause };
         // A registry that is in trouble gets no more requests for more schemas.
         drop(turn.take_if(|_| is_first || !is_away));
-        let lingers = if matches!(state, State::Unknown) { TRIES_FOR_NOBODY } else { 0 };
+        let lingers = if matches!(state, State::Unknown) {
+            TRIES_FOR_NOBODY
+        } else {
+            0
+        };
         match (&state, &question.wanted) {
             (State::Known(_), Wanted::Output(OutputSchema::Latest { .. }, _)) => {
                 (pause, is_known) = (LATEST_FOR, true);
@@ -57,7 +67,8 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
             (State::Known(schema), wanted) => {
                 let mut book = locked(&shared.book);
                 if let Wanted::Named(name, subject) = wanted {
-                    book.known.keep((*name, Arc::clone(subject)), Arc::clone(schema));
+                    book.known
+                        .keep((*name, Arc::clone(subject)), Arc::clone(schema));
                 }
                 book.open.remove(wanted);
                 drop(book);
@@ -72,7 +83,8 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
         backoff = (backoff * 2).min(LONGEST_PAUSE);
         // Tickets are given under this lock. The book has one, and so has this task.
         let mut book = locked(&shared.book);
-        let is_wanted = question.was_asked.swap(false, Ordering::Relaxed) || Arc::strong_count(&question) > 2;
+        let is_wanted =
+            question.was_asked.swap(false, Ordering::Relaxed) || Arc::strong_count(&question) > 2;
         unwanted = if is_wanted { 0 } else { unwanted + 1 };
         if unwanted > lingers {
             book.open.remove(&question.wanted);

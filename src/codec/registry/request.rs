@@ -46,28 +46,43 @@ struct ErrorBody {
 /// A POST if there is a body, otherwise a GET.
 pub(super) fn build(http: &Client, url: String, body: Option<&str>) -> RequestBuilder {
     match body {
-        Some(body) => {
-            http.post(url).header(CONTENT_TYPE, MEDIA_TYPE).header(ACCEPT, MEDIA_TYPE).body(body.to_owned())
-        }
+        Some(body) => http
+            .post(url)
+            .header(CONTENT_TYPE, MEDIA_TYPE)
+            .header(ACCEPT, MEDIA_TYPE)
+            .body(body.to_owned()),
         None => http.get(url),
     }
 }
 
 /// Sends a request to the registry whose base URL is `url`.
 pub(super) async fn send(url: &str, request: RequestBuilder) -> Result<Registered, Miss> {
-    let response = request.send().await.map_err(|error| incomplete(url, &error))?;
+    let response = request
+        .send()
+        .await
+        .map_err(|error| incomplete(url, &error))?;
     let status = response.status();
     let body = read_body(url, response).await?;
     if status.is_success() {
         return serde_json::from_slice(&body).map_err(|error| incomplete(url, &error));
     }
     let error = serde_json::from_slice::<ErrorBody>(&body).ok();
-    let detail = error.as_ref().map(|ErrorBody { error_code, message }| {
-        format!(" ({error_code} {})", short(message.as_deref().unwrap_or_default()))
-    });
+    let detail = error.as_ref().map(
+        |ErrorBody {
+             error_code,
+             message,
+         }| {
+            format!(
+                " ({error_code} {})",
+                short(message.as_deref().unwrap_or_default())
+            )
+        },
+    );
     let words = format!("{url} answers {status}{}", detail.unwrap_or_default());
     Err(match status {
-        StatusCode::NOT_FOUND if error.is_some_and(|error| NOT_FOUND.contains(&error.error_code)) => {
+        StatusCode::NOT_FOUND
+            if error.is_some_and(|error| NOT_FOUND.contains(&error.error_code)) =>
+        {
             Miss::NotFound(words)
         }
         StatusCode::NOT_FOUND => Miss::Away(format!(
@@ -82,7 +97,11 @@ pub(super) async fn send(url: &str, request: RequestBuilder) -> Result<Registere
 
 async fn read_body(url: &str, mut response: Response) -> Result<Vec<u8>, Miss> {
     let mut body = Vec::new();
-    while let Some(chunk) = response.chunk().await.map_err(|error| incomplete(url, &error))? {
+    while let Some(chunk) = response
+        .chunk()
+        .await
+        .map_err(|error| incomplete(url, &error))?
+    {
         if body.len().saturating_add(chunk.len()) > LARGEST_RESPONSE {
             return Err(Miss::Away(format!(
                 "the response of {url} exceeds the limit of {} MiB; check that this is the registry's base URL",

@@ -33,23 +33,40 @@ impl Change {
     ///
     /// # Errors
     /// Why it cannot be done, as the rest of a sentence that begins with the case.
-    pub fn of(&self, case: &Case, by: &str, overdue: Duration, now: Timestamp) -> Result<Case, String> {
+    pub fn of(
+        &self,
+        case: &Case,
+        by: &str,
+        overdue: Duration,
+        now: Timestamp,
+    ) -> Result<Case, String> {
         let state = case.state_at(now);
         let is_free = state == State::Open || case.owner(now) == Some(by);
         let is_lost = state == State::Replaying && now.since(case.changed) > overdue;
         let (next, holder) = match self {
-            Self::Claim(lease) if is_free => {
-                (State::Claimed, Some(Holder { name: by.into(), lease: *lease }))
-            }
+            Self::Claim(lease) if is_free => (
+                State::Claimed,
+                Some(Holder {
+                    name: by.into(),
+                    lease: *lease,
+                }),
+            ),
             Self::Release if state == State::Claimed => (State::Open, None),
             Self::Close(closed, _) if is_free && closed.is_closed() => (*closed, None),
             // The dead letter that followed it is the one to go on with.
             Self::Reopen if state == State::Failed && case.replay().is_some() => {
-                return Err(format!("is {}: its record is the next case of that origin", case.in_words(now)));
+                return Err(format!(
+                    "is {}: its record is the next case of that origin",
+                    case.in_words(now)
+                ));
             }
             Self::Reopen if state.is_closed() || is_lost => (State::Open, None),
             Self::Claim(_) | Self::Release | Self::Close(..) | Self::Reopen => {
-                let hint = if state == State::Claimed { ": release it first" } else { "" };
+                let hint = if state == State::Claimed {
+                    ": release it first"
+                } else {
+                    ""
+                };
                 return Err(format!("is {}{hint}", case.in_words(now)));
             }
         };

@@ -70,34 +70,54 @@ struct Kind {
 impl Docket {
     /// A case, with its times cut to seconds.
     pub fn case(&self, id: &CaseId) -> Option<Case> {
-        let key = Key { place: self.place(&id.origin)?, offset: id.origin.offset, number: id.number };
+        let key = Key {
+            place: self.place(&id.origin)?,
+            offset: id.origin.offset,
+            number: id.number,
+        };
         self.slots.get(&key).map(|slot| self.unpack(slot))
     }
 
     /// The highest number of the cases of an origin; 0 where it has none.
     pub fn highest(&self, origin: &Origin) -> u32 {
-        let last = self.keys_of(origin, 0).and_then(|keys| self.slots.range(keys).next_back());
+        let last = self
+            .keys_of(origin, 0)
+            .and_then(|keys| self.slots.range(keys).next_back());
         last.map_or(0, |(key, _)| key.number)
     }
 
     /// Whether this case or a later one of its origin is that of a source record of this time.
     pub fn has_record(&self, id: &CaseId, born: Timestamp) -> bool {
         let is_it = |(_, slot): (&Key, &Slot)| slot.born == Seconds::of(born);
-        self.keys_of(&id.origin, id.number).is_some_and(|keys| self.slots.range(keys).any(is_it))
+        self.keys_of(&id.origin, id.number)
+            .is_some_and(|keys| self.slots.range(keys).any(is_it))
     }
 
     /// All cases, by their ids.
     pub fn cases(&self) -> impl Iterator<Item = (CaseId, Case)> + '_ {
         self.slots.iter().filter_map(|(key, slot)| {
             let (topic, partition) = self.places.get(usize::try_from(key.place).ok()?)?.clone();
-            let origin = Origin { topic, partition, offset: key.offset };
-            Some((CaseId { origin, number: key.number }, self.unpack(slot)))
+            let origin = Origin {
+                topic,
+                partition,
+                offset: key.offset,
+            };
+            Some((
+                CaseId {
+                    origin,
+                    number: key.number,
+                },
+                self.unpack(slot),
+            ))
         })
     }
 
     /// Notes a change of a case.
     pub fn set(&mut self, id: &CaseId, case: &Case) {
-        let place = interned(&mut self.places, &(id.origin.topic.clone(), id.origin.partition));
+        let place = interned(
+            &mut self.places,
+            &(id.origin.topic.clone(), id.origin.partition),
+        );
         let slot = Slot {
             state: case.state,
             by_reference: case.by_reference,
@@ -105,20 +125,34 @@ impl Docket {
             opened: Seconds::of(case.opened),
             changed: Seconds::of(case.changed),
             born: Seconds::of(case.born),
-            holder: case.holder.as_ref().map_or(u32::MAX, |holder| interned(&mut self.holders, holder)),
+            holder: case
+                .holder
+                .as_ref()
+                .map_or(u32::MAX, |holder| interned(&mut self.holders, holder)),
         };
-        if let Some(before) =
-            self.slots.insert(Key { place, offset: id.origin.offset, number: id.number }, slot)
-        {
+        if let Some(before) = self.slots.insert(
+            Key {
+                place,
+                offset: id.origin.offset,
+                number: id.number,
+            },
+            slot,
+        ) {
             self.uncount(&before);
         }
-        let (count, first) = self.kinds.entry(self.kind(&slot)).or_insert((0, slot.opened));
+        let (count, first) = self
+            .kinds
+            .entry(self.kind(&slot))
+            .or_insert((0, slot.opened));
         (*count, *first) = (count.saturating_add(1), slot.opened.min(*first));
     }
 
     /// Forgets the cases that were last changed before a time, as their topic does.
     pub fn forget(&mut self, before: Timestamp) {
-        let gone: Vec<_> = self.slots.extract_if(.., |_, slot| slot.changed < Seconds::of(before)).collect();
+        let gone: Vec<_> = self
+            .slots
+            .extract_if(.., |_, slot| slot.changed < Seconds::of(before))
+            .collect();
         gone.iter().for_each(|(_, slot)| self.uncount(slot));
     }
 
@@ -127,11 +161,21 @@ impl Docket {
         let mut tally = Tally::default();
         for (kind, (cases, first)) in &self.kinds {
             let oldest = first.time();
-            let state = if kind.lease_end.is_some_and(|end| end <= now) { State::Open } else { kind.state };
+            let state = if kind.lease_end.is_some_and(|end| end <= now) {
+                State::Open
+            } else {
+                kind.state
+            };
             let is_lost = state.awaits_person() && oldest < kept_since;
             let state = if is_lost { State::EvidenceLost } else { state };
-            let count = tally.states.entry(state).or_insert(Count { cases: 0, oldest });
-            *count = Count { cases: count.cases.saturating_add(*cases), oldest: count.oldest.min(oldest) };
+            let count = tally
+                .states
+                .entry(state)
+                .or_insert(Count { cases: 0, oldest });
+            *count = Count {
+                cases: count.cases.saturating_add(*cases),
+                oldest: count.oldest.min(oldest),
+            };
             if let Some(born) = kind.reference.filter(|_| state != State::EvidenceLost) {
                 let referring = tally.references.entry((born.time(), state)).or_default();
                 *referring = referring.saturating_add(*cases);
@@ -148,8 +192,17 @@ impl Docket {
     }
 
     fn keys_of(&self, origin: &Origin, from: u32) -> Option<RangeInclusive<Key>> {
-        let first = Key { place: self.place(origin)?, offset: origin.offset, number: from };
-        Some(first..=Key { number: u32::MAX, ..first })
+        let first = Key {
+            place: self.place(origin)?,
+            offset: origin.offset,
+            number: from,
+        };
+        Some(
+            first..=Key {
+                number: u32::MAX,
+                ..first
+            },
+        )
     }
 
     fn unpack(&self, slot: &Slot) -> Case {
@@ -160,7 +213,10 @@ impl Docket {
             changed: slot.changed.time(),
             born: slot.born.time(),
             by_reference: slot.by_reference,
-            holder: usize::try_from(slot.holder).ok().and_then(|place| self.holders.get(place)).cloned(),
+            holder: usize::try_from(slot.holder)
+                .ok()
+                .and_then(|place| self.holders.get(place))
+                .cloned(),
         }
     }
 
@@ -199,9 +255,12 @@ impl Seconds {
 
 /// The place of a value in a short list, of which the last is mostly meant.
 fn interned<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> u32 {
-    let place = list.iter().rposition(|known| known == value).unwrap_or_else(|| {
-        list.push(value.clone());
-        list.len() - 1
-    });
+    let place = list
+        .iter()
+        .rposition(|known| known == value)
+        .unwrap_or_else(|| {
+            list.push(value.clone());
+            list.len() - 1
+        });
     u32::try_from(place).unwrap_or(u32::MAX)
 }

@@ -51,7 +51,9 @@ pub struct Answer {
 
 /// An answer that this version cannot read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the answer to `{id}` is of format `{format}`, or cut: whoever asks is older than the worker")]
+#[error(
+    "the answer to `{id}` is of format `{format}`, or cut: whoever asks is older than the worker"
+)]
 pub struct BadAnswer {
     /// The request.
     pub id: RequestId,
@@ -66,7 +68,12 @@ impl Answer {
             Ok(words) => (Compliance::Obeyed, words),
             Err(refusal) => (Compliance::Refused, refusal.to_string()),
         };
-        Self { compliance, words: shown(&words, LONGEST_WORDS), at, writer }
+        Self {
+            compliance,
+            words: shown(&words, LONGEST_WORDS),
+            at,
+            writer,
+        }
     }
 
     /// The key of the answer to a request.
@@ -92,11 +99,16 @@ impl Answer {
     /// Reads one record of the cases; `None` where it is no answer, or one that was deleted.
     pub fn read(key: &[u8], value: Option<&[u8]>) -> Option<(RequestId, Result<Self, BadAnswer>)> {
         let rest = part(key).filter(|(kind, _)| *kind == KIND)?.1;
-        let id: RequestId =
-            str::from_utf8(part(rest).filter(|(_, rest)| rest.is_empty())?.0).ok()?.parse().ok()?;
+        let id: RequestId = str::from_utf8(part(rest).filter(|(_, rest)| rest.is_empty())?.0)
+            .ok()?
+            .parse()
+            .ok()?;
         let value = value?;
         let format = value.first().copied().unwrap_or_default();
-        let bad = BadAnswer { id: id.clone(), format };
+        let bad = BadAnswer {
+            id: id.clone(),
+            format,
+        };
         Some((id, Self::parse(value).ok_or(bad)))
     }
 

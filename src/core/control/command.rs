@@ -86,7 +86,12 @@ impl Command {
                 json!({ "ranges": ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>() })
             }
             Self::SkipVersions { key, to } => json!({ "key": STANDARD.encode(key), "to": to.0 }),
-            Self::Case { id, seen, opened, change } => {
+            Self::Case {
+                id,
+                seen,
+                opened,
+                change,
+            } => {
                 let (lease, closed, note) = match change {
                     Change::Claim(lease) => (Some(lease.as_secs()), None, None),
                     Change::Close(state, note) => (None, Some(state.as_str()), Some(note)),
@@ -104,24 +109,45 @@ impl Command {
     }
 
     pub(super) fn read(word: &str, arguments: &Value) -> Result<Self, Refusal> {
-        let bad = |why: String| Refusal::BadArguments { command: word.to_owned(), why };
+        let bad = |why: String| Refusal::BadArguments {
+            command: word.to_owned(),
+            why,
+        };
         let text = |name: &str| {
-            arguments.get(name).and_then(Value::as_str).ok_or_else(|| bad(format!("it names no `{name}`")))
+            arguments
+                .get(name)
+                .and_then(Value::as_str)
+                .ok_or_else(|| bad(format!("it names no `{name}`")))
         };
         let number = |name: &str| {
-            let number = arguments.get(name).and_then(Value::as_i64).filter(|number| *number >= 0);
+            let number = arguments
+                .get(name)
+                .and_then(Value::as_i64)
+                .filter(|number| *number >= 0);
             number.ok_or_else(|| bad(format!("it says no number `{name}`")))
         };
         let of_case = |change| {
-            let id = text("case")?.parse().map_err(|error: UnknownWord| bad(error.to_string()))?;
+            let id = text("case")?
+                .parse()
+                .map_err(|error: UnknownWord| bad(error.to_string()))?;
             let seen = u32::try_from(number("claim-version")?).unwrap_or(u32::MAX);
-            Ok(Self::Case { id, seen, opened: Timestamp::from_millis(number("opened")?), change })
+            Ok(Self::Case {
+                id,
+                seen,
+                opened: Timestamp::from_millis(number("opened")?),
+                change,
+            })
         };
         match word {
-            "claim" => of_case(Change::Claim(Duration::from_secs(number("lease-seconds")?.unsigned_abs()))),
+            "claim" => of_case(Change::Claim(Duration::from_secs(
+                number("lease-seconds")?.unsigned_abs(),
+            ))),
             "release" => of_case(Change::Release),
             "close" => {
-                let closed = text("as")?.parse().ok().filter(|state: &State| state.is_closed());
+                let closed = text("as")?
+                    .parse()
+                    .ok()
+                    .filter(|state: &State| state.is_closed());
                 let closed = closed.ok_or_else(|| bad("`as` is no closed state".to_owned()))?;
                 of_case(Change::Close(closed, shown(text("note")?, LONGEST_NOTE)))
             }
@@ -137,18 +163,28 @@ impl Command {
             "pause" => Ok(Self::Pause),
             "resume" => Ok(Self::Resume),
             "acknowledge-loss" => {
-                let until = arguments.get("until").and_then(Value::as_i64).map(Timestamp::from_millis);
-                until.map(Self::AcknowledgeLoss).ok_or_else(|| bad("it says no time `until`".to_owned()))
+                let until = arguments
+                    .get("until")
+                    .and_then(Value::as_i64)
+                    .map(Timestamp::from_millis);
+                until
+                    .map(Self::AcknowledgeLoss)
+                    .ok_or_else(|| bad("it says no time `until`".to_owned()))
             }
             "accept-repeats" => {
                 let ranges = arguments.get("ranges").and_then(Value::as_array);
                 let ranges = ranges.filter(|ranges| !ranges.is_empty());
                 let ranges = ranges.ok_or_else(|| bad("it names no `ranges`".to_owned()))?;
                 let range = |range: &Value| {
-                    let text = range.as_str().ok_or_else(|| bad("a range is no text".to_owned()))?;
-                    text.parse::<OffsetRange>().map_err(|error| bad(shown(&error.to_string(), LONGEST_NAME)))
+                    let text = range
+                        .as_str()
+                        .ok_or_else(|| bad("a range is no text".to_owned()))?;
+                    text.parse::<OffsetRange>()
+                        .map_err(|error| bad(shown(&error.to_string(), LONGEST_NAME)))
                 };
-                Ok(Self::AcceptRepeats(ranges.iter().map(range).collect::<Result<_, _>>()?))
+                Ok(Self::AcceptRepeats(
+                    ranges.iter().map(range).collect::<Result<_, _>>()?,
+                ))
             }
             "skip-versions" => {
                 let key = arguments.get("key").and_then(Value::as_str);
@@ -156,9 +192,14 @@ impl Command {
                 let key = key.ok_or_else(|| bad("it names no `key` in base64".to_owned()))?;
                 let to = arguments.get("to").and_then(Value::as_i64);
                 let to = to.ok_or_else(|| bad("it says no version `to`".to_owned()))?;
-                Ok(Self::SkipVersions { key: Bytes::from(key), to: Version(to) })
+                Ok(Self::SkipVersions {
+                    key: Bytes::from(key),
+                    to: Version(to),
+                })
             }
-            _ => Err(Refusal::UnknownCommand { command: shown(word, LONGEST_NAME) }),
+            _ => Err(Refusal::UnknownCommand {
+                command: shown(word, LONGEST_NAME),
+            }),
         }
     }
 }
@@ -169,15 +210,29 @@ impl fmt::Display for Command {
         match self {
             Self::Pause | Self::Resume => Ok(()),
             Self::AcknowledgeLoss(until) => write!(f, " until {}", until.to_rfc3339()),
-            Self::AcceptRepeats(ranges) => ranges.iter().try_for_each(|range| write!(f, " {range}")),
+            Self::AcceptRepeats(ranges) => {
+                ranges.iter().try_for_each(|range| write!(f, " {range}"))
+            }
             Self::SkipVersions { key, to } => write!(f, " `{}` to {to}", key.escape_ascii()),
-            Self::Case { id, change: Change::Claim(lease), .. } => {
+            Self::Case {
+                id,
+                change: Change::Claim(lease),
+                ..
+            } => {
                 write!(f, " {id} for {}", in_words(*lease))
             }
-            Self::Case { id, change: Change::Close(state, note), .. } => {
+            Self::Case {
+                id,
+                change: Change::Close(state, note),
+                ..
+            } => {
                 write!(f, " {id} as {}: {note}", state.as_str())
             }
-            Self::Case { id, change: Change::Release | Change::Reopen, .. } => write!(f, " {id}"),
+            Self::Case {
+                id,
+                change: Change::Release | Change::Reopen,
+                ..
+            } => write!(f, " {id}"),
             Self::Expedite { lane, offset } | Self::Cancel { lane, offset } => {
                 write!(f, " {lane} at {offset}")
             }

@@ -52,7 +52,12 @@ pub struct Withdrawal {
 impl Reply {
     /// Its line in the audit: JSON.
     pub fn audit(&self, pipeline: &str) -> Bytes {
-        let Self { head, place, answer, .. } = self;
+        let Self {
+            head,
+            place,
+            answer,
+            ..
+        } = self;
         let line = json!({
             "version": 1,
             "at": answer.at.as_millis(),

@@ -39,7 +39,10 @@ impl RequestId {
     /// hexadecimal.
     pub fn draw(partition: Partition, at: Timestamp, random: u64) -> Self {
         let at = at.as_millis().max(0);
-        Self(Arc::from(format!("{}-{at:x}-{random:016x}", partition.0.max(0))))
+        Self(Arc::from(format!(
+            "{}-{at:x}-{random:016x}",
+            partition.0.max(0)
+        )))
     }
 
     /// Which task was asked, and when, where the id says it.
@@ -47,7 +50,10 @@ impl RequestId {
         let (partition, rest) = self.0.split_once('-')?;
         let (at, _) = rest.split_once('-')?;
         let partition = partition.parse().ok().filter(|partition| *partition >= 0)?;
-        Some((Partition(partition), Timestamp::from_millis(i64::from_str_radix(at, 16).ok()?)))
+        Some((
+            Partition(partition),
+            Timestamp::from_millis(i64::from_str_radix(at, 16).ok()?),
+        ))
     }
 
     /// The id as text.
@@ -78,7 +84,9 @@ impl FromStr for RequestId {
         if (1..=LONGEST_ID).contains(&text.len()) && text.bytes().all(plain) {
             Ok(Self(Arc::from(text)))
         } else {
-            Err(BadRequestId { text: shown(text, LONGEST_ID) })
+            Err(BadRequestId {
+                text: shown(text, LONGEST_ID),
+            })
         }
     }
 }
@@ -176,16 +184,33 @@ pub enum Refusal {
 
 /// Reads a record of the control lane. Any bytes may stand there.
 pub fn read(record: &Record) -> (Head, Result<Command, Refusal>) {
-    let mut head = Head { id: id_of(record), ..Head::default() };
+    let mut head = Head {
+        id: id_of(record),
+        ..Head::default()
+    };
     let object = match object_of(record) {
         Ok(object) => object,
-        Err(why) => return (head, Err(Refusal::NotARequest { why: why.to_owned() })),
+        Err(why) => {
+            return (
+                head,
+                Err(Refusal::NotARequest {
+                    why: why.to_owned(),
+                }),
+            );
+        }
     };
     let text = |name: &str| object.get(name).and_then(Value::as_str);
-    let name = |name: &str| text(name).filter(|text| !text.is_empty()).map(|text| shown(text, LONGEST_NAME));
+    let name = |name: &str| {
+        text(name)
+            .filter(|text| !text.is_empty())
+            .map(|text| shown(text, LONGEST_NAME))
+    };
     head.by = name("by");
     head.ticket = name("ticket");
-    head.at = object.get("at").and_then(Value::as_i64).map(Timestamp::from_millis);
+    head.at = object
+        .get("at")
+        .and_then(Value::as_i64)
+        .map(Timestamp::from_millis);
     head.command = name("command");
     let command = command_of(&head, &object);
     if let Ok(command) = &command {
@@ -195,7 +220,11 @@ pub fn read(record: &Record) -> (Head, Result<Command, Refusal>) {
 }
 
 fn command_of(head: &Head, object: &Map<String, Value>) -> Result<Command, Refusal> {
-    let not = |why: &str| Err(Refusal::NotARequest { why: why.to_owned() });
+    let not = |why: &str| {
+        Err(Refusal::NotARequest {
+            why: why.to_owned(),
+        })
+    };
     match object.get("version").and_then(Value::as_u64) {
         Some(version) if version > VERSION => return Err(Refusal::Newer { version }),
         Some(0) | None => return not("it has no `version`"),
@@ -207,7 +236,9 @@ fn command_of(head: &Head, object: &Map<String, Value>) -> Result<Command, Refus
     if head.by.is_none() {
         return not("it does not say `by` whom");
     }
-    let Some(word) = object.get("command").and_then(Value::as_str) else { return not("it has no `command`") };
+    let Some(word) = object.get("command").and_then(Value::as_str) else {
+        return not("it has no `command`");
+    };
     Command::read(word, object.get("arguments").unwrap_or(&Value::Null))
 }
 
@@ -222,8 +253,9 @@ fn object_of(record: &Record) -> Result<Map<String, Value>, &'static str> {
     }
     match serde_json::from_slice(value) {
         Ok(Value::Object(object)) => Ok(object),
-        Ok(Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_)) | Err(_) => {
-            Err("its value is no JSON object")
-        }
+        Ok(
+            Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_),
+        )
+        | Err(_) => Err("its value is no JSON object"),
     }
 }

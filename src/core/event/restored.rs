@@ -53,7 +53,9 @@ impl LaneStart {
     /// The offset of the next record to read.
     pub const fn offset(self) -> Offset {
         match self {
-            Self::Committed(offset) | Self::Fresh(offset) | Self::Stale { from: offset, .. } => offset,
+            Self::Committed(offset) | Self::Fresh(offset) | Self::Stale { from: offset, .. } => {
+                offset
+            }
             Self::Absent => Offset(0),
         }
     }

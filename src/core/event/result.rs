@@ -94,9 +94,9 @@ impl AbortCause {
     /// The client's words.
     pub fn detail(&self) -> &str {
         match self {
-            Self::Passing { detail } | Self::Unwritable { detail, .. } | Self::Refused { detail, .. } => {
-                detail
-            }
+            Self::Passing { detail }
+            | Self::Unwritable { detail, .. }
+            | Self::Refused { detail, .. } => detail,
         }
     }
 }

@@ -28,7 +28,10 @@ impl Stage {
             Self::Moving(Partitioner::Java, to) => (1, to.get()),
             Self::Moving(Partitioner::Librdkafka, to) => (2, to.get()),
         };
-        [1, kind].into_iter().chain(partitions.to_be_bytes()).collect()
+        [1, kind]
+            .into_iter()
+            .chain(partitions.to_be_bytes())
+            .collect()
     }
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {

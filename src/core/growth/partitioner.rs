@@ -35,7 +35,10 @@ fn murmur2(key: &[u8]) -> u32 {
         hash = mix(hash) ^ mix(word ^ (word >> 24));
     }
     if !tail.is_empty() {
-        hash = mix(hash ^ tail.iter().rfold(0, |word, byte| (word << 8) | u32::from(*byte)));
+        hash = mix(hash
+            ^ tail
+                .iter()
+                .rfold(0, |word, byte| (word << 8) | u32::from(*byte)));
     }
     hash = mix(hash ^ (hash >> 13));
     hash ^ (hash >> 15)

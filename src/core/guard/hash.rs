@@ -16,7 +16,11 @@ impl KeyHash {
 
     /// The first `count` bits, as a number.
     pub(super) fn first_bits(self, count: u32) -> usize {
-        let bits = self.0.get().checked_shr(u128::BITS.saturating_sub(count)).unwrap_or(0);
+        let bits = self
+            .0
+            .get()
+            .checked_shr(u128::BITS.saturating_sub(count))
+            .unwrap_or(0);
         usize::try_from(bits).unwrap_or(usize::MAX)
     }
 
@@ -81,10 +85,15 @@ mod tests {
     fn a_hash_depends_on_the_key_its_length_and_the_seed() {
         let keys: [&[u8]; 8] = [b"", b"\0", b"\0\0", b"a", b"b", b"ab", b"ba", &[0; 300]];
         let hashers = [0, 1, u64::MAX].map(KeyHasher::new);
-        let hashes: BTreeSet<_> =
-            hashers.iter().flat_map(|hasher| keys.map(|key| hasher.hash(key))).collect();
+        let hashes: BTreeSet<_> = hashers
+            .iter()
+            .flat_map(|hasher| keys.map(|key| hasher.hash(key)))
+            .collect();
         assert_eq!(hashes.len(), keys.len() * hashers.len());
-        assert_eq!(KeyHasher::new(7).hash(b"order-1"), KeyHasher::new(7).hash(b"order-1"));
+        assert_eq!(
+            KeyHasher::new(7).hash(b"order-1"),
+            KeyHasher::new(7).hash(b"order-1")
+        );
     }
 
     #[test]
@@ -93,9 +102,14 @@ mod tests {
         let mut ones = [0u32; 128];
         for key in 0..100_000u32 {
             let hash = hasher.hash(&key.to_be_bytes()).0.get();
-            ones.iter_mut().enumerate().for_each(|(bit, ones)| *ones += u32::from(hash >> bit & 1 == 1));
+            ones.iter_mut()
+                .enumerate()
+                .for_each(|(bit, ones)| *ones += u32::from(hash >> bit & 1 == 1));
         }
-        assert!(ones.iter().all(|ones| (49_000..51_000).contains(ones)), "{ones:?}");
+        assert!(
+            ones.iter().all(|ones| (49_000..51_000).contains(ones)),
+            "{ones:?}"
+        );
     }
 
     #[test]
@@ -107,7 +121,9 @@ mod tests {
     #[test]
     fn fingerprints_are_those_of_the_specification() {
         assert_eq!(fingerprint(None), 0);
-        let bytes: Vec<u8> = (0..2_000u32).map(|place| u8::try_from(place * 31 % 251).unwrap()).collect();
+        let bytes: Vec<u8> = (0..2_000u32)
+            .map(|place| u8::try_from(place * 31 % 251).unwrap())
+            .collect();
         for (length, expected) in FINGERPRINTS {
             assert_eq!(fingerprint(Some(&bytes[..length])), expected, "{length}");
         }

@@ -97,5 +97,7 @@ fn next_after(applied: Option<Entry>) -> Judgement {
         // What versions begin with, or below it.
         None => Some(Version(0)),
     };
-    next.map_or(Judgement::NoVersion, |version| Judgement::Admitted { version })
+    next.map_or(Judgement::NoVersion, |version| Judgement::Admitted {
+        version,
+    })
 }

@@ -24,7 +24,10 @@ pub struct Entry {
 impl Entry {
     /// Of a count of which nothing is applied yet; `None` where no version is before its first.
     pub(crate) fn begun_with(first: Version) -> Option<Self> {
-        Some(Self { version: first.before()?, tag: first.as_tag() })
+        Some(Self {
+            version: first.before()?,
+            tag: first.as_tag(),
+        })
     }
 
     /// The first version of the count, where the guard counts.
@@ -51,7 +54,11 @@ impl VersionTable {
 
     /// A table of nothing.
     pub fn new(hasher: KeyHasher) -> Self {
-        Self { hasher, shards: vec![Shard::default(); 1 << SHARD_BITS].into_boxed_slice(), len: 0 }
+        Self {
+            hasher,
+            shards: vec![Shard::default(); 1 << SHARD_BITS].into_boxed_slice(),
+            len: 0,
+        }
     }
 
     /// The hash under which this table holds a key.
@@ -66,14 +73,20 @@ impl VersionTable {
 
     /// Remembers `entry` of a key; what was remembered of it before.
     pub fn set(&mut self, key: KeyHash, entry: Entry) -> Option<Entry> {
-        let before = self.shards.get_mut(key.first_bits(SHARD_BITS))?.set(key, entry);
+        let before = self
+            .shards
+            .get_mut(key.first_bits(SHARD_BITS))?
+            .set(key, entry);
         self.len = self.len.saturating_add(usize::from(before.is_none()));
         before
     }
 
     /// Forgets a key; what was remembered of it.
     pub fn remove(&mut self, key: KeyHash) -> Option<Entry> {
-        let removed = self.shards.get_mut(key.first_bits(SHARD_BITS))?.remove(key)?;
+        let removed = self
+            .shards
+            .get_mut(key.first_bits(SHARD_BITS))?
+            .remove(key)?;
         self.len = self.len.saturating_sub(1);
         Some(removed)
     }
@@ -97,7 +110,9 @@ impl VersionTable {
 
 impl fmt::Debug for VersionTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("VersionTable").field("len", &self.len).finish_non_exhaustive()
+        f.debug_struct("VersionTable")
+            .field("len", &self.len)
+            .finish_non_exhaustive()
     }
 }
 

@@ -13,7 +13,9 @@ impl Version {
     /// milliseconds since the epoch ([`Timestamp::from_rfc3339`]). `None` where it is neither, or the number has no place in 64 bits.
     pub fn from_header(value: &[u8]) -> Option<Self> {
         let number = str::from_utf8(value).ok()?.parse().ok();
-        number.or_else(|| Timestamp::from_rfc3339(value).map(Timestamp::as_millis)).map(Self)
+        number
+            .or_else(|| Timestamp::from_rfc3339(value).map(Timestamp::as_millis))
+            .map(Self)
     }
 
     /// As the tag of an [entry](crate::core::guard::Entry): its bits.
@@ -118,7 +120,10 @@ mod tests {
     #[test]
     fn a_version_is_shown_as_it_is_read() {
         for version in [i64::MIN, -1, 0, 12, i64::MAX].map(Version) {
-            assert_eq!(Version::from_header(version.to_string().as_bytes()), Some(version));
+            assert_eq!(
+                Version::from_header(version.to_string().as_bytes()),
+                Some(version)
+            );
         }
     }
 }

@@ -96,7 +96,9 @@ impl Packer {
 
     pub(super) fn joined(&mut self, name: &HeaderName, parts: &[&[u8]]) {
         self.name(name, parts.iter().map(|part| part.len()).sum());
-        parts.iter().for_each(|part| self.bytes.extend_from_slice(part));
+        parts
+            .iter()
+            .for_each(|part| self.bytes.extend_from_slice(part));
     }
 
     pub(super) fn number(&mut self, name: &HeaderName, value: impl itoa::Integer) {
@@ -113,7 +115,10 @@ impl Packer {
 
     /// What was added since the last record.
     pub(super) fn finish(&mut self) -> Packed {
-        Packed { bytes: self.bytes.split().freeze(), count: std::mem::take(&mut self.count) }
+        Packed {
+            bytes: self.bytes.split().freeze(),
+            count: std::mem::take(&mut self.count),
+        }
     }
 
     /// All of a header but the bytes of its value.
@@ -136,8 +141,10 @@ mod tests {
     fn header() -> impl Strategy<Value = Header> {
         let large = (0..2 * PIECE).prop_map(|length| vec![0xff; length]);
         let value = proptest::option::of(prop_oneof![9 => vec(any::<u8>(), 0..10), 1 => large]);
-        (".{0,3}", value)
-            .prop_map(|(name, value)| Header { name: HeaderName::new(&name), value: value.map(Bytes::from) })
+        (".{0,3}", value).prop_map(|(name, value)| Header {
+            name: HeaderName::new(&name),
+            value: value.map(Bytes::from),
+        })
     }
 
     proptest! {

@@ -70,20 +70,39 @@ pub fn read_waiting(
     source: &TopicName,
     longest: Duration,
 ) -> Result<Waiting, BadControlHeader> {
-    let control = Control { headers: &record.headers };
-    let envelope =
-        read(record, |name| if name == source.as_str() { Some(source.clone()) } else { topic(name) })?;
+    let control = Control {
+        headers: &record.headers,
+    };
+    let envelope = read(record, |name| {
+        if name == source.as_str() {
+            Some(source.clone())
+        } else {
+            topic(name)
+        }
+    })?;
     let due = control.required(&name::DUE, time)?;
     let latest = match envelope.life.executions {
-        0 => envelope.origin_timestamp.max(record.timestamp).plus(LONGEST_WAIT),
+        0 => envelope
+            .origin_timestamp
+            .max(record.timestamp)
+            .plus(LONGEST_WAIT),
         _ => {
             // The topology's deadline may have been shortened since the record got its own.
-            let own = envelope.life.deadline_at.map(|at| at.since(record.timestamp).min(LONGEST_WAIT));
-            record.timestamp.plus(longest.max(own.unwrap_or_default())).plus(DUE_SLACK)
+            let own = envelope
+                .life
+                .deadline_at
+                .map(|at| at.since(record.timestamp).min(LONGEST_WAIT));
+            record
+                .timestamp
+                .plus(longest.max(own.unwrap_or_default()))
+                .plus(DUE_SLACK)
         }
     };
     if due > latest {
-        return Err(BadControlHeader { name: name::DUE, problem: Problem::OutOfBounds });
+        return Err(BadControlHeader {
+            name: name::DUE,
+            problem: Problem::OutOfBounds,
+        });
     }
     Ok(Waiting { envelope, due })
 }
@@ -97,12 +116,22 @@ pub fn due_of(
     name: &HeaderName,
     now: Timestamp,
 ) -> Result<Option<Timestamp>, BadControlHeader> {
-    let bad = |problem| BadControlHeader { name: name.clone(), problem };
+    let bad = |problem| BadControlHeader {
+        name: name.clone(),
+        problem,
+    };
     let header = headers.iter().rev().find(|header| header.name == *name);
-    let Some(value) = header.and_then(|header| header.value.as_ref()) else { return Ok(None) };
-    let due =
-        time(value).or_else(|| Timestamp::from_rfc3339(value)).ok_or_else(|| bad(Problem::Malformed))?;
-    if due.since(now) > LONGEST_WAIT { Err(bad(Problem::OutOfBounds)) } else { Ok(Some(due)) }
+    let Some(value) = header.and_then(|header| header.value.as_ref()) else {
+        return Ok(None);
+    };
+    let due = time(value)
+        .or_else(|| Timestamp::from_rfc3339(value))
+        .ok_or_else(|| bad(Problem::Malformed))?;
+    if due.since(now) > LONGEST_WAIT {
+        Err(bad(Problem::OutOfBounds))
+    } else {
+        Ok(Some(due))
+    }
 }
 
 /// Reads a record that is held: as one of a tier, but for when it is due.
@@ -113,8 +142,13 @@ pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
     read(record, topic)
 }
 
-fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<Envelope, BadControlHeader> {
-    let control = Control { headers: &record.headers };
+fn read(
+    record: &Record,
+    topic: impl Fn(&Bytes) -> Option<TopicName>,
+) -> Result<Envelope, BadControlHeader> {
+    let control = Control {
+        headers: &record.headers,
+    };
     let identity = Identity {
         event_id: Some(control.required(&name::EVENT_ID, id)?),
         operation_id: Some(control.required(&name::OPERATION_ID, id)?),
@@ -124,16 +158,26 @@ fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<
     let attempt = control.required(&name::ATTEMPT, natural)?;
     let executions = control.required(&name::EXECUTIONS, natural)?;
     let version = control.optional(&name::VERSION, |value| decimal(value).map(Version))?;
-    let gap_due = control.optional(&name::GAP_DUE, natural)?.map(Duration::from_millis);
+    let gap_due = control
+        .optional(&name::GAP_DUE, natural)?
+        .map(Duration::from_millis);
     let life = life(&control, attempt, executions)?;
 
     if attempt > MOST_ATTEMPTS || attempt > executions {
-        return Err(BadControlHeader { name: name::ATTEMPT, problem: Problem::OutOfBounds });
+        return Err(BadControlHeader {
+            name: name::ATTEMPT,
+            problem: Problem::OutOfBounds,
+        });
     }
     Ok(Envelope {
         key: record.key.clone(),
         value: record.value.clone(),
-        foreign: record.headers.iter().filter(|header| is_foreign(header)).cloned().collect(),
+        foreign: record
+            .headers
+            .iter()
+            .filter(|header| is_foreign(header))
+            .cloned()
+            .collect(),
         identity,
         origin,
         origin_timestamp,
@@ -145,11 +189,26 @@ fn read(record: &Record, topic: impl Fn(&Bytes) -> Option<TopicName>) -> Result<
     })
 }
 
-pub(super) fn life(control: &Control<'_>, attempt: u32, executions: u32) -> Result<Life, BadControlHeader> {
-    let history: History = control.optional(&name::HISTORY, parsed)?.unwrap_or_default();
-    let in_doubt = control.optional(&name::IN_DOUBT, parsed)?.unwrap_or_default();
+pub(super) fn life(
+    control: &Control<'_>,
+    attempt: u32,
+    executions: u32,
+) -> Result<Life, BadControlHeader> {
+    let history: History = control
+        .optional(&name::HISTORY, parsed)?
+        .unwrap_or_default();
+    let in_doubt = control
+        .optional(&name::IN_DOUBT, parsed)?
+        .unwrap_or_default();
     let replay = replay(control)?.map(Into::into);
-    let mut life = Life { attempt, executions, history, in_doubt, replay, ..Life::default() };
+    let mut life = Life {
+        attempt,
+        executions,
+        history,
+        in_doubt,
+        replay,
+        ..Life::default()
+    };
     // A replay keeps how it began.
     if executions == 0 && life.replay.is_some() {
         life.first_attempt_at = control.optional(&name::FIRST_ATTEMPT_AT, time)?;
@@ -161,7 +220,10 @@ pub(super) fn life(control: &Control<'_>, attempt: u32, executions: u32) -> Resu
     if executions > 0 {
         life.first_attempt_at = Some(control.required(&name::FIRST_ATTEMPT_AT, time)?);
         life.deadline_at = Some(control.required(&name::DEADLINE_AT, time)?);
-        life.first_failure = Some(first_failure(control, control.required(&name::FIRST_FAILED_AT, time)?)?);
+        life.first_failure = Some(first_failure(
+            control,
+            control.required(&name::FIRST_FAILED_AT, time)?,
+        )?);
         life.last_failure = Some(last_failure(control)?);
     }
     Ok(life)
@@ -180,7 +242,11 @@ pub(super) fn last_failure(control: &Control<'_>) -> Result<LastFailure, BadCont
     let detail = control.optional(&name::DETAIL, text)?.unwrap_or_default();
     let class: Class = control.required(&name::CLASS, parsed)?;
     let reason: Reason = control.required(&name::REASON, parsed)?;
-    Ok(LastFailure { class, reason, detail })
+    Ok(LastFailure {
+        class,
+        reason,
+        detail,
+    })
 }
 
 pub(super) fn origin(
@@ -197,19 +263,39 @@ pub(super) fn origin(
 /// What can be saved of a record whose control headers are broken: its identity and origin where they can be read,
 /// else `here`, the place where it was found.
 pub fn lenient(record: Record, here: Origin) -> Envelope {
-    let control = Control { headers: &record.headers };
+    let control = Control {
+        headers: &record.headers,
+    };
     let identity = Identity {
         event_id: control.required(&name::EVENT_ID, id).ok(),
         operation_id: control.required(&name::OPERATION_ID, id).ok(),
     };
     let origin = origin(&control, topic).ok();
     // Its replay is to hear of its end, and its case is known by its origin.
-    let replay = origin.as_ref().and_then(|_| replay(&control).ok()?).map(Into::into);
+    let replay = origin
+        .as_ref()
+        .and_then(|_| replay(&control).ok()?)
+        .map(Into::into);
     let origin = origin.unwrap_or(here);
-    let origin_timestamp = control.required(&name::ORIGIN_TIMESTAMP, time).unwrap_or(record.timestamp);
-    let Record { key, value, headers, .. } = record;
+    let origin_timestamp = control
+        .required(&name::ORIGIN_TIMESTAMP, time)
+        .unwrap_or(record.timestamp);
+    let Record {
+        key,
+        value,
+        headers,
+        ..
+    } = record;
     let foreign = foreign(headers);
-    let (version, gap_due, order_key, life) = (None, None, None, Life { replay, ..Life::default() });
+    let (version, gap_due, order_key, life) = (
+        None,
+        None,
+        None,
+        Life {
+            replay,
+            ..Life::default()
+        },
+    );
     Envelope {
         key,
         value,
@@ -237,9 +323,14 @@ impl Control<'_> {
         read: impl Fn(&Bytes) -> Option<T>,
     ) -> Result<Option<T>, BadControlHeader> {
         debug_assert!(name.as_str().starts_with(PREFIX));
-        let bad = |problem| BadControlHeader { name: name.clone(), problem };
+        let bad = |problem| BadControlHeader {
+            name: name.clone(),
+            problem,
+        };
         let mut found = self.headers.iter().filter(|header| header.name == *name);
-        let Some(header) = found.next() else { return Ok(None) };
+        let Some(header) = found.next() else {
+            return Ok(None);
+        };
         if found.next().is_some() {
             return Err(bad(Problem::Repeated));
         }
@@ -253,12 +344,16 @@ impl Control<'_> {
         read: impl Fn(&Bytes) -> Option<T>,
     ) -> Result<T, BadControlHeader> {
         let found = self.optional(name, read)?;
-        found.ok_or_else(|| BadControlHeader { name: name.clone(), problem: Problem::Missing })
+        found.ok_or_else(|| BadControlHeader {
+            name: name.clone(),
+            problem: Problem::Missing,
+        })
     }
 }
 
 pub(super) fn id(value: &Bytes) -> Option<Bytes> {
-    Some(value.clone()).filter(|id| (1..=LONGEST_ID).contains(&id.len()) && std::str::from_utf8(id).is_ok())
+    Some(value.clone())
+        .filter(|id| (1..=LONGEST_ID).contains(&id.len()) && std::str::from_utf8(id).is_ok())
 }
 
 fn text(value: &Bytes) -> Option<String> {
@@ -266,7 +361,10 @@ fn text(value: &Bytes) -> Option<String> {
 }
 
 pub(super) fn topic(value: &Bytes) -> Option<TopicName> {
-    std::str::from_utf8(value).ok().filter(|name| !name.is_empty()).map(TopicName::new)
+    std::str::from_utf8(value)
+        .ok()
+        .filter(|name| !name.is_empty())
+        .map(TopicName::new)
 }
 
 pub(super) fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
@@ -275,7 +373,11 @@ pub(super) fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
 
 /// Decimal ASCII, without the plus sign that Rust would take.
 pub(super) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
-    if value.first() == Some(&b'+') { None } else { parsed(value) }
+    if value.first() == Some(&b'+') {
+        None
+    } else {
+        parsed(value)
+    }
 }
 
 pub(super) fn natural<T: FromStr + PartialOrd + From<u8>>(value: &Bytes) -> Option<T> {

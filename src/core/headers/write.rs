@@ -57,9 +57,18 @@ impl Packer {
     /// What every record begins with.
     fn identity(&mut self, given: &[Header], envelope: &Envelope) {
         self.begin();
-        given.iter().filter(|header| is_foreign(header)).for_each(|header| self.header(header));
-        let Identity { event_id, operation_id } = &envelope.identity;
-        let ids = [event_id.as_ref(), operation_id.as_ref().or(event_id.as_ref())];
+        given
+            .iter()
+            .filter(|header| is_foreign(header))
+            .for_each(|header| self.header(header));
+        let Identity {
+            event_id,
+            operation_id,
+        } = &envelope.identity;
+        let ids = [
+            event_id.as_ref(),
+            operation_id.as_ref().or(event_id.as_ref()),
+        ];
         envelope.origin.spelled(|origin| {
             for (name, id) in [name::EVENT_ID, name::OPERATION_ID].iter().zip(ids) {
                 match id {
@@ -81,7 +90,10 @@ impl Packer {
         self.add(&name::ORIGIN_TOPIC, origin.topic.as_str());
         self.number(&name::ORIGIN_PARTITION, origin.partition.0);
         self.number(&name::ORIGIN_OFFSET, origin.offset.0);
-        self.number(&name::ORIGIN_TIMESTAMP, envelope.origin_timestamp.as_millis());
+        self.number(
+            &name::ORIGIN_TIMESTAMP,
+            envelope.origin_timestamp.as_millis(),
+        );
         if let Some(version) = envelope.version {
             self.text(&name::VERSION, version);
         }
@@ -97,7 +109,13 @@ impl Packer {
         if let Some(at) = life.first_attempt_at {
             self.number(&name::FIRST_ATTEMPT_AT, at.as_millis());
         }
-        if let Some(FirstFailure { at, class, reason, lane }) = &life.first_failure {
+        if let Some(FirstFailure {
+            at,
+            class,
+            reason,
+            lane,
+        }) = &life.first_failure
+        {
             self.number(&name::FIRST_FAILED_AT, at.as_millis());
             self.add(&name::FIRST_CLASS, class.as_str());
             self.text(&name::FIRST_REASON, reason);
@@ -109,7 +127,12 @@ impl Packer {
         if let Some(LastFailure { detail, .. }) = &life.last_failure
             && !detail.is_empty()
         {
-            self.add(&name::DETAIL, detail.split_at(detail.floor_char_boundary(LONGEST_DETAIL)).0);
+            self.add(
+                &name::DETAIL,
+                detail
+                    .split_at(detail.floor_char_boundary(LONGEST_DETAIL))
+                    .0,
+            );
         }
         if !life.history.is_empty() {
             self.text(&name::HISTORY, &life.history);
@@ -121,10 +144,9 @@ impl Packer {
         self.story(envelope);
         self.counts(&envelope.life);
         if let Some(replay) = &envelope.life.replay {
-            replay
-                .case
-                .into_iter()
-                .for_each(|case| self.text(&name::CASE, format_args!("{}#{case}", envelope.origin)));
+            replay.case.into_iter().for_each(|case| {
+                self.text(&name::CASE, format_args!("{}#{case}", envelope.origin))
+            });
             if replay.is_forced {
                 self.add(&name::FORCED, "true");
             }

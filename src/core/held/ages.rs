@@ -26,6 +26,8 @@ impl Ages {
     }
 
     pub(crate) fn oldest(&self) -> Option<Timestamp> {
-        self.0.first_key_value().map(|(step, _)| Timestamp::from_millis(step * STEP))
+        self.0
+            .first_key_value()
+            .map(|(step, _)| Timestamp::from_millis(step * STEP))
     }
 }

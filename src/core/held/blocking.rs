@@ -26,7 +26,10 @@ fn step_in_tiers(blockers: &mut Blockers, settled: &Settled) {
     match &settled.fate {
         Disposition::Retry { .. } => {
             if !blockers.waits(origin) {
-                blockers.waiting.push(Blocker { origin: origin.clone(), version: settled.envelope.version });
+                blockers.waiting.push(Blocker {
+                    origin: origin.clone(),
+                    version: settled.envelope.version,
+                });
             }
         }
         // It waits on as it waited.
@@ -38,7 +41,9 @@ fn step_in_tiers(blockers: &mut Blockers, settled: &Settled) {
         | Disposition::Drop(_)
         | Disposition::Hold { .. } => blockers.waiting.retain(|blocker| blocker.origin != *origin),
     }
-    let Some(Version(version)) = aside(settled) else { return };
+    let Some(Version(version)) = aside(settled) else {
+        return;
+    };
     let aside = &mut blockers.aside;
     if matches!(settled.fate, Disposition::Hop { .. }) {
         aside.insert(version..=version);
@@ -56,13 +61,20 @@ fn step_in_tiers(blockers: &mut Blockers, settled: &Settled) {
 /// A dead predecessor, as far as it still matters behind a record.
 fn after(dead: DeadPredecessor, settled: &Settled) -> Option<DeadPredecessor> {
     let Some(last) = dead.followed_to else {
-        let applied_or_skipped = matches!(settled.fate, Disposition::Emit(_) | Disposition::Obeyed(_));
+        let applied_or_skipped =
+            matches!(settled.fate, Disposition::Emit(_) | Disposition::Obeyed(_));
         return (!applied_or_skipped || settled.envelope.version < dead.version).then_some(dead);
     };
     match settled.fate.holds_at() {
         Some(0) => None,
         // What is parked after its death does not follow it, be it at a place that was meant for a follower.
-        Some(place) => Some(DeadPredecessor { followed_to: Some(last.min(place.saturating_sub(1))), ..dead }),
-        None => settled.held.is_none_or(|place| place < last).then_some(dead),
+        Some(place) => Some(DeadPredecessor {
+            followed_to: Some(last.min(place.saturating_sub(1))),
+            ..dead
+        }),
+        None => settled
+            .held
+            .is_none_or(|place| place < last)
+            .then_some(dead),
     }
 }

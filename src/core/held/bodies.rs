@@ -27,13 +27,18 @@ impl Bodies {
 
     /// Records that were read again.
     pub(super) fn recalled(&mut self, recalled: BTreeMap<Offset, Arc<Envelope>>) {
-        self.bytes =
-            recalled.values().map(|envelope| envelope.weight()).fold(self.bytes, usize::saturating_add);
-        self.ahead.extend(std::mem::replace(&mut self.recalled, recalled));
+        self.bytes = recalled
+            .values()
+            .map(|envelope| envelope.weight())
+            .fold(self.bytes, usize::saturating_add);
+        self.ahead
+            .extend(std::mem::replace(&mut self.recalled, recalled));
     }
 
     pub(super) fn has(&self, offset: Offset) -> bool {
-        [&self.kept, &self.ahead, &self.recalled].into_iter().any(|bodies| bodies.contains_key(&offset))
+        [&self.kept, &self.ahead, &self.recalled]
+            .into_iter()
+            .any(|bodies| bodies.contains_key(&offset))
     }
 
     pub(super) fn take(&mut self, offset: Offset) -> Option<Arc<Envelope>> {

@@ -48,8 +48,14 @@ impl Gaps {
 
     /// The clock shows `now`: whether the end of the source is to be asked for.
     pub(crate) fn ask(&mut self, now: Duration) -> bool {
-        self.advance(Stage::OpenUntil(Duration::ZERO)..=Stage::OpenUntil(now), Stage::Due);
-        let begins = !self.asks && !self.advance(Stage::Due..=Stage::Due, Stage::Asked).is_empty();
+        self.advance(
+            Stage::OpenUntil(Duration::ZERO)..=Stage::OpenUntil(now),
+            Stage::Due,
+        );
+        let begins = !self.asks
+            && !self
+                .advance(Stage::Due..=Stage::Due, Stage::Asked)
+                .is_empty();
         self.asks |= begins;
         begins
     }
@@ -62,7 +68,10 @@ impl Gaps {
 
     /// The source is read up to `next`: the gaps that are over with that.
     pub(crate) fn close_up_to(&mut self, next: Offset) -> Vec<HeldAt> {
-        self.advance(Stage::OverAt(Offset(i64::MIN))..=Stage::OverAt(next), Stage::Over)
+        self.advance(
+            Stage::OverAt(Offset(i64::MIN))..=Stage::OverAt(next),
+            Stage::Over,
+        )
     }
 
     pub(crate) fn is_over(&self, at: HeldAt) -> bool {
@@ -72,7 +81,9 @@ impl Gaps {
     /// The places behind a key whose gaps are over, rising.
     pub(super) fn over(&self, key: KeyHash) -> impl Iterator<Item = i64> {
         let at = |place| (Stage::Over, (key, place));
-        self.by_stage.range(at(i64::MIN)..=at(i64::MAX)).map(|(_, (_, place))| *place)
+        self.by_stage
+            .range(at(i64::MIN)..=at(i64::MAX))
+            .map(|(_, (_, place))| *place)
     }
 
     /// A record is held no more.
@@ -89,9 +100,12 @@ impl Gaps {
     }
 
     fn advance(&mut self, from: RangeInclusive<Stage>, to: Stage) -> Vec<HeldAt> {
-        let onwards = self.by_stage.range((*from.start(), (KeyHash::MIN, i64::MIN))..);
-        let moved: Vec<HeldAt> =
-            onwards.map_while(|(stage, at)| from.contains(stage).then_some(*at)).collect();
+        let onwards = self
+            .by_stage
+            .range((*from.start(), (KeyHash::MIN, i64::MIN))..);
+        let moved: Vec<HeldAt> = onwards
+            .map_while(|(stage, at)| from.contains(stage).then_some(*at))
+            .collect();
         moved.iter().for_each(|at| self.set(*at, to));
         moved
     }

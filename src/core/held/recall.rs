@@ -28,7 +28,12 @@ impl Held {
     /// The entries to read now, rising: those that are wanted, then those behind them key by key in turn, up to `bytes` and one at
     /// least. None while others are being read.
     pub(crate) fn recall(&mut self, bytes: usize) -> Vec<Offset> {
-        let Self { keys, bodies, recall: Recall { wanted, asked }, .. } = self;
+        let Self {
+            keys,
+            bodies,
+            recall: Recall { wanted, asked },
+            ..
+        } = self;
         if !asked.is_empty() {
             return Vec::new();
         }
@@ -36,13 +41,23 @@ impl Held {
         let mut turns = VecDeque::new();
         while left > 0 {
             let first = wanted.pop_first().map(|(_, (key, place))| {
-                let records =
-                    keys.get(&key).into_iter().flat_map(move |of_key| of_key.records.range(place..));
+                let records = keys
+                    .get(&key)
+                    .into_iter()
+                    .flat_map(move |of_key| of_key.records.range(place..));
                 (key, records.take(AHEAD))
             });
-            let Some((key, mut records)) = first.or_else(|| turns.pop_front()) else { break };
-            let Some((place, record)) = records.next() else { continue };
-            if let HeldRecord { stage: HeldStage::Held, body: Body::At { offset, weight }, .. } = *record
+            let Some((key, mut records)) = first.or_else(|| turns.pop_front()) else {
+                break;
+            };
+            let Some((place, record)) = records.next() else {
+                continue;
+            };
+            if let HeldRecord {
+                stage: HeldStage::Held,
+                body: Body::At { offset, weight },
+                ..
+            } = *record
                 && !bodies.has(offset)
             {
                 asked.insert(offset, (key, *place));
@@ -57,10 +72,16 @@ impl Held {
     ///
     /// # Errors
     /// An offset at which the record was not found that was written there.
-    pub(crate) fn recalled(&mut self, mut found: BTreeMap<Offset, (HeldAt, Envelope)>) -> Result<(), Offset> {
+    pub(crate) fn recalled(
+        &mut self,
+        mut found: BTreeMap<Offset, (HeldAt, Envelope)>,
+    ) -> Result<(), Offset> {
         let mut recalled = BTreeMap::new();
         for (offset, at) in &self.recall.asked {
-            let (_, envelope) = found.remove(offset).filter(|(of, _)| of == at).ok_or(*offset)?;
+            let (_, envelope) = found
+                .remove(offset)
+                .filter(|(of, _)| of == at)
+                .ok_or(*offset)?;
             recalled.insert(*offset, Arc::new(envelope));
         }
         for (offset, (key, _)) in std::mem::take(&mut self.recall.asked) {

@@ -50,10 +50,20 @@ impl Held {
         if self.roll_call.is_some() || !self.outdated.is_empty() {
             return false;
         }
-        for (key, of_key) in self.keys.iter().filter(|(_, of_key)| of_key.committed.in_tiers()) {
+        for (key, of_key) in self
+            .keys
+            .iter()
+            .filter(|(_, of_key)| of_key.committed.in_tiers())
+        {
             let (call, listed) = (self.roll_call.get_or_insert_default(), &of_key.committed);
-            call.waiting.extend(listed.waiting.iter().map(|blocker| (blocker.origin.clone(), *key)));
-            call.aside.extend((!listed.aside.is_empty()).then(|| (*key, listed.aside.clone())));
+            call.waiting.extend(
+                listed
+                    .waiting
+                    .iter()
+                    .map(|blocker| (blocker.origin.clone(), *key)),
+            );
+            call.aside
+                .extend((!listed.aside.is_empty()).then(|| (*key, listed.aside.clone())));
         }
         self.roll_call.is_some()
     }
@@ -65,12 +75,18 @@ impl Held {
     ) -> Vec<Origin> {
         let mut call = self.roll_call.take().unwrap_or_default();
         uncommitted.for_each(|settled| call.strike_off(settled));
-        let RollCall { waiting, mut aside, .. } = call;
+        let RollCall {
+            waiting, mut aside, ..
+        } = call;
         aside.retain(|_, versions| !versions.is_empty());
         for key in waiting.values().chain(aside.keys()) {
-            let Some(of_key) = self.keys.get_mut(key) else { continue };
+            let Some(of_key) = self.keys.get_mut(key) else {
+                continue;
+            };
             for blockers in [&mut of_key.blockers, &mut of_key.committed] {
-                blockers.waiting.retain(|blocker| !waiting.contains_key(&blocker.origin));
+                blockers
+                    .waiting
+                    .retain(|blocker| !waiting.contains_key(&blocker.origin));
                 aside
                     .get(key)
                     .into_iter()

@@ -26,7 +26,11 @@ impl Run {
                 while *running < limiter.limit() {
                     (*running, number) = (*running + 1, number + 1);
                     let (end, load) = handler(now);
-                    let load = if end > now + TIMEOUT_MS { Load::TimedOut } else { load };
+                    let load = if end > now + TIMEOUT_MS {
+                        Load::TimedOut
+                    } else {
+                        load
+                    };
                     let ticket = limiter.start(*running, at(now));
                     in_flight.insert((end.min(now + TIMEOUT_MS), number), (client, ticket, load));
                 }
@@ -42,7 +46,10 @@ impl Run {
     }
 
     fn count(&self, load: Load, from_second: u64) -> u64 {
-        let matching = self.0.iter().filter(|(end, found)| *found == load && *end > from_second * 1_000);
+        let matching = self
+            .0
+            .iter()
+            .filter(|(end, found)| *found == load && *end > from_second * 1_000);
         matching.count().try_into().unwrap()
     }
 }
@@ -58,7 +65,11 @@ fn queueing(workers: usize, mut service: impl FnMut(u64) -> u64) -> impl FnMut(u
 }
 
 fn up_to(random: &mut Random, most: u64) -> u64 {
-    random.up_to(Duration::from_millis(most)).as_millis().try_into().unwrap()
+    random
+        .up_to(Duration::from_millis(most))
+        .as_millis()
+        .try_into()
+        .unwrap()
 }
 
 #[test]
@@ -85,7 +96,10 @@ fn a_handler_with_a_queue_is_kept_busy_and_no_call_times_out() {
 fn a_handler_that_cannot_take_two_calls_within_the_timeout_is_rarely_given_two() {
     let run = Run::of(1, 3_600, queueing(1, |_| 1_200));
     let (succeeded, timed_out) = (run.count(Load::Success, 0), run.count(Load::TimedOut, 0));
-    assert!(succeeded >= 2_700 && timed_out * 20 < succeeded, "{succeeded} and {timed_out} timeouts");
+    assert!(
+        succeeded >= 2_700 && timed_out * 20 < succeeded,
+        "{succeeded} and {timed_out} timeouts"
+    );
 }
 
 #[test]
@@ -97,7 +111,17 @@ fn slow_errors_raise_the_limit() {
 #[test]
 fn a_cold_start_does_not_lead_to_timeouts() {
     let mut first = true;
-    let run = Run::of(1, 60, queueing(1, |_| if std::mem::take(&mut first) { 1_200 } else { 100 }));
+    let run = Run::of(
+        1,
+        60,
+        queueing(1, |_| {
+            if std::mem::take(&mut first) {
+                1_200
+            } else {
+                100
+            }
+        }),
+    );
     assert_eq!(run.count(Load::TimedOut, 0), 0);
 }
 
@@ -111,26 +135,57 @@ fn timeouts_stop_soon_after_a_handler_loses_most_of_its_capacity() {
 
 #[test]
 fn a_handler_that_is_slow_for_some_records_is_not_throttled() {
-    for (percent, slow) in [(1, 1_900), (10, 1_900), (10, 5_000), (30, 5_000), (50, 1_500)] {
+    for (percent, slow) in [
+        (1, 1_900),
+        (10, 1_900),
+        (10, 5_000),
+        (30, 5_000),
+        (50, 1_500),
+    ] {
         let mut random = Random::new(percent);
-        let latency = |now| (now + if up_to(&mut random, 100) < percent { slow } else { 10 }, Load::Success);
+        let latency = |now| {
+            (
+                now + if up_to(&mut random, 100) < percent {
+                    slow
+                } else {
+                    10
+                },
+                Load::Success,
+            )
+        };
         let calls = Run::of(1, 120, latency).0.len();
         let mean = (percent * slow.min(TIMEOUT_MS) + (100 - percent) * 10) / 100;
         let unlimited = usize::try_from(120_000 / mean).unwrap() * CEILING;
-        assert!(calls * 10 >= unlimited * 9, "{percent} % take {slow} ms: {calls} of {unlimited}");
+        assert!(
+            calls * 10 >= unlimited * 9,
+            "{percent} % take {slow} ms: {calls} of {unlimited}"
+        );
     }
 }
 
 #[test]
 fn a_handler_that_is_slow_for_all_records_reaches_the_ceiling() {
-    for (fast_until, least, spread) in
-        [(0, 1_200, 0), (0, 1_700, 0), (0, 800, 600), (5_000, 1_000, 0), (5_000, 550, 400)]
-    {
+    for (fast_until, least, spread) in [
+        (0, 1_200, 0),
+        (0, 1_700, 0),
+        (0, 800, 600),
+        (5_000, 1_000, 0),
+        (5_000, 550, 400),
+    ] {
         let mut random = Random::new(1);
-        let latency = |now| if now < fast_until { 10 } else { least + up_to(&mut random, spread) };
+        let latency = |now| {
+            if now < fast_until {
+                10
+            } else {
+                least + up_to(&mut random, spread)
+            }
+        };
         let calls = Run::of(1, 180, queueing(1_000, latency)).count(Load::Success, 60);
         let unlimited = 120_000 / (least + spread / 2) * 64;
-        assert!(calls * 10 >= unlimited * 9, "{least} + {spread} ms: {calls} of {unlimited}");
+        assert!(
+            calls * 10 >= unlimited * 9,
+            "{least} + {spread} ms: {calls} of {unlimited}"
+        );
     }
 }
 
@@ -138,16 +193,24 @@ fn a_handler_that_is_slow_for_all_records_reaches_the_ceiling() {
 fn a_handler_that_rejects_excess_calls_is_kept_busy_with_few_rejections() {
     for (rejection, most_percent) in [(Load::Rejected, 5), (Load::Unavailable, 10)] {
         let mut free_at = [0; 16];
-        let run = Run::of(1, 60, |now| match free_at.iter_mut().find(|free| **free <= now) {
-            Some(free) => {
-                *free = now + 50;
-                (*free, Load::Success)
+        let run = Run::of(1, 60, |now| {
+            match free_at.iter_mut().find(|free| **free <= now) {
+                Some(free) => {
+                    *free = now + 50;
+                    (*free, Load::Success)
+                }
+                None => (now + 1, rejection),
             }
-            None => (now + 1, rejection),
         });
         let (succeeded, rejected) = (run.count(Load::Success, 0), run.count(rejection, 0));
-        assert!(succeeded * 10 >= 16 * 20 * 60 * 9, "{succeeded} successes with {rejection:?}");
-        assert!(rejected * 100 < succeeded * most_percent, "{rejected} times {rejection:?}");
+        assert!(
+            succeeded * 10 >= 16 * 20 * 60 * 9,
+            "{succeeded} successes with {rejection:?}"
+        );
+        assert!(
+            rejected * 100 < succeeded * most_percent,
+            "{rejected} times {rejection:?}"
+        );
     }
 }
 
@@ -156,9 +219,20 @@ fn rejections_of_single_records_do_not_throttle() {
     for (rejection, percent) in [(Load::Rejected, 10), (Load::Unavailable, 35)] {
         let mut random = Random::new(1);
         let run = Run::of(1, 60, |now| {
-            (now + 50, if up_to(&mut random, 100) < percent { rejection } else { Load::Success })
+            (
+                now + 50,
+                if up_to(&mut random, 100) < percent {
+                    rejection
+                } else {
+                    Load::Success
+                },
+            )
         });
-        assert!(run.0.len() * 10 >= 64 * 20 * 60 * 9, "{} calls with {rejection:?}", run.0.len());
+        assert!(
+            run.0.len() * 10 >= 64 * 20 * 60 * 9,
+            "{} calls with {rejection:?}",
+            run.0.len()
+        );
     }
 }
 
@@ -166,7 +240,11 @@ fn rejections_of_single_records_do_not_throttle() {
 fn throughput_recovers_within_seconds_of_an_outage() {
     let outage = 5_000..20_000;
     let run = Run::of(1, 35, |now| {
-        if outage.contains(&now) { (now + 1, Load::Rejected) } else { (now + 100, Load::Success) }
+        if outage.contains(&now) {
+            (now + 1, Load::Rejected)
+        } else {
+            (now + 100, Load::Success)
+        }
     });
     assert!(run.count(Load::Success, 25) >= 64 * 10 * 9);
 }
@@ -174,7 +252,16 @@ fn throughput_recovers_within_seconds_of_an_outage() {
 #[test]
 fn cheap_errors_do_not_raise_the_limit_for_the_work_behind_them() {
     let mut work = queueing(1, |now| if now < 5_000 { 3 } else { 100 });
-    let run = Run::of(1, 30, |now| (work(now).0, if now < 5_000 { Load::Error } else { Load::Success }));
+    let run = Run::of(1, 30, |now| {
+        (
+            work(now).0,
+            if now < 5_000 {
+                Load::Error
+            } else {
+                Load::Success
+            },
+        )
+    });
     assert_eq!(run.count(Load::TimedOut, 0), 0);
 }
 

@@ -17,7 +17,14 @@ const DEEPEST_STRING: usize = 3;
 pub(super) fn visit(mask: &Mask, json: &mut Value, found: &mut dyn FnMut(&mut Value)) {
     let mut search = Search { found, strings: 0 };
     for pointer in &mask.pointers {
-        search.follow(json, &pointer.steps().iter().map(|step| &*step.name).collect::<Vec<_>>());
+        search.follow(
+            json,
+            &pointer
+                .steps()
+                .iter()
+                .map(|step| &*step.name)
+                .collect::<Vec<_>>(),
+        );
     }
     for name in mask.headers.iter().map(|name| name.as_str()) {
         search.follow_everywhere(json, &[name]);
@@ -30,12 +37,14 @@ pub(super) fn visit(mask: &Mask, json: &mut Value, found: &mut dyn FnMut(&mut Va
 
 /// The steps of a name such as `items[*].card`.
 pub(super) fn steps(name: &str) -> impl DoubleEndedIterator<Item = &str> {
-    name.split(['.', '/', '[', ']']).filter(|step| !step.is_empty())
+    name.split(['.', '/', '[', ']'])
+        .filter(|step| !step.is_empty())
 }
 
 /// Whether a name occurs anywhere in a text.
 pub(super) fn occurs_in(name: &str, text: &[u8]) -> bool {
-    let (name, text): (Vec<u8>, Vec<u8>) = (letters(name.as_bytes()).collect(), letters(text).collect());
+    let (name, text): (Vec<u8>, Vec<u8>) =
+        (letters(name.as_bytes()).collect(), letters(text).collect());
     !name.is_empty() && text.windows(name.len()).any(|part| part == name)
 }
 
@@ -44,7 +53,9 @@ fn is_same_name(one: &str, other: &str) -> bool {
 }
 
 fn letters(text: &[u8]) -> impl Iterator<Item = u8> {
-    text.iter().filter(|byte| !b"_-".contains(byte)).map(u8::to_ascii_lowercase)
+    text.iter()
+        .filter(|byte| !b"_-".contains(byte))
+        .map(u8::to_ascii_lowercase)
 }
 
 /// A search for masked fields.
@@ -60,10 +71,12 @@ impl Search<'_> {
             self.follow(json, steps);
         }
         match json {
-            Value::Object(members) => {
-                members.values_mut().for_each(|member| self.follow_everywhere(member, steps))
-            }
-            Value::Array(items) => items.iter_mut().for_each(|item| self.follow_everywhere(item, steps)),
+            Value::Object(members) => members
+                .values_mut()
+                .for_each(|member| self.follow_everywhere(member, steps)),
+            Value::Array(items) => items
+                .iter_mut()
+                .for_each(|item| self.follow_everywhere(item, steps)),
             Value::String(_) => {
                 self.within_string(json, |search, json| search.follow_everywhere(json, steps))
             }
@@ -72,16 +85,22 @@ impl Search<'_> {
     }
 
     fn follow(&mut self, json: &mut Value, steps: &[&str]) {
-        let Some((step, rest)) = steps.split_first() else { return (self.found)(json) };
+        let Some((step, rest)) = steps.split_first() else {
+            return (self.found)(json);
+        };
         match json {
             Value::Object(members) => {
-                let matching =
-                    members.iter_mut().filter(|(name, _)| *step == WILDCARD || is_same_name(name, step));
+                let matching = members
+                    .iter_mut()
+                    .filter(|(name, _)| *step == WILDCARD || is_same_name(name, step));
                 matching.for_each(|(_, member)| self.follow(member, rest));
             }
             Value::Array(items) => {
                 if let Ok(index) = step.parse::<usize>() {
-                    items.get_mut(index).into_iter().for_each(|item| self.follow(item, rest));
+                    items
+                        .get_mut(index)
+                        .into_iter()
+                        .for_each(|item| self.follow(item, rest));
                 } else {
                     let steps = if *step == WILDCARD { rest } else { steps };
                     items.iter_mut().for_each(|item| self.follow(item, steps));
@@ -94,8 +113,12 @@ impl Search<'_> {
 
     /// Searches the JSON that a string holds, as the payload of an outbox event does.
     fn within_string(&mut self, string: &mut Value, search: impl FnOnce(&mut Self, &mut Value)) {
-        let text = string.as_str().filter(|text| text.trim_start().starts_with(['{', '[']));
-        let Some(original) = text.and_then(|text| serde_json::from_str::<Value>(text).ok()) else { return };
+        let text = string
+            .as_str()
+            .filter(|text| text.trim_start().starts_with(['{', '[']));
+        let Some(original) = text.and_then(|text| serde_json::from_str::<Value>(text).ok()) else {
+            return;
+        };
         if self.strings == DEEPEST_STRING {
             return (self.found)(string);
         }

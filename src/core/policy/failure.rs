@@ -46,7 +46,10 @@ impl Ladder {
 
     /// The tiers with their delays, shortest first.
     pub fn tiers(&self) -> impl DoubleEndedIterator<Item = (TierIndex, Duration)> + '_ {
-        self.delays.iter().enumerate().map(|(index, delay)| (TierIndex::at(index), *delay))
+        self.delays
+            .iter()
+            .enumerate()
+            .map(|(index, delay)| (TierIndex::at(index), *delay))
     }
 
     /// The most attempts a record can have in one life.

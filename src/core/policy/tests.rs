@@ -4,7 +4,10 @@ use super::*;
 
 /// A policy with tiers of these many seconds, three executions in place, and generous bounds.
 pub(crate) fn policy(tiers: &[u64]) -> Policy {
-    let delays: Vec<Duration> = tiers.iter().map(|seconds| Duration::from_secs(*seconds)).collect();
+    let delays: Vec<Duration> = tiers
+        .iter()
+        .map(|seconds| Duration::from_secs(*seconds))
+        .collect();
     Policy {
         name: "orders".to_owned(),
         source: TopicName::new("orders"),
@@ -12,8 +15,14 @@ pub(crate) fn policy(tiers: &[u64]) -> Policy {
         replay: TopicName::new("shop.orders.replay"),
         draining: Vec::new(),
         dead_letters: DeadLetterPolicy::default(),
-        tiers: tiers.iter().map(|seconds| TopicName::new(&format!("shop.orders.retry.{seconds}s"))).collect(),
-        outputs: Outputs { main: Some(TopicName::new("orders.done")), named: Vec::new() },
+        tiers: tiers
+            .iter()
+            .map(|seconds| TopicName::new(&format!("shop.orders.retry.{seconds}s")))
+            .collect(),
+        outputs: Outputs {
+            main: Some(TopicName::new("orders.done")),
+            named: Vec::new(),
+        },
         identity: IdentityPolicy::default(),
         order: OrderPolicy::default(),
         in_place: InPlace {
@@ -22,7 +31,10 @@ pub(crate) fn policy(tiers: &[u64]) -> Policy {
             cap: Duration::from_secs(2),
             budget: Duration::from_secs(10),
         },
-        ladder: Ladder { delays, last_tier_repeats: 1 },
+        ladder: Ladder {
+            delays,
+            last_tier_repeats: 1,
+        },
         deadline: Duration::from_secs(24 * 60 * 60),
         unknown: UnknownOutcome::DeadLetter,
         handler_timeout: Duration::ZERO,
@@ -50,6 +62,15 @@ fn lanes_are_named_by_the_largest_unit_that_holds_their_delay() {
     let words: Vec<String> = policy.lanes().map(|lane| policy.word(lane)).collect();
     assert_eq!(
         words,
-        ["source", "control", "replay", "retry.5s", "retry.1m", "retry.90s", "retry.2h", "retry.1d"]
+        [
+            "source",
+            "control",
+            "replay",
+            "retry.5s",
+            "retry.1m",
+            "retry.90s",
+            "retry.2h",
+            "retry.1d"
+        ]
     );
 }

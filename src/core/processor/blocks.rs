@@ -40,7 +40,11 @@ pub(super) enum Carries {
 
 impl Carries {
     pub(super) fn of(task: &Task, purpose: &Purpose) -> Self {
-        match (purpose, task.block_of(Part::Records), task.block_of(Part::Requests)) {
+        match (
+            purpose,
+            task.block_of(Part::Records),
+            task.block_of(Part::Requests),
+        ) {
             (Purpose::Probe(_, part, _), ..) => Self::Only(*part),
             // It tries no suspect of a part that is blocked, and nothing else.
             (Purpose::Search, ..) => Self::Everything,
@@ -67,10 +71,14 @@ impl Carries {
 impl Processor {
     /// The blocked parts of all tasks.
     pub(super) fn blocks(&self) -> impl Iterator<Item = (Partition, Part, &Block)> {
-        let tasks =
-            self.blocked.iter().filter_map(|partition| Some((*partition, self.tasks.get(partition)?)));
+        let tasks = self
+            .blocked
+            .iter()
+            .filter_map(|partition| Some((*partition, self.tasks.get(partition)?)));
         tasks.flat_map(|(partition, task)| {
-            Part::ALL.into_iter().filter_map(move |part| Some((partition, part, task.block_of(part)?)))
+            Part::ALL
+                .into_iter()
+                .filter_map(move |part| Some((partition, part, task.block_of(part)?)))
         })
     }
 
@@ -82,12 +90,25 @@ impl Processor {
         target: Target,
         now: Now,
     ) -> bool {
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else {
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch)
+        else {
             return false;
         };
-        let failures = task.block_of(part).map_or(0, |block| block.failures).saturating_add(1);
-        let retry_at = now.mono.plus(doubled(FIRST_UNBLOCK, failures, LONGEST_UNBLOCK));
-        *task.block_mut(part) = Some(Block { target, retry_at, failures });
+        let failures = task
+            .block_of(part)
+            .map_or(0, |block| block.failures)
+            .saturating_add(1);
+        let retry_at = now
+            .mono
+            .plus(doubled(FIRST_UNBLOCK, failures, LONGEST_UNBLOCK));
+        *task.block_mut(part) = Some(Block {
+            target,
+            retry_at,
+            failures,
+        });
         self.blocked.insert(partition);
         self.set_clock(partition, now);
         true
@@ -95,23 +116,40 @@ impl Processor {
 
     /// A blocked part is being tried: whatever comes of it, the others get their turn before it is tried again.
     pub(super) fn postpone(&mut self, partition: Partition, part: Part, now: Monotonic) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         // The state topic stops both parts by one block.
-        let part = if task.block_mut(part).is_some() { part } else { Part::Records };
+        let part = if task.block_mut(part).is_some() {
+            part
+        } else {
+            Part::Records
+        };
         if let Some(block) = task.block_mut(part) {
             block.retry_at = now.plus(doubled(FIRST_UNBLOCK, block.failures, LONGEST_UNBLOCK));
         }
     }
 
     /// A transaction of a task was committed: what it carried can be written. Returns the targets that could not before.
-    pub(super) fn unblock(&mut self, partition: Partition, carries: Carries, now: Now) -> Vec<Target> {
-        let Some(task) = self.tasks.get_mut(&partition) else { return Vec::new() };
+    pub(super) fn unblock(
+        &mut self,
+        partition: Partition,
+        carries: Carries,
+        now: Now,
+    ) -> Vec<Target> {
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return Vec::new();
+        };
         let mut targets = Vec::new();
         for part in Part::ALL {
             if let Some(block) = task.block_mut(part).take_if(|_| carries.writes(part)) {
                 targets.push(block.target);
                 let partitions = vec![partition];
-                let report = Report::Unblocked { part, partitions, target: block.target };
+                let report = Report::Unblocked {
+                    part,
+                    partitions,
+                    target: block.target,
+                };
                 self.actions.push_back(Action::Report(report));
             }
         }

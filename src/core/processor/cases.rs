@@ -40,8 +40,20 @@ struct Clerk<'a> {
 
 impl Processor {
     /// The cases of a task are read.
-    pub(super) fn cases_read(&mut self, partition: Partition, epoch: Epoch, docket: Box<Docket>, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
+    pub(super) fn cases_read(
+        &mut self,
+        partition: Partition,
+        epoch: Epoch,
+        docket: Box<Docket>,
+        now: Now,
+    ) {
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch)
+        else {
+            return;
+        };
         task.casework.docket.get_or_insert(docket);
         self.touched.insert(partition);
         if task.casework.awaited.take().is_some() {
@@ -52,19 +64,32 @@ impl Processor {
 
     /// A settled record has a case to write: where the cases of its task are not read yet, its records wait for that.
     pub(super) fn await_cases(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.casework.docket.is_none()) else {
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.casework.docket.is_none())
+        else {
             return;
         };
         let never = Monotonic::from_start(Duration::MAX);
-        task.casework.awaited = Some(Block { target: Target::Cases, retry_at: never, failures: 0 });
+        task.casework.awaited = Some(Block {
+            target: Target::Cases,
+            retry_at: never,
+            failures: 0,
+        });
         self.pace.uncounted = true;
         self.set_clock(partition, now);
     }
 
     /// Whether the last change of a case is known. Others may read what the open transaction writes before its verdict is here.
     pub(super) fn knows_case(&self, partition: Partition, id: &CaseId) -> bool {
-        let Some(casework) = self.tasks.get(&partition).map(|task| &task.casework) else { return false };
-        let filed = self.open.as_ref().and_then(|open| open.filings.get(&partition)?.cases.get(id));
+        let Some(casework) = self.tasks.get(&partition).map(|task| &task.casework) else {
+            return false;
+        };
+        let filed = self
+            .open
+            .as_ref()
+            .and_then(|open| open.filings.get(&partition)?.cases.get(id));
         casework.docket.is_some() && filed.is_none()
     }
 
@@ -78,12 +103,18 @@ impl Processor {
         now: Timestamp,
     ) -> Result<Step, String> {
         let overdue = self.policy.deadline;
-        let casework = &mut self.tasks.get_mut(&place.partition).ok_or("its task is gone")?.casework;
+        let casework = &mut self
+            .tasks
+            .get_mut(&place.partition)
+            .ok_or("its task is gone")?
+            .casework;
         if casework.copied.contains_key(id) {
             return Err(format!("case `{id}` is being replayed"));
         }
         let asked = casework.asked.get(id).map(|(case, _)| case.clone());
-        let case = asked.or_else(|| casework.docket.as_ref()?.case(id)).unwrap_or(Case::open(opened, opened));
+        let case = asked
+            .or_else(|| casework.docket.as_ref()?.case(id))
+            .unwrap_or(Case::open(opened, opened));
         if case.version != seen {
             let (version, is) = (case.version, case.in_words(now));
             return Err(format!(
@@ -91,11 +122,23 @@ impl Processor {
             ));
         }
         let by = head.by.as_deref().unwrap_or_default();
-        let case = change.of(&case, by, overdue, now).map_err(|why| format!("case `{id}` {why}"))?;
-        casework.asked.insert(id.clone(), (case.clone(), place.offset));
-        let note = if let Change::Close(_, note) = change { Some(note.clone()) } else { None };
-        let story =
-            Story { what: change.word().to_owned(), by: head.by.clone(), ticket: head.ticket.clone(), note };
+        let case = change
+            .of(&case, by, overdue, now)
+            .map_err(|why| format!("case `{id}` {why}"))?;
+        casework
+            .asked
+            .insert(id.clone(), (case.clone(), place.offset));
+        let note = if let Change::Close(_, note) = change {
+            Some(note.clone())
+        } else {
+            None
+        };
+        let story = Story {
+            what: change.word().to_owned(),
+            by: head.by.clone(),
+            ticket: head.ticket.clone(),
+            note,
+        };
         Ok(Step::new(id.clone(), case, &story))
     }
 
@@ -111,11 +154,20 @@ impl Processor {
         if !has_case(&settled.envelope, &settled.fate) {
             return 0;
         }
-        let Some(docket) = self.tasks.get(&partition).and_then(|task| task.casework.docket.as_deref()) else {
+        let Some(docket) = self
+            .tasks
+            .get(&partition)
+            .and_then(|task| task.casework.docket.as_deref())
+        else {
             return 0;
         };
-        let mut clerk =
-            Clerk { docket, filing: filings.entry(partition).or_default(), partition, now, writes };
+        let mut clerk = Clerk {
+            docket,
+            filing: filings.entry(partition).or_default(),
+            partition,
+            now,
+            writes,
+        };
         if let Disposition::Obeyed(reply) = &settled.fate
             && let Trace::Case(step) = &reply.trace
             // A replay that was taken for lost may have ended since.
@@ -130,7 +182,11 @@ impl Processor {
         };
         if let Some(replay) = &settled.envelope.life.replay {
             let lane = self.policy.topic(settled.id.lane).clone();
-            let copy = Origin { topic: lane, partition, offset: settled.id.offset };
+            let copy = Origin {
+                topic: lane,
+                partition,
+                offset: settled.id.offset,
+            };
             clerk.follow(settled, replay, opened.as_ref(), &copy);
         }
         opened.map_or(0, |id| id.number)
@@ -140,8 +196,12 @@ impl Processor {
 impl Filing {
     /// It is committed: what people are to hear of it.
     pub(super) fn commit(&self, docket: &mut Docket) -> impl Iterator<Item = Report> + use<'_> {
-        self.cases.iter().for_each(|(id, case)| docket.set(id, case));
-        self.results.iter().map(|(result, count)| Report::Replayed(*result, *count))
+        self.cases
+            .iter()
+            .for_each(|(id, case)| docket.set(id, case));
+        self.results
+            .iter()
+            .map(|(result, count)| Report::Replayed(*result, *count))
     }
 }
 
@@ -154,56 +214,119 @@ pub(super) fn has_case(envelope: &Envelope, fate: &Disposition) -> bool {
 
 /// Whether a record is only to be made a dead letter.
 pub(super) fn is_imported(envelope: &Envelope) -> bool {
-    envelope.life.replay.as_ref().is_some_and(|replay| replay.errand == Some(Errand::Import))
+    envelope
+        .life
+        .replay
+        .as_ref()
+        .is_some_and(|replay| replay.errand == Some(Errand::Import))
 }
 
 impl Clerk<'_> {
     fn case(&self, id: &CaseId) -> Option<Case> {
-        self.filing.cases.get(id).cloned().or_else(|| self.docket.case(id))
+        self.filing
+            .cases
+            .get(id)
+            .cloned()
+            .or_else(|| self.docket.case(id))
     }
 
     /// Opens the case of a dead letter.
     fn open(&mut self, settled: &Settled, verdict: &Verdict) -> CaseId {
-        let Envelope { origin, origin_timestamp, life, .. } = &*settled.envelope;
-        let id = |number| CaseId { origin: origin.clone(), number };
-        let filed = self.filing.cases.range(id(0)..=id(u32::MAX)).next_back().map_or(0, |(id, _)| id.number);
-        let (from, imported) =
-            (life.replay.as_ref().and_then(|replay| replay.case), is_imported(&settled.envelope));
+        let Envelope {
+            origin,
+            origin_timestamp,
+            life,
+            ..
+        } = &*settled.envelope;
+        let id = |number| CaseId {
+            origin: origin.clone(),
+            number,
+        };
+        let filed = self
+            .filing
+            .cases
+            .range(id(0)..=id(u32::MAX))
+            .next_back()
+            .map_or(0, |(id, _)| id.number);
+        let (from, imported) = (
+            life.replay.as_ref().and_then(|replay| replay.case),
+            is_imported(&settled.envelope),
+        );
         // What is imported keeps its number where that is free.
         let before = from.unwrap_or(0).saturating_sub(u32::from(imported));
-        let id = id(self.docket.highest(origin).max(filed).max(before).saturating_add(1));
+        let id = id(self
+            .docket
+            .highest(origin)
+            .max(filed)
+            .max(before)
+            .saturating_add(1));
         let cancelled = verdict.reason == Reason::Cancelled && !imported;
         let case = Case {
-            state: if cancelled { State::Cancelled } else { State::Open },
+            state: if cancelled {
+                State::Cancelled
+            } else {
+                State::Open
+            },
 
             by_reference: payload_of(verdict, settled) == Payload::AtOrigin,
             ..Case::open(self.now, *origin_timestamp)
         };
         let what = if imported { "import" } else { "dead-letter" }.to_owned();
         let note = Some(format!("{} {}", verdict.class, verdict.reason));
-        self.write(&Step::new(id.clone(), case, &Story { what, note, ..Story::default() }));
+        self.write(&Step::new(
+            id.clone(),
+            case,
+            &Story {
+                what,
+                note,
+                ..Story::default()
+            },
+        ));
         id
     }
 
     /// Tells the case of a replayed record, and its replay, what has become of it.
-    fn follow(&mut self, settled: &Settled, replay: &Replay, opened: Option<&CaseId>, copy: &Origin) {
-        let Envelope { origin, origin_timestamp, .. } = &*settled.envelope;
+    fn follow(
+        &mut self,
+        settled: &Settled,
+        replay: &Replay,
+        opened: Option<&CaseId>,
+        copy: &Origin,
+    ) {
+        let Envelope {
+            origin,
+            origin_timestamp,
+            ..
+        } = &*settled.envelope;
         let is_first = settled.id.lane == Lane::Replay && replay.errand.is_some();
-        let id = replay.case.map(|number| CaseId { origin: origin.clone(), number });
+        let id = replay.case.map(|number| CaseId {
+            origin: origin.clone(),
+            number,
+        });
         let case = id.as_ref().and_then(|id| self.case(id));
         let next = opened.map(ToString::to_string).unwrap_or_default();
         let (result, state, words) = match &settled.fate {
-            Disposition::Emit(_) => (ReplayResult::Recovered, Some(State::Recovered), String::new()),
+            Disposition::Emit(_) => (
+                ReplayResult::Recovered,
+                Some(State::Recovered),
+                String::new(),
+            ),
             Disposition::DeadLetter(_) if is_imported(&settled.envelope) => {
                 (ReplayResult::Imported, None, next)
             }
-            Disposition::DeadLetter(Verdict { class, reason }) => {
-                (ReplayResult::Failed, Some(State::Failed), format!("{class} {reason}, now case `{next}`"))
+            Disposition::DeadLetter(Verdict { class, reason }) => (
+                ReplayResult::Failed,
+                Some(State::Failed),
+                format!("{class} {reason}, now case `{next}`"),
+            ),
+            Disposition::Drop(Dropped::Duplicate) => (
+                ReplayResult::Duplicate,
+                Some(State::Duplicate),
+                String::new(),
+            ),
+            Disposition::Drop(Dropped::Stale) => {
+                (ReplayResult::Stale, Some(State::Stale), String::new())
             }
-            Disposition::Drop(Dropped::Duplicate) => {
-                (ReplayResult::Duplicate, Some(State::Duplicate), String::new())
-            }
-            Disposition::Drop(Dropped::Stale) => (ReplayResult::Stale, Some(State::Stale), String::new()),
             Disposition::Drop(Dropped::Withdrawn) => {
                 let words = match &case {
                     _ if is_imported(&settled.envelope) => "it is there already".to_owned(),
@@ -214,7 +337,9 @@ impl Clerk<'_> {
                 };
                 (ReplayResult::Dropped, None, words)
             }
-            Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Hold { .. } if is_first => {
+            Disposition::Retry { .. } | Disposition::Hop { .. } | Disposition::Hold { .. }
+                if is_first =>
+            {
                 (ReplayResult::Waiting, Some(State::Replaying), String::new())
             }
             Disposition::Retry { .. }
@@ -222,20 +347,43 @@ impl Clerk<'_> {
             | Disposition::Hold { .. }
             | Disposition::Obeyed(_) => return,
         };
-        let subject = id.as_ref().map_or_else(|| origin.to_string(), ToString::to_string);
+        let subject = id
+            .as_ref()
+            .map_or_else(|| origin.to_string(), ToString::to_string);
         if let Some((id, state)) = id.zip(state) {
-            let holder = Holder { name: replay.id.as_str().into(), lease: Duration::ZERO };
-            let case =
-                case.unwrap_or(Case::open(self.now, *origin_timestamp)).next(state, Some(holder), self.now);
+            let holder = Holder {
+                name: replay.id.as_str().into(),
+                lease: Duration::ZERO,
+            };
+            let case = case
+                .unwrap_or(Case::open(self.now, *origin_timestamp))
+                .next(state, Some(holder), self.now);
             let edited = (is_first && replay.errand == Some(Errand::Edit))
                 .then(|| format!("with the value of `{copy}`"));
             let forced = (is_first && replay.is_forced).then(|| "forced past the guard".to_owned());
-            let notes: Vec<String> =
-                edited.into_iter().chain(forced).chain((!words.is_empty()).then(|| words.clone())).collect();
+            let notes: Vec<String> = edited
+                .into_iter()
+                .chain(forced)
+                .chain((!words.is_empty()).then(|| words.clone()))
+                .collect();
             let note = (!notes.is_empty()).then(|| notes.join("; "));
-            self.write(&Step::new(id, case, &Story { what: "replay".to_owned(), note, ..Story::default() }));
+            self.write(&Step::new(
+                id,
+                case,
+                &Story {
+                    what: "replay".to_owned(),
+                    note,
+                    ..Story::default()
+                },
+            ));
         }
-        let receipt = Receipt { replay: replay.id.clone(), subject, result, is_first, words };
+        let receipt = Receipt {
+            replay: replay.id.clone(),
+            subject,
+            result,
+            is_first,
+            words,
+        };
         self.writes.push(entry(
             Target::Cases,
             self.partition,
@@ -247,7 +395,13 @@ impl Clerk<'_> {
     }
 
     fn write(&mut self, step: &Step) {
-        self.writes.push(entry(Target::Cases, self.partition, Some(step.key()), step.to_bytes(), self.now));
+        self.writes.push(entry(
+            Target::Cases,
+            self.partition,
+            Some(step.key()),
+            step.to_bytes(),
+            self.now,
+        ));
         self.filing.cases.insert(step.id.clone(), step.case.clone());
     }
 }

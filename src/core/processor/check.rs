@@ -24,14 +24,14 @@ pub(super) fn prefix(task: &Task, open: &OpenTask, ended: Ended) -> Option<(Inva
         Ended::Committed => InvariantId::R1,
         Ended::Aborted => InvariantId::R6,
     };
-    let without_offset =
-        open.counts.iter().enumerate().find(|(index, count)| {
-            **count > 0 && open.offsets.iter().all(|(lane, _)| lane.index() != *index)
-        });
+    let without_offset = open.counts.iter().enumerate().find(|(index, count)| {
+        **count > 0 && open.offsets.iter().all(|(lane, _)| lane.index() != *index)
+    });
     if let Some((index, count)) = without_offset {
         let (lane, partition) = (Lane::at(index), open.partition);
-        let detail =
-            format!("{ended:?} {count} records of {lane:?} of task {partition} without their offset");
+        let detail = format!(
+            "{ended:?} {count} records of {lane:?} of task {partition} without their offset"
+        );
         return Some((id, detail));
     }
     open.offsets.iter().find_map(|(lane, offset)| {
@@ -54,7 +54,10 @@ pub(super) fn prefix(task: &Task, open: &OpenTask, ended: Ended) -> Option<(Inva
 /// R2: what a transaction holds is given back only when it has ended.
 pub(super) fn ownership(open: &OpenTask) -> Option<(InvariantId, String)> {
     (!open.lost).then(|| {
-        let detail = format!("task {} was given back while its transaction was open", open.partition);
+        let detail = format!(
+            "task {} was given back while its transaction was open",
+            open.partition
+        );
         (InvariantId::R2, detail)
     })
 }
@@ -63,21 +66,40 @@ impl Processor {
     /// R3: what waits in a lane is handed on when its wait is over.
     pub(super) fn check_due(&mut self, id: DeliveryId, release: Option<Monotonic>, now: Now) {
         if let Some(release) = release.filter(|release| *release > now.mono) {
-            let (early, DeliveryId { partition, lane, offset, .. }) = (release.since(now.mono), id);
-            let detail =
-                format!("{lane:?} of task {partition}: {offset} is handled {early:?} before it is due");
+            let (
+                early,
+                DeliveryId {
+                    partition,
+                    lane,
+                    offset,
+                    ..
+                },
+            ) = (release.since(now.mono), id);
+            let detail = format!(
+                "{lane:?} of task {partition}: {offset} is handled {early:?} before it is due"
+            );
             self.broken(InvariantId::R3, detail);
         }
     }
 
     /// R4: the last attempt is no retry.
-    pub(super) fn check_attempts(&mut self, id: DeliveryId, envelope: &Envelope, fate: &Disposition) {
+    pub(super) fn check_attempts(
+        &mut self,
+        id: DeliveryId,
+        envelope: &Envelope,
+        fate: &Disposition,
+    ) {
         let most = self.policy.ladder.most_attempts();
         let attempt = envelope.life.attempt;
         if matches!(fate, Disposition::Retry { verdict, .. } if verdict.reason != Reason::Pending)
             && attempt >= most
         {
-            let DeliveryId { partition, lane, offset, .. } = id;
+            let DeliveryId {
+                partition,
+                lane,
+                offset,
+                ..
+            } = id;
             let detail = format!(
                 "{lane:?} of task {partition}: {offset} is tried again after attempt {attempt} of {most}"
             );
@@ -87,8 +109,14 @@ impl Processor {
 
     /// R9: the key of a record that was being handled is its own until it is settled.
     pub(super) fn key_was_free(&mut self, id: DeliveryId) {
-        let DeliveryId { partition, lane, offset, .. } = id;
-        let detail = format!("{lane:?} of task {partition}: {offset} was handled while its key was free");
+        let DeliveryId {
+            partition,
+            lane,
+            offset,
+            ..
+        } = id;
+        let detail =
+            format!("{lane:?} of task {partition}: {offset} was handled while its key was free");
         self.broken(InvariantId::R9, detail);
     }
 }

@@ -35,11 +35,16 @@ impl Processor {
         here: Origin,
         now: Now,
     ) -> Look {
-        let Copied { mut envelope, errand, due, operator, named } =
-            match headers::read_copy(&record, &self.policy) {
-                Ok(copied) => copied,
-                Err(bad) => return self.unbelievable(id, record, here, &bad, now),
-            };
+        let Copied {
+            mut envelope,
+            errand,
+            due,
+            operator,
+            named,
+        } = match headers::read_copy(&record, &self.policy) {
+            Ok(copied) => copied,
+            Err(bad) => return self.unbelievable(id, record, here, &bad, now),
+        };
         let admission = match errand {
             Errand::Replay | Errand::Edit | Errand::Import => {
                 self.admission(id, &envelope, (&errand, operator.as_deref()), now.wall)
@@ -49,28 +54,42 @@ impl Processor {
         };
         match admission {
             Admission::Taken => {}
-            Admission::NotYet => return Look::Wait { record, remaining: SOON },
+            Admission::NotYet => {
+                return Look::Wait {
+                    record,
+                    remaining: SOON,
+                };
+            }
             Admission::Dropped => return dropped(envelope.into()),
         }
-        let (decoding, class) =
-            (record.decoded.take(), envelope.life.last_failure.as_ref().map(|last| last.class));
+        let (decoding, class) = (
+            record.decoded.take(),
+            envelope.life.last_failure.as_ref().map(|last| last.class),
+        );
         match errand {
             Errand::Import => {
                 if let Some(id) = self.default_id.of(&envelope) {
                     envelope.identity.event_id = Some(id);
                 }
-                let verdict = envelope
-                    .life
-                    .last_failure
-                    .as_ref()
-                    .map(|last| Verdict { class: last.class, reason: last.reason.clone() });
-                let verdict =
-                    verdict.unwrap_or(Verdict { class: Class::Poison, reason: Reason::BadControlHeader });
-                Look::Decided { envelope: envelope.into(), fate: Disposition::DeadLetter(verdict) }
+                let verdict = envelope.life.last_failure.as_ref().map(|last| Verdict {
+                    class: last.class,
+                    reason: last.reason.clone(),
+                });
+                let verdict = verdict.unwrap_or(Verdict {
+                    class: Class::Poison,
+                    reason: Reason::BadControlHeader,
+                });
+                Look::Decided {
+                    envelope: envelope.into(),
+                    fate: Disposition::DeadLetter(verdict),
+                }
             }
             Errand::Cancel(words) => {
                 envelope.order_key = order_key_in(&decoding);
-                let verdict = Verdict { class: class.unwrap_or(Class::Permanent), reason: Reason::Cancelled };
+                let verdict = Verdict {
+                    class: class.unwrap_or(Class::Permanent),
+                    reason: Reason::Cancelled,
+                };
                 self.dead(id, envelope.into(), verdict, words, now)
             }
             Errand::Expedite => self.ordered(id, envelope.into(), decoding, None, now),
@@ -91,9 +110,15 @@ impl Processor {
         now: Now,
     ) -> Look {
         let look = self.identified(id, (envelope, named), decoding, now);
-        let (Look::Deliver { envelope, .. } | Look::Decided { envelope, .. }) = &look else { return look };
+        let (Look::Deliver { envelope, .. } | Look::Decided { envelope, .. }) = &look else {
+            return look;
+        };
         let waits = self.tasks.get(&id.partition).and_then(|task| {
-            let of_key = task.guarded.as_deref()?.held.get(task.hash(self.policy.order.key_of(envelope)?))?;
+            let of_key = task
+                .guarded
+                .as_deref()?
+                .held
+                .get(task.hash(self.policy.order.key_of(envelope)?))?;
             Some(of_key.blockers.waits(&envelope.origin))
         });
         // What holds a key up is known by its origin: a second record of that origin would take its place.
@@ -101,7 +126,10 @@ impl Processor {
             return dropped(Arc::clone(envelope));
         }
         let hop = wait.and_then(|wait| {
-            Some(Disposition::Hop { tier: route::hop(&self.policy.ladder, wait)?, due: now.wall.plus(wait) })
+            Some(Disposition::Hop {
+                tier: route::hop(&self.policy.ladder, wait)?,
+                due: now.wall.plus(wait),
+            })
         });
         match (look, hop) {
             (Look::Deliver { envelope, .. }, Some(fate)) => Look::Decided { envelope, fate },
@@ -120,14 +148,25 @@ impl Processor {
         let Some(number) = envelope.life.replay.as_ref().and_then(|replay| replay.case) else {
             return Admission::Taken;
         };
-        let case = CaseId { origin: envelope.origin.clone(), number };
+        let case = CaseId {
+            origin: envelope.origin.clone(),
+            number,
+        };
         if !self.knows_case(id.partition, &case) {
             return Admission::NotYet;
         }
-        let Some(casework) = self.tasks.get_mut(&id.partition).map(|task| &mut task.casework) else {
+        let Some(casework) = self
+            .tasks
+            .get_mut(&id.partition)
+            .map(|task| &mut task.casework)
+        else {
             return Admission::NotYet;
         };
-        let Some(docket) = casework.docket.as_ref().filter(|_| !casework.asked.contains_key(&case)) else {
+        let Some(docket) = casework
+            .docket
+            .as_ref()
+            .filter(|_| !casework.asked.contains_key(&case))
+        else {
             return Admission::NotYet;
         };
         let is_free = match errand {
@@ -135,8 +174,10 @@ impl Processor {
             Errand::Replay | Errand::Edit | Errand::Expedite | Errand::Cancel(_) => {
                 docket.case(&case).is_none_or(|case| {
                     // It may have been claimed since the replay was planned.
-                    let is_of_another =
-                        case.owner(now).zip(operator).is_some_and(|(owner, operator)| owner != operator);
+                    let is_of_another = case
+                        .owner(now)
+                        .zip(operator)
+                        .is_some_and(|(owner, operator)| owner != operator);
                     case.state_at(now).awaits_person() && !is_of_another
                 })
             }
@@ -154,5 +195,8 @@ impl Processor {
 }
 
 const fn dropped(envelope: Arc<Envelope>) -> Look {
-    Look::Decided { envelope, fate: Disposition::Drop(Dropped::Withdrawn) }
+    Look::Decided {
+        envelope,
+        fate: Disposition::Drop(Dropped::Withdrawn),
+    }
 }

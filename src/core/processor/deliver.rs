@@ -24,7 +24,13 @@ impl Processor {
     pub(super) fn fetched(&mut self, at: (Partition, Epoch, Lane), records: Vec<Record>, now: Now) {
         let (partition, epoch, lane) = at;
         let delay = self.policy.lane_delay(lane);
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch)
+        else {
+            return;
+        };
         if !task.executes() {
             return;
         }
@@ -44,8 +50,9 @@ impl Processor {
         }
         self.touched.insert(partition);
         if let Some((offset, expected)) = repeated {
-            let detail =
-                format!("{lane:?} of task {partition}: offset {offset} was read again below {expected}");
+            let detail = format!(
+                "{lane:?} of task {partition}: offset {offset} was read again below {expected}"
+            );
             self.broken(InvariantId::R1, detail);
         }
     }
@@ -60,12 +67,24 @@ impl Processor {
                 self.release(partition, now);
                 continue;
             }
-            let state = self.tasks.get(&partition).and_then(|task| task.lanes.get(lane.index()));
-            if lane != Lane::Control && state.is_some_and(|state| state.fetching && state.unread.is_empty()) {
+            let state = self
+                .tasks
+                .get(&partition)
+                .and_then(|task| task.lanes.get(lane.index()));
+            if lane != Lane::Control
+                && state.is_some_and(|state| state.fetching && state.unread.is_empty())
+            {
                 continue;
             }
-            while let Some((Unread { record, release }, epoch)) = self.next_due(partition, lane, now) {
-                let id = DeliveryId { partition, epoch, lane, offset: record.offset };
+            while let Some((Unread { record, release }, epoch)) =
+                self.next_due(partition, lane, now)
+            {
+                let id = DeliveryId {
+                    partition,
+                    epoch,
+                    lane,
+                    offset: record.offset,
+                };
                 let stamp = record.timestamp;
                 let look = self.look(id, record, now);
                 self.enter(id, stamp, look, release, now);
@@ -83,7 +102,10 @@ impl Processor {
     /// The record at the front of a lane, if it is due and there is room for it.
     fn next_due(&mut self, partition: Partition, lane: Lane, now: Now) -> Option<(Unread, Epoch)> {
         let lead = self.lead(now.mono);
-        let task = self.tasks.get_mut(&partition).filter(|task| task.processes(lane))?;
+        let task = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.processes(lane))?;
         if !task.admits(lane, &self.policy, lead) || forgets(task) {
             return None;
         }
@@ -92,7 +114,8 @@ impl Processor {
         if let Some(release) = state.held_until(now.mono) {
             if state.wakes_at != Some(release) {
                 state.wakes_at = Some(release);
-                self.timers.insert((release, Timer::Release(partition, epoch, lane)));
+                self.timers
+                    .insert((release, Timer::Release(partition, epoch, lane)));
             }
             return None;
         }
@@ -102,7 +125,13 @@ impl Processor {
     fn ask_for_more(&mut self, partition: Partition, lane: Lane, now: Now) {
         let (window, lead) = (self.policy.flow.window, self.lead(now.mono));
         let most = (window / 2).max(1);
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(lane)) else { return };
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.processes(lane))
+        else {
+            return;
+        };
         let room = task.room(lane, window, lead);
         let epoch = task.epoch;
         let Some(state) = task.lane(lane) else { return };
@@ -116,49 +145,95 @@ impl Processor {
             return;
         }
         state.fetching = true;
-        self.actions.push_back(Action::Fetch { partition, epoch, lane, most });
+        self.actions.push_back(Action::Fetch {
+            partition,
+            epoch,
+            lane,
+            most,
+        });
     }
 
     /// Puts a record into the window: settled, with the handler, or behind the record of its key.
-    fn enter(&mut self, id: DeliveryId, stamp: Timestamp, look: Look, release: Option<Monotonic>, now: Now) {
+    fn enter(
+        &mut self,
+        id: DeliveryId,
+        stamp: Timestamp,
+        look: Look,
+        release: Option<Monotonic>,
+        now: Now,
+    ) {
         if let Look::Decided { envelope, fate } = &look
             && floods(envelope, fate)
         {
             self.count_failure(envelope, None);
         }
-        let Some(task) = self.tasks.get_mut(&id.partition) else { return };
+        let Some(task) = self.tasks.get_mut(&id.partition) else {
+            return;
+        };
         let (envelope, due) = match look {
             Look::Deliver { envelope, due } => (envelope, due),
             Look::Wait { record, remaining } => {
-                let Some(lane) = task.lane(id.lane) else { return };
+                let Some(lane) = task.lane(id.lane) else {
+                    return;
+                };
                 let release = Some(now.mono.plus(remaining));
                 lane.unread.push_front(Unread { record, release });
                 return;
             }
             Look::Decided { envelope, fate } => {
                 // It may be what others of its key are held behind.
-                let holds = task.guarded.as_ref().is_some_and(|guarded| guarded.mode.holds());
+                let holds = task
+                    .guarded
+                    .as_ref()
+                    .is_some_and(|guarded| guarded.mode.holds());
                 let is_apart = id.lane == Lane::Control
                     || fate == Disposition::Drop(Dropped::Withdrawn)
                     || is_imported(&envelope);
-                let key = self.policy.order.key_of(&envelope).filter(|_| holds && !is_apart);
+                let key = self
+                    .policy
+                    .order
+                    .key_of(&envelope)
+                    .filter(|_| holds && !is_apart);
                 let key = key.map(|key| task.hash(key));
-                let Some(lane) = task.lane(id.lane) else { return };
-                lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Moving });
+                let Some(lane) = task.lane(id.lane) else {
+                    return;
+                };
+                lane.window.push_back(Entry {
+                    offset: id.offset,
+                    stamp,
+                    stage: Stage::Moving,
+                });
                 self.put(id, Pending::new(envelope, key), fate, now);
                 return;
             }
             Look::Skips { envelope, reply } => {
                 // It waits for nobody's turn: whatever of its key runs is judged anew when it ends.
-                let key = self.policy.order.key_of(&envelope).map(|key| task.hash(key));
-                let Some(lane) = task.lane(id.lane) else { return };
-                lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Moving });
-                let pending = Pending { admitted: true, ..Pending::new(envelope, key) };
+                let key = self
+                    .policy
+                    .order
+                    .key_of(&envelope)
+                    .map(|key| task.hash(key));
+                let Some(lane) = task.lane(id.lane) else {
+                    return;
+                };
+                lane.window.push_back(Entry {
+                    offset: id.offset,
+                    stamp,
+                    stage: Stage::Moving,
+                });
+                let pending = Pending {
+                    admitted: true,
+                    ..Pending::new(envelope, key)
+                };
                 self.put(id, pending, Disposition::Obeyed(reply), now);
                 return;
             }
         };
-        let key = self.policy.order.key_of(&envelope).map(|key| task.hash(key));
+        let key = self
+            .policy
+            .order
+            .key_of(&envelope)
+            .map(|key| task.hash(key));
         let has_turn = match key.map(|key| task.keys.entry(key)) {
             Some(KeyEntry::Occupied(mut waiting)) => {
                 waiting.get_mut().push_back((id.lane, id.offset));
@@ -170,9 +245,19 @@ impl Processor {
             }
             None => true,
         };
-        let pending = Pending { due, release, ..Pending::new(envelope, key) };
-        let Some(lane) = task.lane(id.lane) else { return };
-        lane.window.push_back(Entry { offset: id.offset, stamp, stage: Stage::Queued(pending) });
+        let pending = Pending {
+            due,
+            release,
+            ..Pending::new(envelope, key)
+        };
+        let Some(lane) = task.lane(id.lane) else {
+            return;
+        };
+        lane.window.push_back(Entry {
+            offset: id.offset,
+            stamp,
+            stage: Stage::Queued(pending),
+        });
         match key {
             _ if !has_turn => {}
             Some(key) if self.take_turn(key, id, now) == Turn::Passed => self.next_of(key, id, now),
@@ -188,10 +273,18 @@ impl Processor {
             && self.is_late(key, id, &pending)
         {
             // What it was let through by has got another fate since.
-            let entry =
-                self.tasks.get_mut(&id.partition).and_then(|task| task.lane(id.lane)?.entry(id.offset));
+            let entry = self
+                .tasks
+                .get_mut(&id.partition)
+                .and_then(|task| task.lane(id.lane)?.entry(id.offset));
             if let Some(entry) = entry {
-                let again = Pending { began: None, executions: 0, inquiry: None, admitted: false, ..pending };
+                let again = Pending {
+                    began: None,
+                    executions: 0,
+                    inquiry: None,
+                    admitted: false,
+                    ..pending
+                };
                 entry.stage = Stage::Queued(again);
             }
             return match self.take_turn(key, id, now) {
@@ -208,14 +301,20 @@ impl Processor {
     /// The next record of a key that waits for its turn has it, if there is one. `id` is any record of the task.
     pub(super) fn next_of(&mut self, key: KeyHash, id: DeliveryId, now: Now) {
         loop {
-            let Some(task) = self.tasks.get_mut(&id.partition) else { return };
+            let Some(task) = self.tasks.get_mut(&id.partition) else {
+                return;
+            };
             let Some(waiting) = task.keys.get_mut(&key) else {
                 self.key_was_free(id);
                 return;
             };
             let Some((lane, offset)) = waiting.pop_front() else {
                 task.keys.remove(&key);
-                if let Some(guarded) = task.guarded.as_deref_mut().filter(|guarded| guarded.mode.holds()) {
+                if let Some(guarded) = task
+                    .guarded
+                    .as_deref_mut()
+                    .filter(|guarded| guarded.mode.holds())
+                {
                     guarded.held.look_at(key);
                     self.touched.insert(id.partition);
                 }
@@ -239,13 +338,33 @@ impl Processor {
         if has_case(&pending.envelope, &fate) {
             self.await_cases(id.partition, now);
         }
-        let Some(task) = self.tasks.get(&id.partition) else { return };
+        let Some(task) = self.tasks.get(&id.partition) else {
+            return;
+        };
         let place = (id.lane, id.offset);
         let effect = self.effect_of(task, &pending, &fate, place);
-        let dead =
-            self.dead_of(task, (pending.key, pending.held, pending.admitted), &pending.envelope, &fate);
-        let Pending { envelope, key, follows, due, judged, held, admitted, .. } = pending;
-        let follows = match (task.guarded.as_deref().filter(|guarded| guarded.mode.holds()), key) {
+        let dead = self.dead_of(
+            task,
+            (pending.key, pending.held, pending.admitted),
+            &pending.envelope,
+            &fate,
+        );
+        let Pending {
+            envelope,
+            key,
+            follows,
+            due,
+            judged,
+            held,
+            admitted,
+            ..
+        } = pending;
+        let follows = match (
+            task.guarded
+                .as_deref()
+                .filter(|guarded| guarded.mode.holds()),
+            key,
+        ) {
             // One after another, whatever becomes of them.
             (Some(guarded), Some(key)) => guarded.newest(key, place).1,
             // A failure goes by nothing but itself.
@@ -273,12 +392,16 @@ impl Processor {
         // The record is kept until the commit, however little it writes.
         let bytes = weight_of(&settled).max(settled.envelope.weight());
         self.pace.settled_bytes = self.pace.settled_bytes.saturating_add(bytes);
-        let Some(task) = self.tasks.get_mut(&id.partition) else { return };
+        let Some(task) = self.tasks.get_mut(&id.partition) else {
+            return;
+        };
         if let Some(guarded) = &mut task.guarded {
             guarded.settled(&settled);
         }
         let crosses = task.crosses();
-        let Some(lane) = task.lane(id.lane) else { return };
+        let Some(lane) = task.lane(id.lane) else {
+            return;
+        };
         if let Some(entry) = lane.entry(id.offset) {
             entry.stage = Stage::Settled(settled);
         }

@@ -36,7 +36,9 @@ impl Processor {
         match &self.policy.order.guard {
             Guard::None => None,
             Guard::Latest(_) => {
-                let version = envelope.version.filter(|_| matches!(fate, Disposition::Emit(_)))?;
+                let version = envelope
+                    .version
+                    .filter(|_| matches!(fate, Disposition::Emit(_)))?;
                 // What was forced past the guard takes its key nowhere.
                 if envelope.life.replay.is_some()
                     && task
@@ -48,16 +50,28 @@ impl Processor {
                 {
                     return None;
                 }
-                Some(Effect { key, newest: Entry { version, tag: fingerprint(envelope.value.as_deref()) } })
+                Some(Effect {
+                    key,
+                    newest: Entry {
+                        version,
+                        tag: fingerprint(envelope.value.as_deref()),
+                    },
+                })
             }
             Guard::Contiguous(rules) => {
                 let version = envelope.version.filter(|_| pending.admitted)?;
                 let (known, _) = task.guarded.as_deref()?.newest(key, at);
                 let first = known.map_or_else(|| rules.first.or(version), Entry::first);
                 let newest = match fate {
-                    Disposition::Emit(_) => Entry { version, tag: first.as_tag() },
+                    Disposition::Emit(_) => Entry {
+                        version,
+                        tag: first.as_tag(),
+                    },
                     // What is skipped was never applied: it is stale if it comes after all.
-                    Disposition::Obeyed(_) => Entry { version, tag: version.next()?.as_tag() },
+                    Disposition::Obeyed(_) => Entry {
+                        version,
+                        tag: version.next()?.as_tag(),
+                    },
                     // The count starts with the first that is admitted, whatever becomes of it.
                     Disposition::Retry { .. } | Disposition::DeadLetter(_) if known.is_none() => {
                         Entry::begun_with(first)?
@@ -81,11 +95,17 @@ impl Processor {
         envelope: &Envelope,
         fate: &Disposition,
     ) -> Option<Box<DeadPredecessor>> {
-        let Disposition::DeadLetter(verdict) = fate else { return None };
+        let Disposition::DeadLetter(verdict) = fate else {
+            return None;
+        };
         let of_key = task.guarded.as_deref()?.held.get(key?);
         let dead = |followed_to| {
             let (origin, version) = (envelope.origin.clone(), envelope.version);
-            Some(Box::new(DeadPredecessor { origin, version, followed_to }))
+            Some(Box::new(DeadPredecessor {
+                origin,
+                version,
+                followed_to,
+            }))
         };
         if admitted {
             return dead(None);
@@ -95,8 +115,10 @@ impl Processor {
         let of_key = of_key.filter(|_| follow)?;
         let (last, _) = of_key.records.last_key_value()?;
         // What arrives behind parked records and dies at once is nobody's predecessor.
-        let waited = || of_key.blockers.waits(&envelope.origin) || of_key.committed.waits(&envelope.origin);
-        held.map_or_else(waited, |held| held < *last).then(|| dead(Some(*last)))?
+        let waited =
+            || of_key.blockers.waits(&envelope.origin) || of_key.committed.waits(&envelope.origin);
+        held.map_or_else(waited, |held| held < *last)
+            .then(|| dead(Some(*last)))?
     }
 
     /// Adds what holds keys up, once a transaction that takes these records is committed, to its writes.
@@ -110,17 +132,34 @@ impl Processor {
         if !self.policy.order.holds() {
             return;
         }
-        let guarded = |partition| self.tasks.get(&partition).and_then(|task| task.guarded.as_deref());
+        let guarded = |partition| {
+            self.tasks
+                .get(&partition)
+                .and_then(|task| task.guarded.as_deref())
+        };
         let mut keys: BTreeMap<_, (&[u8], Vec<&Settled>)> = BTreeMap::new();
-        for OpenTask { partition, corrects, .. } in tasks {
-            let outdated = guarded(*partition).into_iter().flat_map(|guarded| guarded.held.outdated());
+        for OpenTask {
+            partition,
+            corrects,
+            ..
+        } in tasks
+        {
+            let outdated = guarded(*partition)
+                .into_iter()
+                .flat_map(|guarded| guarded.held.outdated());
             keys.extend(
-                outdated.take(*corrects).map(|(key, name)| ((*partition, *key), (name.as_ref(), Vec::new()))),
+                outdated
+                    .take(*corrects)
+                    .map(|(key, name)| ((*partition, *key), (name.as_ref(), Vec::new()))),
             );
         }
         for settled in taken {
-            if let Some((key, name)) = settled.key.zip(self.policy.order.key_of(&settled.envelope)) {
-                keys.entry((settled.id.partition, key)).or_insert((name, Vec::new())).1.push(settled);
+            if let Some((key, name)) = settled.key.zip(self.policy.order.key_of(&settled.envelope))
+            {
+                keys.entry((settled.id.partition, key))
+                    .or_insert((name, Vec::new()))
+                    .1
+                    .push(settled);
             }
         }
         for ((partition, key), (name, settled)) in keys {
@@ -136,7 +175,13 @@ impl Processor {
     pub(super) fn clock_write(&self, partition: Partition, now: Now) -> Option<Write> {
         let guarded = self.tasks.get(&partition)?.guarded.as_deref()?;
         let clock = TaskClock(guarded.clock.at(now.mono)).to_bytes();
-        Some(entry(Target::State, partition, Some(clock_key()), clock, now.wall))
+        Some(entry(
+            Target::State,
+            partition,
+            Some(clock_key()),
+            clock,
+            now.wall,
+        ))
     }
 }
 
@@ -154,8 +199,9 @@ pub(super) fn apply(
     // In the order in which they were settled, whatever lane they are from.
     effects.sort_unstable_by_key(|(order, ..)| *order);
     let back = |((lane, offset), before, after): (Place, Version, Version)| {
-        let detail =
-            format!("{lane:?} of task {partition}: {offset} takes its key from version {before} to {after}");
+        let detail = format!(
+            "{lane:?} of task {partition}: {offset} takes its key from version {before} to {after}"
+        );
         (InvariantId::R5, detail)
     };
     let applied = effects.into_iter().filter_map(|(_, at, effect)| {
@@ -174,10 +220,16 @@ pub(super) fn commit_keys(
 ) {
     committed.sort_unstable_by_key(|settled| settled.order);
     for settled in &committed {
-        guarded.held.roll_call.iter_mut().for_each(|call| call.strike_off(settled));
+        guarded
+            .held
+            .roll_call
+            .iter_mut()
+            .for_each(|call| call.strike_off(settled));
         if let Some((key, name)) = settled.key.zip(order.key_of(&settled.envelope)) {
             guarded.forget_staged(key, (settled.id.lane, settled.id.offset));
-            guarded.held.committed((key, name), settled, stored.get(&settled.id).copied());
+            guarded
+                .held
+                .committed((key, name), settled, stored.get(&settled.id).copied());
         }
     }
 }
@@ -190,9 +242,16 @@ impl NewestEffects {
     /// `taken` in the order in which it was settled.
     pub(super) fn of(taken: &[&Settled]) -> Self {
         let key = |settled: &Settled| Some((settled.id.partition, settled.effect?.key));
-        let effects = taken.iter().filter_map(|settled| Some((key(settled)?, settled.order)));
+        let effects = taken
+            .iter()
+            .filter_map(|settled| Some((key(settled)?, settled.order)));
         let mut newest = Self::default();
-        newest.0.reserve(taken.iter().filter(|settled| settled.effect.is_some()).count());
+        newest.0.reserve(
+            taken
+                .iter()
+                .filter(|settled| settled.effect.is_some())
+                .count(),
+        );
         newest.0.extend(effects);
         newest
     }
@@ -204,18 +263,29 @@ impl NewestEffects {
 
     /// The effect of a record, where it is the newest of its key.
     pub(super) fn effect<'a>(&self, settled: &'a Settled) -> Option<&'a Effect> {
-        let of = |effect: &&Effect| self.0.get(&(settled.id.partition, effect.key)) == Some(&settled.order);
+        let of = |effect: &&Effect| {
+            self.0.get(&(settled.id.partition, effect.key)) == Some(&settled.order)
+        };
         settled.effect.as_ref().filter(of)
     }
 }
 
 /// The entry of the state topic for what a record makes of its key.
-pub(super) fn effect_write(settled: &Settled, effect: &Effect, order: &OrderPolicy, now: Timestamp) -> Write {
+pub(super) fn effect_write(
+    settled: &Settled,
+    effect: &Effect,
+    order: &OrderPolicy,
+    now: Timestamp,
+) -> Write {
     let envelope = &*settled.envelope;
     let (first, fingerprint) = match order.guard {
         Guard::Contiguous(_) => {
             let done = envelope.version == Some(effect.newest.version);
-            let tag = if done { fingerprint(envelope.value.as_deref()) } else { 0 };
+            let tag = if done {
+                fingerprint(envelope.value.as_deref())
+            } else {
+                0
+            };
             (Some(effect.newest.first()), tag)
         }
         Guard::None | Guard::Latest(_) => (None, effect.newest.tag),
@@ -233,11 +303,21 @@ pub(super) fn effect_write(settled: &Settled, effect: &Effect, order: &OrderPoli
         offset: envelope.origin.offset,
     };
     let key = applied_key(order.key_of(envelope).unwrap_or_default());
-    entry(Target::State, settled.id.partition, Some(key), applied.to_bytes(), now)
+    entry(
+        Target::State,
+        settled.id.partition,
+        Some(key),
+        applied.to_bytes(),
+        now,
+    )
 }
 
 /// The end of the entry of a record that was held and has its fate now.
-pub(super) fn release_write(settled: &Settled, order: &OrderPolicy, now: Timestamp) -> Option<Write> {
+pub(super) fn release_write(
+    settled: &Settled,
+    order: &OrderPolicy,
+    now: Timestamp,
+) -> Option<Write> {
     let place = settled.held.filter(|_| settled.fate.holds_at().is_none())?;
     let key = held_key(order.key_of(&settled.envelope).unwrap_or_default(), place);
     Some(state_entry(settled.id.partition, key, None, now))

@@ -35,15 +35,19 @@ impl Processor {
     /// Sets the timer of the first sweep of a task, where keys are forgotten.
     pub(super) fn time_first_sweep(&mut self, partition: Partition, epoch: Epoch, now: Now) {
         if self.policy.order.forget_after.is_some() {
-            self.timers.insert((now.mono.plus(FIRST_AFTER), Timer::Sweep(partition, epoch)));
+            self.timers
+                .insert((now.mono.plus(FIRST_AFTER), Timer::Sweep(partition, epoch)));
         }
     }
 
     /// Begins a sweep, unless the last one is still under way.
     pub(super) fn sweep_by_time(&mut self, partition: Partition, epoch: Epoch, now: Now) {
-        let Some(age) = self.policy.order.forget_after else { return };
+        let Some(age) = self.policy.order.forget_after else {
+            return;
+        };
         let pause = (age / SWEEPS).clamp(FIRST_AFTER, LONGEST_PAUSE);
-        self.timers.insert((now.mono.plus(pause), Timer::Sweep(partition, epoch)));
+        self.timers
+            .insert((now.mono.plus(pause), Timer::Sweep(partition, epoch)));
         if self.tasks.get(&partition).and_then(pass).is_some() {
             self.sweep_on(partition, now);
         } else {
@@ -52,7 +56,10 @@ impl Processor {
     }
 
     pub(super) fn swept(&mut self, partition: Partition, epoch: Epoch, found: Swept, now: Now) {
-        let task = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch);
+        let task = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch);
         if let Some(pass) = task.and_then(|task| task.guarded.as_mut()?.forgetting.as_mut()) {
             pass.found = Some(found);
             self.sweep_on(partition, now);
@@ -61,16 +68,28 @@ impl Processor {
 
     /// Chooses the keys that the transaction which is being formed forgets: unchanged since they were found, and at rest.
     pub(super) fn choose_tombstones(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(Lane::Held)) else {
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.processes(Lane::Held))
+        else {
             return;
         };
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
-        let Some(pass) = &mut guarded.forgetting else { return };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
+        let Some(pass) = &mut guarded.forgetting else {
+            return;
+        };
         while pass.leaving.len() < MOST_TOMBSTONES
-            && let Some((name, version)) = pass.found.as_mut().and_then(|found| found.old.pop_first())
+            && let Some((name, version)) =
+                pass.found.as_mut().and_then(|found| found.old.pop_first())
         {
             let key = guarded.applied.hash(&name);
-            let stays = guarded.applied.get(key).is_none_or(|entry| entry.version != version)
+            let stays = guarded
+                .applied
+                .get(key)
+                .is_none_or(|entry| entry.version != version)
                 || pass.may_be_renewed(key)
                 || task.keys.contains_key(&key)
                 || guarded.staged.contains_key(&key)
@@ -94,28 +113,52 @@ impl Processor {
     }
 
     /// A transaction of a task has ended. Keys whose tombstones were aborted are left to the next sweep.
-    pub(super) fn end_tombstones(&mut self, partition: Partition, epoch: Epoch, ended: Ended, now: Now) {
-        let task = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch);
-        let Some(guarded) = task.and_then(|task| task.guarded.as_deref_mut()) else { return };
-        let Some(pass) = &mut guarded.forgetting else { return };
+    pub(super) fn end_tombstones(
+        &mut self,
+        partition: Partition,
+        epoch: Epoch,
+        ended: Ended,
+        now: Now,
+    ) {
+        let task = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch);
+        let Some(guarded) = task.and_then(|task| task.guarded.as_deref_mut()) else {
+            return;
+        };
+        let Some(pass) = &mut guarded.forgetting else {
+            return;
+        };
         let names = std::mem::take(&mut pass.leaving);
         if ended == Ended::Committed && !names.is_empty() {
             for name in &names {
                 guarded.applied.remove(guarded.applied.hash(name));
             }
-            self.actions.push_back(Action::Report(Report::Forgotten { partition, keys: names.len() }));
+            self.actions.push_back(Action::Report(Report::Forgotten {
+                partition,
+                keys: names.len(),
+            }));
         }
         self.sweep_on(partition, now);
     }
 
     /// Asks for what comes next in a sweep that waits for no answer: a transaction, a further pass, or nothing.
     fn sweep_on(&mut self, partition: Partition, now: Now) {
-        let Some(guarded) = self.tasks.get_mut(&partition).and_then(|task| task.guarded.as_deref_mut())
+        let Some(guarded) = self
+            .tasks
+            .get_mut(&partition)
+            .and_then(|task| task.guarded.as_deref_mut())
         else {
             return;
         };
-        let pass = guarded.forgetting.as_ref().filter(|pass| pass.leaving.is_empty());
-        let Some(found) = pass.and_then(|pass| pass.found.as_ref()) else { return };
+        let pass = guarded
+            .forgetting
+            .as_ref()
+            .filter(|pass| pass.leaving.is_empty());
+        let Some(found) = pass.and_then(|pass| pass.found.as_ref()) else {
+            return;
+        };
         if !found.old.is_empty() {
             self.pace.hinted.insert(partition);
             return;
@@ -128,15 +171,29 @@ impl Processor {
     }
 
     fn ask_for_pass(&mut self, partition: Partition, from: Offset, now: Now) {
-        let task = self.tasks.get_mut(&partition).filter(|task| task.processes(Lane::Held));
-        let (Some(task), Some(age)) = (task, self.policy.order.forget_after) else { return };
+        let task = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.processes(Lane::Held));
+        let (Some(task), Some(age)) = (task, self.policy.order.forget_after) else {
+            return;
+        };
         let lanes = task.lanes().filter(|(lane, state)| {
             matches!(lane, Lane::Source | Lane::Tier(_)) && state.presence == Presence::There
         });
         let lanes = lanes.map(|(lane, state)| (lane, state.committed)).collect();
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
         guarded.forgetting = Some(Forgetting::default());
-        let sweep = Sweep { partition, epoch: task.epoch, from, at: now.wall, age, lanes };
+        let sweep = Sweep {
+            partition,
+            epoch: task.epoch,
+            from,
+            at: now.wall,
+            age,
+            lanes,
+        };
         self.actions.push_back(Action::Sweep(Box::new(sweep)));
     }
 }

@@ -50,8 +50,9 @@ pub(super) struct Gate {
 impl Gate {
     pub(super) fn new(policy: &Policy, options: &Options) -> Self {
         // The limiter judges latency by the timeout.
-        let ceiling =
-            policy.concurrency.filter(|_| options.adaptive_concurrency && !policy.handler_timeout.is_zero());
+        let ceiling = policy
+            .concurrency
+            .filter(|_| options.adaptive_concurrency && !policy.handler_timeout.is_zero());
         Self {
             limits: policy.limits.clone(),
             breaker: Breaker::new(options.breaker_counts),
@@ -62,7 +63,10 @@ impl Gate {
 
     /// An execution has ended.
     pub(super) fn adapt(&mut self, ticket: Ticket, load: Load, now: Monotonic) {
-        let verdict = self.limiter.as_mut().map(|limiter| limiter.end(ticket, load, now));
+        let verdict = self
+            .limiter
+            .as_mut()
+            .map(|limiter| limiter.end(ticket, load, now));
         // With one call per timeout, the breaker would never see its minimum number of calls.
         if verdict == Some(Verdict::Unresponsive)
             && self.limits.breaker.is_some()
@@ -75,7 +79,10 @@ impl Gate {
 
     /// When something may change without another event.
     pub(super) fn wakes_at(&self) -> Option<Monotonic> {
-        self.opens_at.into_iter().chain(self.breaker.step().map(|(_, until)| until)).min()
+        self.opens_at
+            .into_iter()
+            .chain(self.breaker.step().map(|(_, until)| until))
+            .min()
     }
 
     /// A task has gone, and its calls with it.
@@ -87,11 +94,15 @@ impl Gate {
 
     /// Until when breaker or rate let no call begin.
     pub(super) fn shut_until(&self, now: Monotonic) -> Option<Monotonic> {
-        self.breaker.shut_until(now).max(self.bucket.empty_until(now))
+        self.breaker
+            .shut_until(now)
+            .max(self.bucket.empty_until(now))
     }
 
     pub(super) fn has_line(&self) -> bool {
-        Share::ALL.into_iter().any(|share| !self.lines.of(share).is_empty())
+        Share::ALL
+            .into_iter()
+            .any(|share| !self.lines.of(share).is_empty())
     }
 
     pub(super) fn has_new_records(&self) -> bool {
@@ -107,7 +118,10 @@ impl Gate {
             Share::ALL.into_iter().find(|share| wants(*share))?
         };
         let (line, served) = (self.lines.of(share), self.served.of_mut(share));
-        let behind = (served.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
+        let behind = (
+            served.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
         *served = line.range(behind).next().or(line.first()).copied();
         Some(((*served)?, share))
     }
@@ -116,12 +130,23 @@ impl Gate {
 impl Processor {
     /// A record has the turn of its key and wants its next call.
     pub(super) fn execute(&mut self, id: DeliveryId, now: Now) {
-        if !self.gate.has_line() && self.gate.shut_until(now.mono).is_none() && self.could_call(id, now) {
+        if !self.gate.has_line()
+            && self.gate.shut_until(now.mono).is_none()
+            && self.could_call(id, now)
+        {
             return self.call(id, now);
         }
-        let Some(task) = self.tasks.get_mut(&id.partition).filter(|task| task.executes()) else { return };
+        let Some(task) = self
+            .tasks
+            .get_mut(&id.partition)
+            .filter(|task| task.executes())
+        else {
+            return;
+        };
         task.at_gate.of_mut(share_of(id.lane)).push_back(id);
-        task.lane(id.lane).into_iter().for_each(|lane| lane.at_gate += 1);
+        task.lane(id.lane)
+            .into_iter()
+            .for_each(|lane| lane.at_gate += 1);
         self.touched.insert(id.partition);
     }
 
@@ -129,13 +154,18 @@ impl Processor {
     /// goes through the line too: here it would hand its key on, as deep in the stack as the window is long.
     pub(super) fn could_call(&self, id: DeliveryId, now: Now) -> bool {
         self.has_place()
-            && self.tasks.get(&id.partition).is_some_and(|task| self.may_call(task, now))
+            && self
+                .tasks
+                .get(&id.partition)
+                .is_some_and(|task| self.may_call(task, now))
             && self.ends_uncalled(id, now).is_none()
     }
 
     /// Puts a task into the lines in which it has records, or takes it out.
     pub(super) fn line_up(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get(&partition) else { return };
+        let Some(task) = self.tasks.get(&partition) else {
+            return;
+        };
         for share in Share::ALL {
             if !task.at_gate.of(share).is_empty() && self.may_call(task, now) {
                 self.gate.lines.of_mut(share).insert(partition);
@@ -159,16 +189,26 @@ impl Processor {
         {
             self.touched.insert(partition);
             // Its claim may have run out in line.
-            if self.tasks.get(&partition).is_some_and(|task| self.may_call(task, now)) {
+            if self
+                .tasks
+                .get(&partition)
+                .is_some_and(|task| self.may_call(task, now))
+            {
                 self.let_first_through(partition, share, now);
             }
         }
     }
 
     pub(super) fn let_first_through(&mut self, partition: Partition, share: Share, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let Some(id) = task.at_gate.of_mut(share).pop_front() else { return };
-        task.lane(id.lane).into_iter().for_each(|lane| lane.at_gate -= 1);
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
+        let Some(id) = task.at_gate.of_mut(share).pop_front() else {
+            return;
+        };
+        task.lane(id.lane)
+            .into_iter()
+            .for_each(|lane| lane.at_gate -= 1);
         self.touched.insert(partition);
         match self.ends_uncalled(id, now) {
             Some((reason, detail)) => self.end_uncalled(id, reason, detail, now),
@@ -180,14 +220,27 @@ impl Processor {
     pub(super) fn apportion(&mut self, now: Now) {
         let tasks = self.tasks.values().filter(|task| task.executes()).count();
         let tasks = u32::try_from(tasks).unwrap_or(u32::MAX);
-        let Gate { limits, spread, bucket, breaker, .. } = &mut self.gate;
+        let Gate {
+            limits,
+            spread,
+            bucket,
+            breaker,
+            ..
+        } = &mut self.gate;
         let all = |partitions: u32| partitions.max(tasks).max(1);
         let part = limits.site_share.as_f64() * f64::from(tasks) / f64::from(all(spread.group));
-        bucket
-            .fill_at(limits.rate.map(|rate| f64::from(rate.count) / rate.per.as_secs_f64() * part), now.mono);
+        bucket.fill_at(
+            limits
+                .rate
+                .map(|rate| f64::from(rate.count) / rate.per.as_secs_f64() * part),
+            now.mono,
+        );
         let flood = limits.flood.map(|Rate { count, per }| {
             let part = u64::from(count) * u64::from(tasks) / u64::from(all(spread.pipeline));
-            Rate { count: u32::try_from(part).unwrap_or(count).max(LEAST_FLOOD), per }
+            Rate {
+                count: u32::try_from(part).unwrap_or(count).max(LEAST_FLOOD),
+                per,
+            }
         });
         breaker.go_by(limits.breaker, flood, now.mono);
     }
@@ -201,7 +254,11 @@ impl Processor {
     fn has_place(&self) -> bool {
         let step = self.gate.breaker.step().map(|(step, _)| step);
         !self.trials.hold_others()
-            && self.concurrency_limit().into_iter().chain(step).all(|most| self.running < most)
+            && self
+                .concurrency_limit()
+                .into_iter()
+                .chain(step)
+                .all(|most| self.running < most)
     }
 
     /// Tells of a change of the breaker, and stops the clocks of gaps while records wait behind it.
@@ -210,7 +267,8 @@ impl Processor {
         let state = self.gate.breaker.state();
         if std::mem::replace(&mut self.gate.told, state) != state {
             self.gate.since = Some(now.wall);
-            self.actions.push_back(Action::Report(Report::Breaker(state)));
+            self.actions
+                .push_back(Action::Report(Report::Breaker(state)));
         }
         let holds_back = state.is_open() && self.gate.has_line();
         if std::mem::replace(&mut self.gate.holds_back, holds_back) != holds_back {
@@ -233,7 +291,9 @@ pub(super) const fn share_of(lane: Lane) -> Share {
 /// Whether a fate counts for the flood: a dead letter, but for those that the order of a key or the age of a record asks for.
 /// Stopping would only make more of those. Nor does what an operator has caused: a replay has thresholds of its own.
 pub(super) const fn floods(envelope: &Envelope, fate: &Disposition) -> bool {
-    let Disposition::DeadLetter(verdict) = fate else { return false };
+    let Disposition::DeadLetter(verdict) = fate else {
+        return false;
+    };
     envelope.life.replay.is_none()
         && !matches!(
             verdict.reason,

@@ -29,13 +29,21 @@ impl Processor {
         self.close_gaps(partition, now);
         loop {
             let lead = self.lead(now.mono);
-            let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(Lane::Held)) else {
+            let Some(task) = self
+                .tasks
+                .get_mut(&partition)
+                .filter(|task| task.processes(Lane::Held))
+            else {
                 return;
             };
             if !task.admits(Lane::Held, &self.policy, lead) {
                 return;
             }
-            let Some(key) = task.guarded.as_mut().and_then(|guarded| guarded.held.pop_ready()) else {
+            let Some(key) = task
+                .guarded
+                .as_mut()
+                .and_then(|guarded| guarded.held.pop_ready())
+            else {
                 return self.recall(partition);
             };
             self.release_of(partition, key, now);
@@ -45,13 +53,17 @@ impl Processor {
     /// Releases what is next of a key, where no record of it has the turn.
     fn release_of(&mut self, partition: Partition, key: KeyHash, now: Now) {
         let policy = Arc::clone(&self.policy);
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         let epoch = task.epoch;
         if task.keys.contains_key(&key) {
             // Looked at again when that one is settled.
             return;
         }
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
         let counts = guarded.mode == Mode::Count;
         let newest = guarded.newest(key, (Lane::Held, Offset(i64::MAX))).0;
         let next = match (newest, &policy.order.guard) {
@@ -62,21 +74,47 @@ impl Processor {
             },
             (None, Guard::None | Guard::Latest(_)) => None,
         };
-        let Some(next) = guarded.held.next_of(key, counts, next) else { return };
+        let Some(next) = guarded.held.next_of(key, counts, next) else {
+            return;
+        };
         let (Next::Turn(place) | Next::Follows(place)) = next;
-        let Some((offset, mut envelope)) = guarded.held.release(key, place) else { return };
-        if task.tenure.inherited.doubt_held.is_some_and(|before| envelope.origin.offset < before) {
+        let Some((offset, mut envelope)) = guarded.held.release(key, place) else {
+            return;
+        };
+        if task
+            .tenure
+            .inherited
+            .doubt_held
+            .is_some_and(|before| envelope.origin.offset < before)
+        {
             Arc::make_mut(&mut envelope).life.in_doubt = true;
         }
         // There may be more of it.
         guarded.held.look_at(key);
-        let dead = guarded.held.get(key).and_then(|of_key| of_key.blockers.dead.clone());
-        let id = DeliveryId { partition, epoch, lane: Lane::Held, offset };
-        let mut pending = Pending { held: Some(place), ..Pending::new(envelope, Some(key)) };
-        let Some(lane) = task.lane(Lane::Held) else { return };
+        let dead = guarded
+            .held
+            .get(key)
+            .and_then(|of_key| of_key.blockers.dead.clone());
+        let id = DeliveryId {
+            partition,
+            epoch,
+            lane: Lane::Held,
+            offset,
+        };
+        let mut pending = Pending {
+            held: Some(place),
+            ..Pending::new(envelope, Some(key))
+        };
+        let Some(lane) = task.lane(Lane::Held) else {
+            return;
+        };
         match next {
             Next::Turn(_) => {
-                lane.window.push_back(Entry { offset, stamp: now.wall, stage: Stage::Queued(pending) });
+                lane.window.push_back(Entry {
+                    offset,
+                    stamp: now.wall,
+                    stage: Stage::Queued(pending),
+                });
                 task.keys.insert(key, VecDeque::new());
                 match self.take_turn(key, id, now) {
                     Turn::Taken => self.execute(id, now),
@@ -84,11 +122,21 @@ impl Processor {
                 }
             }
             Next::Follows(_) => {
-                lane.window.push_back(Entry { offset, stamp: now.wall, stage: Stage::Moving });
-                let verdict = Verdict { class: Class::Permanent, reason: Reason::PredecessorDead };
-                let origin = dead.map(|dead| format!("`{}#1`", dead.origin)).unwrap_or_default();
-                let detail =
-                    format!("the record of its key that it was held behind is the dead letter {origin}");
+                lane.window.push_back(Entry {
+                    offset,
+                    stamp: now.wall,
+                    stage: Stage::Moving,
+                });
+                let verdict = Verdict {
+                    class: Class::Permanent,
+                    reason: Reason::PredecessorDead,
+                };
+                let origin = dead
+                    .map(|dead| format!("`{}#1`", dead.origin))
+                    .unwrap_or_default();
+                let detail = format!(
+                    "the record of its key that it was held behind is the dead letter {origin}"
+                );
                 let envelope = Arc::make_mut(&mut pending.envelope);
                 note_failure(envelope, &verdict, detail, &self.word(Lane::Held), now.wall);
                 self.put(id, pending, Disposition::DeadLetter(verdict), now);
@@ -101,12 +149,18 @@ impl Processor {
         if !self.policy.order.holds() {
             return;
         }
-        let guarded = || self.tasks.values().filter_map(|task| task.guarded.as_deref());
+        let guarded = || {
+            self.tasks
+                .values()
+                .filter_map(|task| task.guarded.as_deref())
+        };
         let held: usize = guarded().map(|guarded| guarded.held.count()).sum();
         let is_full = held >= self.policy.order.held.per_worker;
         let share = self.held_share();
         for (partition, task) in &mut self.tasks {
-            let Some(guarded) = task.guarded.as_deref_mut() else { continue };
+            let Some(guarded) = task.guarded.as_deref_mut() else {
+                continue;
+            };
             guarded.held.bodies.trim(share);
             if guarded.is_full != is_full {
                 guarded.is_full = is_full;
@@ -114,7 +168,11 @@ impl Processor {
             }
             let (partition, stops) = (*partition, guarded.stops_source());
             if std::mem::replace(&mut guarded.told_full, stops) != stops {
-                let report = if stops { Report::Full { partition } } else { Report::Room { partition } };
+                let report = if stops {
+                    Report::Full { partition }
+                } else {
+                    Report::Room { partition }
+                };
                 self.actions.push_back(Action::Report(report));
             }
         }
@@ -122,8 +180,13 @@ impl Processor {
 
     /// Lets the clock of a task run, or stand.
     pub(super) fn set_clock(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let (runs, may_note) = (task.processes(Lane::Held) && !self.gate.holds_back, may_note(task));
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
+        let (runs, may_note) = (
+            task.processes(Lane::Held) && !self.gate.holds_back,
+            may_note(task),
+        );
         if let Some(guarded) = task.guarded.as_deref_mut()
             && guarded.clock.set(runs, now.mono)
         {
@@ -138,8 +201,12 @@ impl Processor {
 
     /// Has the next transaction note what the clock of a task shows, as long as something goes by it.
     pub(super) fn note_clock(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
         guarded.clock_timed = false;
         if guarded.clock.runs() && guarded.held.gaps.first_due().is_some() {
             guarded.clock_due = true;
@@ -150,15 +217,29 @@ impl Processor {
 
     /// Sets the timer of the first gap that may be over.
     pub(super) fn time_gaps(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let epoch = task.epoch;
-        let Some(guarded) = task.guarded.as_deref_mut().filter(|guarded| guarded.mode == Mode::Count) else {
+        let Some(task) = self.tasks.get_mut(&partition) else {
             return;
         };
-        let Some(at) = guarded.held.gaps.first_due().and_then(|due| guarded.clock.when(due)) else { return };
+        let epoch = task.epoch;
+        let Some(guarded) = task
+            .guarded
+            .as_deref_mut()
+            .filter(|guarded| guarded.mode == Mode::Count)
+        else {
+            return;
+        };
+        let Some(at) = guarded
+            .held
+            .gaps
+            .first_due()
+            .and_then(|due| guarded.clock.when(due))
+        else {
+            return;
+        };
         if !guarded.clock_timed {
             guarded.clock_timed = true;
-            self.timers.insert((now.mono.plus(NOTE_EVERY), Timer::Clock(partition, epoch)));
+            self.timers
+                .insert((now.mono.plus(NOTE_EVERY), Timer::Clock(partition, epoch)));
         }
         if guarded.wakes_at.is_none_or(|wakes_at| at < wakes_at) {
             guarded.wakes_at = Some(at);
@@ -168,15 +249,29 @@ impl Processor {
 
     /// The time of a gap may be over.
     pub(super) fn gap_may_be_over(&mut self, partition: Partition) {
-        if let Some(guarded) = self.tasks.get_mut(&partition).and_then(|task| task.guarded.as_deref_mut()) {
+        if let Some(guarded) = self
+            .tasks
+            .get_mut(&partition)
+            .and_then(|task| task.guarded.as_deref_mut())
+        {
             guarded.wakes_at = None;
         }
         self.touched.insert(partition);
     }
 
     /// The end of a lane is known as it is now.
-    pub(super) fn found_end(&mut self, (partition, epoch, lane): (Partition, Epoch, Lane), end: Offset) {
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch) else { return };
+    pub(super) fn found_end(
+        &mut self,
+        (partition, epoch, lane): (Partition, Epoch, Lane),
+        end: Offset,
+    ) {
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch)
+        else {
+            return;
+        };
         if let Some(guarded) = task.guarded.as_deref_mut() {
             if lane == Lane::Source {
                 guarded.held.gaps.found_end(end);
@@ -191,11 +286,22 @@ impl Processor {
     /// was then.
     fn close_gaps(&mut self, partition: Partition, now: Now) {
         let policy = Arc::clone(&self.policy);
-        let Guard::Contiguous(rules) = &policy.order.guard else { return };
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let read_to = task.lanes.get(Lane::Source.index()).map(|source| source.offset_after(source.settled));
+        let Guard::Contiguous(rules) = &policy.order.guard else {
+            return;
+        };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
+        let read_to = task
+            .lanes
+            .get(Lane::Source.index())
+            .map(|source| source.offset_after(source.settled));
         let epoch = task.epoch;
-        let Some(guarded) = task.guarded.as_deref_mut().filter(|guarded| guarded.clock.runs()) else {
+        let Some(guarded) = task
+            .guarded
+            .as_deref_mut()
+            .filter(|guarded| guarded.clock.runs())
+        else {
             return;
         };
         let clock = guarded.clock.at(now.mono);
@@ -204,13 +310,20 @@ impl Processor {
             let applied = newest.map(|newest| newest.version);
             let of_key = guarded.held.get(key);
             if of_key.is_some_and(|of_key| of_key.awaits(applied, Version(place))) {
-                guarded.held.gaps.open((key, place), clock.saturating_add(rules.gap_timeout));
+                guarded
+                    .held
+                    .gaps
+                    .open((key, place), clock.saturating_add(rules.gap_timeout));
             } else {
                 guarded.held.look_at(key);
             }
         }
         if guarded.held.gaps.ask(clock) {
-            self.actions.push_back(Action::FindEnd { partition, epoch, lane: Lane::Source });
+            self.actions.push_back(Action::FindEnd {
+                partition,
+                epoch,
+                lane: Lane::Source,
+            });
         }
         self.time_gaps(partition, now);
     }

@@ -17,17 +17,28 @@ impl Processor {
         offsets: Range<Offset>,
         now: Now,
     ) {
-        let task = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch && !offsets.is_empty());
+        let task = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch && !offsets.is_empty());
         if let Some(state) = task.and_then(|task| task.lane(lane)) {
-            state
-                .deleted
-                .push((offsets.end, Lost { records: offsets.end.since(offsets.start), at: now.wall }));
+            state.deleted.push((
+                offsets.end,
+                Lost {
+                    records: offsets.end.since(offsets.start),
+                    at: now.wall,
+                },
+            ));
         }
         self.passed((partition, epoch, lane), offsets.end);
     }
 
     /// Whether what a task has lost may be acknowledged by somebody who has `seen` it as it was then, in words.
-    pub(super) fn acknowledge(&self, partition: Partition, seen: Timestamp) -> Result<String, String> {
+    pub(super) fn acknowledge(
+        &self,
+        partition: Partition,
+        seen: Timestamp,
+    ) -> Result<String, String> {
         match self.tasks.get(&partition).and_then(|task| task.lost) {
             None => Ok("no loss is left to acknowledge".to_owned()),
             Some(Lost { records: 0, at }) if at <= seen => {
@@ -36,9 +47,9 @@ impl Processor {
             Some(Lost { records, at }) if at <= seen => {
                 Ok(format!("the loss of `{records}` offsets is acknowledged"))
             }
-            Some(Lost { records, .. }) => {
-                Err(format!("more was lost since, `{records}` offsets in all: look again"))
-            }
+            Some(Lost { records, .. }) => Err(format!(
+                "more was lost since, `{records}` offsets in all: look again"
+            )),
         }
     }
 }
@@ -46,13 +57,26 @@ impl Processor {
 /// What a task has lost after a transaction that takes `counts` records of its lanes.
 pub(super) fn lost_after(task: &Task, counts: &[usize]) -> Option<Lost> {
     let control = task.lanes.iter().zip(counts).nth(Lane::Control.index());
-    let mut requests = control.into_iter().flat_map(|(lane, count)| lane.ready_records().take(*count));
-    let left = task.lost.filter(|lost| !requests.any(|request| acknowledges(request, *lost)));
+    let mut requests = control
+        .into_iter()
+        .flat_map(|(lane, count)| lane.ready_records().take(*count));
+    let left = task
+        .lost
+        .filter(|lost| !requests.any(|request| acknowledges(request, *lost)));
     // What this commit does not pass, the next owner would find and count again.
-    let lanes = task.lanes.iter().zip(counts).filter(|(lane, _)| lane.presence == Presence::There);
-    let passed = lanes
-        .flat_map(|(lane, count)| lane.deleted.iter().filter(|(end, _)| *end <= lane.offset_after(*count)));
-    passed.fold(left, |before, (_, lost)| Some(Lost::after(before, lost.records, lost.at)))
+    let lanes = task
+        .lanes
+        .iter()
+        .zip(counts)
+        .filter(|(lane, _)| lane.presence == Presence::There);
+    let passed = lanes.flat_map(|(lane, count)| {
+        lane.deleted
+            .iter()
+            .filter(|(end, _)| *end <= lane.offset_after(*count))
+    });
+    passed.fold(left, |before, (_, lost)| {
+        Some(Lost::after(before, lost.records, lost.at))
+    })
 }
 
 fn acknowledges(request: &Settled, lost: Lost) -> bool {

@@ -50,12 +50,20 @@ impl Processor {
             return Turn::Taken;
         }
         let policy = Arc::clone(&self.policy);
-        let Some(task) = self.tasks.get_mut(&id.partition).filter(|task| task.executes()) else {
+        let Some(task) = self
+            .tasks
+            .get_mut(&id.partition)
+            .filter(|task| task.executes())
+        else {
             return Turn::Taken;
         };
-        let Some(guarded) = task.guarded.as_deref_mut() else { return Turn::Taken };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return Turn::Taken;
+        };
         let lane = task.lanes.get_mut(id.lane.index());
-        let Some(entry) = lane.and_then(|lane| lane.entry(id.offset)) else { return Turn::Taken };
+        let Some(entry) = lane.and_then(|lane| lane.entry(id.offset)) else {
+            return Turn::Taken;
+        };
         let mut pending = match std::mem::replace(&mut entry.stage, Stage::Moving) {
             Stage::Queued(pending) => pending,
             other @ (Stage::Running(_) | Stage::Pausing(_) | Stage::Settled(_) | Stage::Moving) => {
@@ -91,7 +99,10 @@ impl Processor {
                     && guarded.held.gaps.is_over((key, place))
                 {
                     // What could fill it waits again.
-                    guarded.held.gaps.open((key, place), guarded.clock.at(now.mono).saturating_add(timeout));
+                    guarded.held.gaps.open(
+                        (key, place),
+                        guarded.clock.at(now.mono).saturating_add(timeout),
+                    );
                 }
                 self.leave_window(id);
                 return Turn::Passed;
@@ -115,19 +126,33 @@ impl Processor {
 
     /// Whether a record that a guard which counts has let through is not the next of its key any more.
     pub(super) fn is_late(&self, key: KeyHash, id: DeliveryId, pending: &Pending) -> bool {
-        let Guard::Contiguous(rules) = &self.policy.order.guard else { return false };
-        let guarded = self.tasks.get(&id.partition).and_then(|task| task.guarded.as_deref());
-        let (Some(guarded), Some(version)) = (guarded, pending.envelope.version) else { return false };
+        let Guard::Contiguous(rules) = &self.policy.order.guard else {
+            return false;
+        };
+        let guarded = self
+            .tasks
+            .get(&id.partition)
+            .and_then(|task| task.guarded.as_deref());
+        let (Some(guarded), Some(version)) = (guarded, pending.envelope.version) else {
+            return false;
+        };
         let (newest, _) = guarded.newest(key, (id.lane, id.offset));
         pending.admitted && judge::contiguous(rules.first, newest, version) != Counted::Admitted
     }
 
     /// A released record that is held again leaves the window.
     fn leave_window(&mut self, id: DeliveryId) {
-        let Some(lane) = self.tasks.get_mut(&id.partition).and_then(|task| task.lane(id.lane)) else {
+        let Some(lane) = self
+            .tasks
+            .get_mut(&id.partition)
+            .and_then(|task| task.lane(id.lane))
+        else {
             return;
         };
-        if let Ok(place) = lane.window.binary_search_by_key(&id.offset, |entry| entry.offset) {
+        if let Ok(place) = lane
+            .window
+            .binary_search_by_key(&id.offset, |entry| entry.offset)
+        {
             lane.window.remove(place);
             lane.settled = lane.settled.min(place);
             lane.extend_settled();
@@ -174,7 +199,10 @@ fn parked(
     {
         return None;
     }
-    let hold = Disposition::Hold { place: of_key.next_place(), due: Duration::ZERO };
+    let hold = Disposition::Hold {
+        place: of_key.next_place(),
+        due: Duration::ZERO,
+    };
     let has_room = guarded.has_room(key, policy.order.held.per_key);
     let fate = match lane {
         Lane::Replay | Lane::Tier(_) if !has_room => full(policy, now).unwrap_or(hold),
@@ -198,28 +226,43 @@ const fn ends(fate: Disposition) -> Decision {
 }
 
 fn dead(reason: Reason, detail: String) -> Decision {
-    Decision::Ends(Disposition::DeadLetter(Verdict { class: Class::Permanent, reason }), detail)
+    Decision::Ends(
+        Disposition::DeadLetter(Verdict {
+            class: Class::Permanent,
+            reason,
+        }),
+        detail,
+    )
 }
 
 fn is_forced(pending: &Pending) -> bool {
-    pending.envelope.life.replay.as_ref().is_some_and(|replay| replay.is_forced)
+    pending
+        .envelope
+        .life
+        .replay
+        .as_ref()
+        .is_some_and(|replay| replay.is_forced)
 }
 
 fn by_latest(rules: &Latest, newest: Option<Entry>, pending: &Pending) -> Decision {
     let envelope = &pending.envelope;
     match judge::latest(rules, newest, envelope.version, envelope.value.as_deref()) {
         Judgement::Admitted { version } => Decision::Goes(Some(version)),
-        Judgement::Duplicate | Judgement::Stale | Judgement::Conflict { .. } if is_forced(pending) => {
+        Judgement::Duplicate | Judgement::Stale | Judgement::Conflict { .. }
+            if is_forced(pending) =>
+        {
             Decision::Forced
         }
         Judgement::Duplicate => ends(Disposition::Drop(Dropped::Duplicate)),
         Judgement::Stale => ends(Disposition::Drop(Dropped::Stale)),
-        Judgement::Conflict { version } => {
-            dead(Reason::VersionConflict, format!("version `{version}` is applied with another value"))
-        }
+        Judgement::Conflict { version } => dead(
+            Reason::VersionConflict,
+            format!("version `{version}` is applied with another value"),
+        ),
         Judgement::NoVersion => {
             let last = i64::MAX;
-            let detail = format!("it counts as the version after `{last}`, which is the largest there is");
+            let detail =
+                format!("it counts as the version after `{last}`, which is the largest there is");
             dead(Reason::NoVersion, detail)
         }
     }
@@ -236,14 +279,17 @@ fn by_count(
 ) -> Decision {
     let envelope = &pending.envelope;
     // Looked at when it was read.
-    let Some(version) = envelope.version else { return Decision::Goes(None) };
+    let Some(version) = envelope.version else {
+        return Decision::Goes(None);
+    };
     match judge::contiguous(rules.first, newest, version) {
         Counted::Admitted => Decision::Goes(Some(version)),
         Counted::Duplicate | Counted::Stale if is_forced(pending) => Decision::Forced,
         Counted::Duplicate => ends(Disposition::Drop(Dropped::Duplicate)),
         Counted::Stale => ends(Disposition::Drop(Dropped::Stale)),
         Counted::NoVersion => {
-            let detail = format!("no count begins with version `{version}`, which is the smallest there is");
+            let detail =
+                format!("no count begins with version `{version}`, which is the smallest there is");
             dead(Reason::NoVersion, detail)
         }
         Counted::Deferred => deferred(policy, guarded, key, newest, (pending, version), now),
@@ -275,7 +321,10 @@ fn deferred(
         return if record.tag == fingerprint(pending.envelope.value.as_deref()) {
             ends(Disposition::Drop(Dropped::Duplicate))
         } else {
-            dead(Reason::VersionConflict, format!("version `{version}` is held with another value"))
+            dead(
+                Reason::VersionConflict,
+                format!("version `{version}` is held with another value"),
+            )
         };
     }
     // Far versions must not take all the room from those that are soon next: each round through the tier would free but a few.
@@ -290,13 +339,22 @@ fn deferred(
     {
         return ends(fate);
     }
-    ends(Disposition::Hold { place: version.0, due: due_of(policy, guarded, pending, now) })
+    ends(Disposition::Hold {
+        place: version.0,
+        due: due_of(policy, guarded, pending, now),
+    })
 }
 
 /// When the gap before a record is over at the earliest, by the clock of its task.
 fn due_of(policy: &Policy, guarded: &Guarded, pending: &Pending, now: Now) -> Duration {
-    let latest = guarded.clock.at(now.mono).saturating_add(policy.order.gap_timeout().unwrap_or_default());
-    pending.envelope.gap_due.map_or(latest, |due| due.min(latest))
+    let latest = guarded
+        .clock
+        .at(now.mono)
+        .saturating_add(policy.order.gap_timeout().unwrap_or_default());
+    pending
+        .envelope
+        .gap_due
+        .map_or(latest, |due| due.min(latest))
 }
 
 /// What is missing before a version, for people.
@@ -312,7 +370,10 @@ fn gap(newest: Option<Entry>, of_key: Option<&OfKey>, version: Version) -> Strin
     if let Some((dead, found)) = dead.and_then(|dead| Some((dead, dead.version?)))
         && found < version
     {
-        detail = format!("{detail}: version `{found}` is the dead letter `{}#1`", dead.origin);
+        detail = format!(
+            "{detail}: version `{found}` is the dead letter `{}#1`",
+            dead.origin
+        );
     }
     detail
 }

@@ -79,7 +79,10 @@ pub(super) struct Budget {
 impl Budget {
     /// A whole transaction.
     pub(super) const fn of(pace: &Pace) -> Self {
-        Self { records: MOST_RECORDS, bytes: pace.most_bytes }
+        Self {
+            records: MOST_RECORDS,
+            bytes: pace.most_bytes,
+        }
     }
 
     /// Whether one more record goes in; it is counted if so.
@@ -103,15 +106,26 @@ impl Processor {
 
     /// Lets the next transaction grow beyond the windows, as long as transactions go well and none is overdue.
     pub(super) fn lead(&self, now: Monotonic) -> Lead {
-        let Pace { ready, settled_bytes, aborts, .. } = self.pace;
+        let Pace {
+            ready,
+            settled_bytes,
+            aborts,
+            ..
+        } = self.pace;
         let is_small = ready < self.policy.flow.batch && settled_bytes < ENOUGH_BYTES;
         let goes_well = aborts == 0 && self.search.is_empty() && !self.oldest_is_due(now);
         // With `verify` two windows are the most: one of them is to be handled while the other is committed.
-        if is_small && goes_well && !self.policy.verifies() { Lead::Granted } else { Lead::Withheld }
+        if is_small && goes_well && !self.policy.verifies() {
+            Lead::Granted
+        } else {
+            Lead::Withheld
+        }
     }
 
     pub(super) fn oldest_is_due(&self, now: Monotonic) -> bool {
-        self.pace.oldest.is_some_and(|oldest| oldest.plus(self.policy.flow.commit_interval) <= now)
+        self.pace
+            .oldest
+            .is_some_and(|oldest| oldest.plus(self.policy.flow.commit_interval) <= now)
     }
 
     /// When a transaction may be due without another event.
@@ -122,11 +136,18 @@ impl Processor {
         let pace = &self.pace;
         let asked = !(pace.wanted.is_empty() && pace.hinted.is_empty());
         let wanted = asked.then_some(pace.not_before);
-        let oldest = pace.oldest.map(|oldest| match self.is_idle() || self.giving_back() {
-            true => pace.not_before,
-            false => oldest.plus(self.policy.flow.commit_interval).max(pace.not_before),
-        });
-        let probe = self.blocks().map(|(_, _, block)| block.retry_at.max(pace.not_before)).min();
+        let oldest = pace
+            .oldest
+            .map(|oldest| match self.is_idle() || self.giving_back() {
+                true => pace.not_before,
+                false => oldest
+                    .plus(self.policy.flow.commit_interval)
+                    .max(pace.not_before),
+            });
+        let probe = self
+            .blocks()
+            .map(|(_, _, block)| block.retry_at.max(pace.not_before))
+            .min();
         let search = self.searches().then_some(pace.not_before);
         [wanted, oldest, probe, search].into_iter().flatten().min()
     }

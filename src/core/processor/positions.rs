@@ -33,10 +33,19 @@ pub(super) struct Note {
 
 impl Processor {
     /// A lane gave nothing more before `next`.
-    pub(super) fn passed(&mut self, (partition, epoch, lane): (Partition, Epoch, Lane), next: Offset) {
-        let task = self.tasks.get_mut(&partition).filter(|task| task.epoch == epoch);
+    pub(super) fn passed(
+        &mut self,
+        (partition, epoch, lane): (Partition, Epoch, Lane),
+        next: Offset,
+    ) {
+        let task = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.epoch == epoch);
         // What a task that goes back has read and not begun is dropped: its lanes have not passed that.
-        let Some(task) = task.filter(|task| task.phase == Phase::Running) else { return };
+        let Some(task) = task.filter(|task| task.phase == Phase::Running) else {
+            return;
+        };
         let Some(state) = task.lane(lane) else { return };
         state.pass(next);
         if task.has_passed() {
@@ -64,7 +73,9 @@ impl Processor {
                         .zip(counts)
                         .flat_map(|(lane, count)| lane.ready_records().take(*count));
                     Going::Holding(
-                        task.guarded.as_ref().map_or(0, |guarded| guarded.held.standing_after(taken)),
+                        task.guarded
+                            .as_ref()
+                            .map_or(0, |guarded| guarded.held.standing_after(taken)),
                     )
                 }
                 (Some(_), Accepts::Repeats) | (None, _) => Going::On,
@@ -81,9 +92,13 @@ impl Processor {
         now: Now,
         writes: &mut Vec<Write>,
     ) {
-        let Some(task) = self.tasks.get(&partition) else { return };
+        let Some(task) = self.tasks.get(&partition) else {
+            return;
+        };
         for Note { lane, standing } in notes {
-            let (Some(state), Some(count)) = (task.lanes.get(lane.index()), counts.get(lane.index())) else {
+            let (Some(state), Some(count)) =
+                (task.lanes.get(lane.index()), counts.get(lane.index()))
+            else {
                 continue;
             };
             let position = LanePosition {
@@ -95,17 +110,28 @@ impl Processor {
                 id: task.topics.get(lane.index()).copied().flatten(),
             };
             let key = position_key(&self.policy.word(*lane));
-            writes.push(entry(Target::State, partition, Some(key), position.to_bytes(), now.wall));
+            writes.push(entry(
+                Target::State,
+                partition,
+                Some(key),
+                position.to_bytes(),
+                now.wall,
+            ));
         }
     }
 
     /// Has tasks that are given back note where they stand, with the last of what they commit.
     pub(super) fn note_before_giving_back(&mut self) {
         for partition in &self.leaving {
-            let Some(task) = self.tasks.get_mut(partition) else { continue };
+            let Some(task) = self.tasks.get_mut(partition) else {
+                continue;
+            };
             if task.running == 0 && owes_a_note(task) {
                 task.notes.due = true;
-                let in_open = self.open.as_ref().is_some_and(|open| open.holds(*partition, task.epoch));
+                let in_open = self
+                    .open
+                    .as_ref()
+                    .is_some_and(|open| open.holds(*partition, task.epoch));
                 if !in_open {
                     self.pace.hinted.insert(*partition);
                 }
@@ -115,7 +141,9 @@ impl Processor {
 
     /// A note may be due by its age.
     pub(super) fn note_by_time(&mut self, partition: Partition, now: Monotonic) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         task.notes.timed = false;
         if owes_a_note(task) {
             task.notes.due = true;
@@ -126,42 +154,63 @@ impl Processor {
 
     /// Sets the timer of a task whose notes are not exact.
     pub(super) fn time_the_next_note(&mut self, partition: Partition, now: Monotonic) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         if task.notes.begun && !task.notes.timed && !all_exact(task) {
             task.notes.timed = true;
-            self.timers.insert((now.plus(NOTE_EVERY), Timer::Note(partition, task.epoch)));
+            self.timers
+                .insert((now.plus(NOTE_EVERY), Timer::Note(partition, task.epoch)));
         }
     }
 }
 
 /// Whether a task has something to note, and can.
 pub(super) fn owes_a_note(task: &Task) -> bool {
-    let clock_due = task.guarded.as_deref().is_some_and(|guarded| guarded.clock_due);
+    let clock_due = task
+        .guarded
+        .as_deref()
+        .is_some_and(|guarded| guarded.clock_due);
     task.notes.begun && may_note(task) && (clock_due || !all_exact(task))
 }
 
 fn all_exact(task: &Task) -> bool {
-    let exact = |state: &LaneState| state.noted == Noted::Exact || state.presence == Presence::Absent;
-    task.lanes().all(|(lane, state)| lane == Lane::Held || exact(state))
+    let exact =
+        |state: &LaneState| state.noted == Noted::Exact || state.presence == Presence::Absent;
+    task.lanes()
+        .all(|(lane, state)| lane == Lane::Held || exact(state))
 }
 
 /// A task that waits for a person keeps the notes that say for what.
 pub(super) fn may_note(task: &Task) -> bool {
-    let blocked = task.block.as_ref().is_some_and(|block| block.target == Target::State);
+    let blocked = task
+        .block
+        .as_ref()
+        .is_some_and(|block| block.target == Target::State);
     !blocked && !matches!(task.stale, Some(Stale::Asked(_)))
 }
 
 /// What a transaction that takes `counts` records of the lanes notes.
-pub(super) fn notes_of(task: &Task, counts: &[usize], probe: Option<Target>, now: Monotonic) -> Vec<Note> {
+pub(super) fn notes_of(
+    task: &Task,
+    counts: &[usize],
+    probe: Option<Target>,
+    now: Monotonic,
+) -> Vec<Note> {
     let probes = probe == Some(Target::State);
     let waits = task.stale.is_some() && accepts(task, counts) == Accepts::Nothing;
     if waits || (!probes && !may_note(task)) {
         return Vec::new();
     }
     // What was held stands in the state topic itself.
-    let lanes = || task.lanes().zip(counts.iter().copied()).filter(|((lane, _), _)| *lane != Lane::Held);
-    let breaks_a_promise =
-        lanes().any(|((_, state), count)| count > 0 && matches!(state.noted, Noted::Unknown | Noted::Exact));
+    let lanes = || {
+        task.lanes()
+            .zip(counts.iter().copied())
+            .filter(|((lane, _), _)| *lane != Lane::Held)
+    };
+    let breaks_a_promise = lanes().any(|((_, state), count)| {
+        count > 0 && matches!(state.noted, Noted::Unknown | Noted::Exact)
+    });
     let due = probes || task.notes.due;
     if !due && !breaks_a_promise {
         return Vec::new();
@@ -172,7 +221,11 @@ pub(super) fn notes_of(task: &Task, counts: &[usize], probe: Option<Target>, now
         .filter(|((_, state), _)| state.presence == Presence::There)
         .filter_map(|((lane, state), count)| {
             let rests = due && (is_last || state.rests_after(count, now));
-            let standing = if rests { Standing::Exact } else { Standing::AtLeast };
+            let standing = if rests {
+                Standing::Exact
+            } else {
+                Standing::AtLeast
+            };
             let tells = match (state.noted, standing) {
                 (Noted::Unknown, _) => due || count > 0,
                 (Noted::Exact, _) | (Noted::AtLeast, Standing::AtLeast) => count > 0,

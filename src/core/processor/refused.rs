@@ -25,11 +25,21 @@ enum Way {
 
 impl Processor {
     /// Lets a settled record have a fate that may be written where the one it has is refused. False where there is none.
-    pub(super) fn give_way(&mut self, id: DeliveryId, refusal: (Target, Flaw, &str), now: Now) -> bool {
+    pub(super) fn give_way(
+        &mut self,
+        id: DeliveryId,
+        refusal: (Target, Flaw, &str),
+        now: Now,
+    ) -> bool {
         let (target, flaw, words) = refusal;
         let (where_to, lane) = (self.destination(target), self.word(id.lane));
-        let entry = self.tasks.get_mut(&id.partition).and_then(|task| task.lane(id.lane)?.entry(id.offset));
-        let Some(Stage::Settled(settled)) = entry.map(|entry| &mut entry.stage) else { return false };
+        let entry = self
+            .tasks
+            .get_mut(&id.partition)
+            .and_then(|task| task.lane(id.lane)?.entry(id.offset));
+        let Some(Stage::Settled(settled)) = entry.map(|entry| &mut entry.stage) else {
+            return false;
+        };
         let held = settled.fate.holds_at();
         match way(settled, target) {
             Way::Lesser(form) => settled.form = form,
@@ -39,9 +49,14 @@ impl Processor {
                     Flaw::Invalid => Reason::Refused,
                 };
                 let size = size_for(settled, target, &self.policy);
-                let mut detail = format!("{where_to} refuses it: {words} ({size} bytes of key and value)");
+                let mut detail =
+                    format!("{where_to} refuses it: {words} ({size} bytes of key and value)");
                 let envelope = Arc::make_mut(&mut settled.envelope);
-                if let Some(last) = envelope.life.last_failure.as_ref().filter(|last| !last.detail.is_empty())
+                if let Some(last) = envelope
+                    .life
+                    .last_failure
+                    .as_ref()
+                    .filter(|last| !last.detail.is_empty())
                 {
                     detail = format!("{detail}; before that: {}", last.detail);
                 }
@@ -74,17 +89,29 @@ impl Processor {
 
     /// A settled record is dead after all, and others may be held behind it.
     fn dies(&mut self, id: DeliveryId, held: Option<i64>) {
-        let Some(task) = self.tasks.get_mut(&id.partition) else { return };
-        let entry = task.lanes.get_mut(id.lane.index()).and_then(|lane| lane.entry(id.offset));
-        let Some(settled) = entry.and_then(|entry| entry.stage.settled()) else { return };
+        let Some(task) = self.tasks.get_mut(&id.partition) else {
+            return;
+        };
+        let entry = task
+            .lanes
+            .get_mut(id.lane.index())
+            .and_then(|lane| lane.entry(id.offset));
+        let Some(settled) = entry.and_then(|entry| entry.stage.settled()) else {
+            return;
+        };
         let (key, place, admitted) = (settled.key, settled.held, settled.admitted);
         let (envelope, fate) = (Arc::clone(&settled.envelope), settled.fate.clone());
         if let (Some(key), Some(place), Some(guarded)) = (key, held, task.guarded.as_deref_mut()) {
             guarded.held.unhold(key, place);
         }
-        let Some(task) = self.tasks.get(&id.partition) else { return };
+        let Some(task) = self.tasks.get(&id.partition) else {
+            return;
+        };
         let dead = self.dead_of(task, (key, place, admitted), &envelope, &fate);
-        let entry = self.tasks.get_mut(&id.partition).and_then(|task| task.lane(id.lane)?.entry(id.offset));
+        let entry = self
+            .tasks
+            .get_mut(&id.partition)
+            .and_then(|task| task.lane(id.lane)?.entry(id.offset));
         if let Some(Stage::Settled(settled)) = entry.map(|entry| &mut entry.stage) {
             settled.dead = dead;
         }
@@ -96,7 +123,10 @@ impl Processor {
         match target {
             Target::Output => "the output".to_owned(),
             Target::Named(place) => {
-                let named = outputs.named.get(usize::from(place)).map(|(name, _)| name.as_str());
+                let named = outputs
+                    .named
+                    .get(usize::from(place))
+                    .map(|(name, _)| name.as_str());
                 format!("the output `{}`", named.unwrap_or_default())
             }
             Target::Tier(tier) => {
@@ -115,7 +145,11 @@ impl Processor {
 
 fn way(settled: &Settled, target: Target) -> Way {
     match target {
-        Target::Output | Target::Named(_) | Target::StaleOutput | Target::Tier(_) | Target::DeadLetter => {}
+        Target::Output
+        | Target::Named(_)
+        | Target::StaleOutput
+        | Target::Tier(_)
+        | Target::DeadLetter => {}
         Target::State if matches!(settled.fate, Disposition::Hold { .. }) => {}
         // Written beside a record, not for it: bounded by how they are made, and never left out.
         Target::State | Target::Cases | Target::Audit | Target::Replay => return Way::None,
@@ -142,7 +176,9 @@ fn way(settled: &Settled, target: Target) -> Way {
             Way::DeadLetter(last.map_or(Class::Permanent, |last| last.class))
         }
         Disposition::DeadLetter(_) => match settled.form {
-            Form::Whole | Form::Bare if settled.envelope.value.is_some() => Way::Lesser(Form::Reference),
+            Form::Whole | Form::Bare if settled.envelope.value.is_some() => {
+                Way::Lesser(Form::Reference)
+            }
             Form::Whole | Form::Bare | Form::Reference => Way::None,
         },
         Disposition::Obeyed(_) => Way::None,

@@ -15,11 +15,19 @@ const EVERY: Duration = Duration::from_secs(60);
 impl Processor {
     /// Begins a roll call where there is something to call.
     pub(super) fn call_the_roll(&mut self, partition: Partition) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
         guarded.roll_call_timed = false;
         // The copy of a record that is being withdrawn may be written behind the ends that are found now.
-        let withdraws = task.casework.withdrawn.values().any(|(_, request)| request.is_some());
+        let withdraws = task
+            .casework
+            .withdrawn
+            .values()
+            .any(|(_, request)| request.is_some());
         if !guarded.has_unread_tier && !withdraws && guarded.held.call_the_roll() {
             let there = tiers(task).filter(|(_, state)| state.presence == Presence::There);
             self.actions.extend(there.map(|(lane, _)| Action::FindEnd {
@@ -33,22 +41,37 @@ impl Processor {
 
     /// Ends a roll call whose tiers are read, has what it found written, and times the next.
     pub(super) fn see_to_roll_call(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition).filter(|task| task.processes(Lane::Held)) else {
+        let Some(task) = self
+            .tasks
+            .get_mut(&partition)
+            .filter(|task| task.processes(Lane::Held))
+        else {
             return;
         };
-        let call = task.guarded.as_deref().and_then(|guarded| guarded.held.roll_call.as_ref());
+        let call = task
+            .guarded
+            .as_deref()
+            .and_then(|guarded| guarded.held.roll_call.as_ref());
         let is_over = call.is_some_and(|call| {
             tiers(task).all(|(lane, state)| match state.presence {
-                Presence::There => call.ends.get(&lane).is_some_and(|end| state.committed >= *end),
+                Presence::There => call
+                    .ends
+                    .get(&lane)
+                    .is_some_and(|end| state.committed >= *end),
                 Presence::Absent => !self.policy.needs(lane),
             })
         });
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
         if is_over {
             let window = task.lanes.iter().flat_map(|lane| &lane.window);
-            let origins = guarded.held.end_roll_call(window.filter_map(|entry| entry.stage.settled()));
+            let origins = guarded
+                .held
+                .end_roll_call(window.filter_map(|entry| entry.stage.settled()));
             self.actions.extend(
-                (!origins.is_empty()).then_some(Action::Report(Report::CopiesGone { partition, origins })),
+                (!origins.is_empty())
+                    .then_some(Action::Report(Report::CopiesGone { partition, origins })),
             );
         }
         if guarded.held.outdated().len() > 0 {
@@ -56,7 +79,8 @@ impl Processor {
         }
         if !guarded.roll_call_timed && guarded.held.has_keys() {
             guarded.roll_call_timed = true;
-            self.timers.insert((now.mono.plus(EVERY), Timer::RollCall(partition, task.epoch)));
+            self.timers
+                .insert((now.mono.plus(EVERY), Timer::RollCall(partition, task.epoch)));
         }
     }
 }
@@ -69,5 +93,6 @@ pub(super) fn corrections(task: &Task) -> usize {
 
 /// The lanes in which a retry may be: one that was expedited is on the replay lane.
 fn tiers(task: &Task) -> impl Iterator<Item = (Lane, &LaneState)> {
-    task.lanes().filter(|(lane, _)| matches!(lane, Lane::Replay | Lane::Tier(_)))
+    task.lanes()
+        .filter(|(lane, _)| matches!(lane, Lane::Replay | Lane::Tier(_)))
 }

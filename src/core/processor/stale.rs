@@ -54,7 +54,12 @@ impl Processor {
             // As the task has printed it: whoever mistyped the one types the other.
             let (expected, found) = (in_words(&expected), in_words(ranges));
             let pipeline = self.policy.name.clone();
-            return Err(NotAccepted::OtherRanges { partition, pipeline, expected, found });
+            return Err(NotAccepted::OtherRanges {
+                partition,
+                pipeline,
+                expected,
+                found,
+            });
         }
         task.stale = Some(Stale::Accepted);
         task.notes.due = true;
@@ -65,12 +70,15 @@ impl Processor {
 
     /// The acceptance is committed.
     pub(super) fn go_on_from_stale(&mut self, partition: Partition, now: Now) {
-        let Some(task) = self.tasks.get_mut(&partition) else { return };
+        let Some(task) = self.tasks.get_mut(&partition) else {
+            return;
+        };
         task.stale = None;
         task.notes.begun = true;
         self.touched.insert(partition);
         self.set_clock(partition, now);
-        self.actions.push_back(Action::Report(Report::RepeatsAccepted { partition }));
+        self.actions
+            .push_back(Action::Report(Report::RepeatsAccepted { partition }));
     }
 
     /// What may be repeated of a task; nothing where it goes on by itself.
@@ -79,7 +87,12 @@ impl Processor {
             LaneStart::Committed(_) | LaneStart::Fresh(_) | LaneStart::Absent => None,
             LaneStart::Stale { from, to } => {
                 let topic = self.policy.topic(lane).clone();
-                (from < to).then_some(OffsetRange { topic, partition, from, to })
+                (from < to).then_some(OffsetRange {
+                    topic,
+                    partition,
+                    from,
+                    to,
+                })
             }
         };
         self.policy.lanes().zip(lanes).filter_map(range).collect()
@@ -93,5 +106,9 @@ fn sorted(ranges: &[OffsetRange]) -> Vec<OffsetRange> {
 }
 
 fn in_words(ranges: &[OffsetRange]) -> String {
-    ranges.iter().map(OffsetRange::to_string).collect::<Vec<_>>().join(" ")
+    ranges
+        .iter()
+        .map(OffsetRange::to_string)
+        .collect::<Vec<_>>()
+        .join(" ")
 }

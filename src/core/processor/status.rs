@@ -21,19 +21,30 @@ impl Processor {
             tokens: gate.bucket.tokens(now.mono),
             calls: gate.usage.total,
             recent: gate.usage.recent(now.mono),
-            paused: self.tasks.values().filter(|task| task.pause.is_some()).count(),
+            paused: self
+                .tasks
+                .values()
+                .filter(|task| task.pause.is_some())
+                .count(),
         }
     }
 
     /// How calls have ended since the last call of this method.
-    #[cfg_attr(not(feature = "runtime"), allow(dead_code, reason = "only the runtime reports them"))]
+    #[cfg_attr(
+        not(feature = "runtime"),
+        allow(dead_code, reason = "only the runtime reports them")
+    )]
     pub(crate) fn take_call_counts(&mut self) -> CallCounts {
         std::mem::take(&mut self.calls)
     }
 
     /// The most calls that may be in flight now; `None` if the handler has no limit.
     pub fn concurrency_limit(&self) -> Option<usize> {
-        self.gate.limiter.as_ref().map(Limiter::limit).or(self.policy.concurrency)
+        self.gate
+            .limiter
+            .as_ref()
+            .map(Limiter::limit)
+            .or(self.policy.concurrency)
     }
 
     /// Whether a circuit breaker is configured.
@@ -50,7 +61,9 @@ impl Processor {
 
     /// How each of its tasks is. Costs nothing per record.
     pub fn task_statuses(&self, now: Now) -> impl Iterator<Item = (Partition, TaskStatus)> {
-        self.tasks.iter().map(move |(partition, task)| (*partition, self.task_status(task, now)))
+        self.tasks
+            .iter()
+            .map(move |(partition, task)| (*partition, self.task_status(task, now)))
     }
 
     fn task_status(&self, task: &Task, now: Now) -> TaskStatus {
@@ -59,15 +72,18 @@ impl Processor {
             restoring: matches!(task.phase, Phase::Restoring | Phase::Starting),
             pause: task.pause.clone(),
             on_trial: task.tenure.standing == Standing::OnTrial,
-            source: task.lanes.get(Lane::Source.index()).map(|source| (source.committed, source.done)),
+            source: task
+                .lanes
+                .get(Lane::Source.index())
+                .map(|source| (source.committed, source.done)),
             completed: task.completed,
             dead_letters: task.dead_letters,
-            heads: topics.filter_map(|(lane, state)| Some((lane, self.head(lane, state, now)?))).collect(),
-            cases: task
-                .casework
-                .docket
-                .as_ref()
-                .map(|docket| docket.tally(now.wall.minus(self.policy.dead_letters.retention), now.wall)),
+            heads: topics
+                .filter_map(|(lane, state)| Some((lane, self.head(lane, state, now)?)))
+                .collect(),
+            cases: task.casework.docket.as_ref().map(|docket| {
+                docket.tally(now.wall.minus(self.policy.dead_letters.retention), now.wall)
+            }),
             keys: task.guarded.as_deref().map(|guarded| KeyStatus {
                 versions: guarded.applied.len(),
                 held: guarded.held.count(),
@@ -82,16 +98,30 @@ impl Processor {
             Some(entry) => (
                 entry.offset,
                 entry.stamp,
-                matches!((&entry.stage, state.at_gate), (Stage::Queued(_), _) | (Stage::Pausing(_), 1..)),
+                matches!(
+                    (&entry.stage, state.at_gate),
+                    (Stage::Queued(_), _) | (Stage::Pausing(_), 1..)
+                ),
                 None,
             ),
             None => {
                 let record = &state.unread.front()?.record;
-                (record.offset, record.timestamp, false, state.held_until(now.mono))
+                (
+                    record.offset,
+                    record.timestamp,
+                    false,
+                    state.held_until(now.mono),
+                )
             }
         };
-        let due =
-            release.map_or(stamp.plus(delay).min(now.wall), |release| now.wall.plus(release.since(now.mono)));
-        Some(Head { offset, stamp, due, queued })
+        let due = release.map_or(stamp.plus(delay).min(now.wall), |release| {
+            now.wall.plus(release.since(now.mono))
+        });
+        Some(Head {
+            offset,
+            stamp,
+            due,
+            queued,
+        })
     }
 }

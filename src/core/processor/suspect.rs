@@ -69,13 +69,24 @@ impl Search {
 
     /// The first suspect of a lane: only the search takes it, and what stands behind it.
     pub(super) fn first(&self, partition: Partition, epoch: Epoch, lane: Lane) -> Option<Offset> {
-        let at = |offset| DeliveryId { partition, epoch, lane, offset };
-        self.suspects.range(at(Offset(i64::MIN))..=at(Offset(i64::MAX))).next().map(|id| id.offset)
+        let at = |offset| DeliveryId {
+            partition,
+            epoch,
+            lane,
+            offset,
+        };
+        self.suspects
+            .range(at(Offset(i64::MIN))..=at(Offset(i64::MAX)))
+            .next()
+            .map(|id| id.offset)
     }
 
     /// The suspects of a lane up to one offset.
     pub(super) fn up_to(&self, last: DeliveryId) -> impl Iterator<Item = DeliveryId> + '_ {
-        let first = DeliveryId { offset: Offset(i64::MIN), ..last };
+        let first = DeliveryId {
+            offset: Offset(i64::MIN),
+            ..last
+        };
         self.suspects.range(first..=last).copied()
     }
 
@@ -88,7 +99,10 @@ impl Search {
     ) -> usize {
         match self.first(partition, epoch, lane) {
             None => state.ready(),
-            Some(first) => state.ready_records().take_while(|settled| settled.id.offset < first).count(),
+            Some(first) => state
+                .ready_records()
+                .take_while(|settled| settled.id.offset < first)
+                .count(),
         }
     }
 
@@ -108,7 +122,8 @@ impl Search {
     /// Records were committed: everything of a lane below `offset`.
     pub(super) fn committed(&mut self, partition: Partition, lane: Lane, offset: Offset) {
         if !self.is_empty() {
-            self.suspects.retain(|id| id.partition != partition || id.lane != lane || id.offset >= offset);
+            self.suspects
+                .retain(|id| id.partition != partition || id.lane != lane || id.offset >= offset);
         }
     }
 
@@ -152,14 +167,24 @@ impl Search {
 impl Processor {
     /// The suspects that the next transaction of the search tries; empty where there is nothing to search now.
     pub(super) fn sought(&self) -> BTreeSet<DeliveryId> {
-        let next = self.search.suspects.iter().filter(|id| self.can_be_tried(id));
+        let next = self
+            .search
+            .suspects
+            .iter()
+            .filter(|id| self.can_be_tried(id));
         next.take(self.search.step()).copied().collect()
     }
 
     /// The first suspect of a part of a task that is stopped, to be tried whether it can be written at last.
     pub(super) fn stopped_at(&self, partition: Partition, part: Part) -> BTreeSet<DeliveryId> {
         let here = |id: &&DeliveryId| id.partition == partition && Part::of(id.lane) == part;
-        self.search.suspects.iter().find(here).copied().into_iter().collect()
+        self.search
+            .suspects
+            .iter()
+            .find(here)
+            .copied()
+            .into_iter()
+            .collect()
     }
 
     /// Whether the next transaction can belong to the search.
@@ -207,21 +232,30 @@ impl Processor {
         // What stands before it goes first.
         self.search.gives_way();
         // What has an effect first: what the guard judged by it is judged anew, and may not be written at all.
-        let (effects, others): (Vec<_>, Vec<_>) = accused
-            .into_iter()
-            .partition(|id| self.settled(*id).is_some_and(|settled| settled.effect.is_some()));
+        let (effects, others): (Vec<_>, Vec<_>) = accused.into_iter().partition(|id| {
+            self.settled(*id)
+                .is_some_and(|settled| settled.effect.is_some())
+        });
         let stuck: BTreeSet<(Partition, Part)> = effects
             .into_iter()
             .chain(others)
             .filter(|id| self.settled(*id).is_some() && !self.give_way(*id, refusal, now))
             .map(|id| (id.partition, Part::of(id.lane)))
             .collect();
-        if stuck.is_empty() { Found::GoesOn } else { Found::NoOtherForm(stuck) }
+        if stuck.is_empty() {
+            Found::GoesOn
+        } else {
+            Found::NoOtherForm(stuck)
+        }
     }
 
     /// Records of a task that the next transaction can take without a search.
     pub(super) fn free(&self, partition: Partition, task: &Task) -> usize {
-        if task.has_ready() { self.takes(partition, task).map(|(_, count)| count).sum() } else { 0 }
+        if task.has_ready() {
+            self.takes(partition, task).map(|(_, count)| count).sum()
+        } else {
+            0
+        }
     }
 
     /// How many records of each lane of a task the next transaction can take without a search.
@@ -240,7 +274,8 @@ impl Processor {
         tried: &BTreeSet<DeliveryId>,
         (partition, epoch, lane): (Partition, Epoch, Lane),
     ) -> Option<Offset> {
-        let here = |id: &&DeliveryId| id.partition == partition && id.epoch == epoch && id.lane == lane;
+        let here =
+            |id: &&DeliveryId| id.partition == partition && id.epoch == epoch && id.lane == lane;
         let last_tried = tried.iter().rev().find(here).map(|id| id.offset.next());
         match purpose {
             Purpose::Search => last_tried.or(Some(Offset(i64::MIN))),
@@ -251,12 +286,17 @@ impl Processor {
     }
 
     fn settled(&mut self, id: DeliveryId) -> Option<&Settled> {
-        let task = self.tasks.get_mut(&id.partition).filter(|task| task.epoch == id.epoch)?;
+        let task = self
+            .tasks
+            .get_mut(&id.partition)
+            .filter(|task| task.epoch == id.epoch)?;
         task.lane(id.lane)?.entry(id.offset)?.stage.settled()
     }
 }
 
 /// Whether the part of its task that a record belongs to is stopped.
 fn is_stopped(tasks: &BTreeMap<Partition, Task>, id: &DeliveryId) -> bool {
-    tasks.get(&id.partition).is_some_and(|task| task.block_of(Part::of(id.lane)).is_some())
+    tasks
+        .get(&id.partition)
+        .is_some_and(|task| task.block_of(Part::of(id.lane)).is_some())
 }

@@ -27,15 +27,21 @@ impl Processor {
             Guard::Contiguous(rules) => Some(rules.first),
             Guard::None | Guard::Latest(_) => None,
         };
-        let Some(task) = self.tasks.get_mut(&id.partition) else { return };
-        let Some(guarded) = task.guarded.as_deref_mut() else { return };
+        let Some(task) = self.tasks.get_mut(&id.partition) else {
+            return;
+        };
+        let Some(guarded) = task.guarded.as_deref_mut() else {
+            return;
+        };
         let counts = guarded.mode == Mode::Count;
         let mut again: Vec<(u64, Place)> = Vec::new();
         // What had no effect had no part in a verdict.
         let lanes = task.lanes.iter_mut().filter(|_| effect.is_some());
         for (index, lane) in lanes.enumerate() {
             for (place, entry) in lane.window.iter_mut().enumerate() {
-                let Some(settled) = entry.stage.settled() else { continue };
+                let Some(settled) = entry.stage.settled() else {
+                    continue;
+                };
                 // Where versions are counted, what was let through goes by it too.
                 let judged = settled.judged.is_some() || counts && settled.effect.is_some();
                 // What an operator asked for stands, whatever becomes of others.
@@ -97,12 +103,20 @@ impl Processor {
                 if let Some(grown) = closed::grow(&task.lanes, counts.clone()) {
                     *counts = grown;
                     // What is taken with them is tried with them.
-                    let taken = task.lanes().zip(counts.iter()).filter_map(|((lane, state), count)| {
-                        let last = state.window.get(count.checked_sub(1)?)?.offset;
-                        Some((lane, last))
-                    });
+                    let taken =
+                        task.lanes()
+                            .zip(counts.iter())
+                            .filter_map(|((lane, state), count)| {
+                                let last = state.window.get(count.checked_sub(1)?)?.offset;
+                                Some((lane, last))
+                            });
                     for (lane, last) in taken {
-                        tried.extend(self.search.up_to(DeliveryId { partition, epoch, lane, offset: last }));
+                        tried.extend(self.search.up_to(DeliveryId {
+                            partition,
+                            epoch,
+                            lane,
+                            offset: last,
+                        }));
                     }
                 } else {
                     task.close(counts);
@@ -114,9 +128,14 @@ impl Processor {
                 if alone == Alone::Yes && counts.iter().all(|count| *count == 0) {
                     let most = |(lane, state): (Lane, &LaneState)| {
                         let open = state.presence == Presence::There && carries.takes(lane);
-                        if open { self.search.free(partition, epoch, (lane, state)) } else { 0 }
+                        if open {
+                            self.search.free(partition, epoch, (lane, state))
+                        } else {
+                            0
+                        }
                     };
-                    *counts = closed::smallest(&task.lanes, &task.lanes().map(most).collect::<Vec<_>>());
+                    *counts =
+                        closed::smallest(&task.lanes, &task.lanes().map(most).collect::<Vec<_>>());
                 }
             }
         }
@@ -139,16 +158,27 @@ fn start_count(
     key: KeyHash,
 ) {
     let earlier = of_key(lanes, key).any(|settled| settled.id != id && settled.effect.is_some());
-    let (Some(first), None, false) = (first, applied, earlier) else { return };
-    let entry = lanes.get_mut(id.lane.index()).and_then(|lane| lane.entry(id.offset));
-    let Some(Stage::Settled(settled)) = entry.map(|entry| &mut entry.stage) else { return };
-    let Some(version) = settled.envelope.version.filter(|_| settled.admitted) else { return };
+    let (Some(first), None, false) = (first, applied, earlier) else {
+        return;
+    };
+    let entry = lanes
+        .get_mut(id.lane.index())
+        .and_then(|lane| lane.entry(id.offset));
+    let Some(Stage::Settled(settled)) = entry.map(|entry| &mut entry.stage) else {
+        return;
+    };
+    let Some(version) = settled.envelope.version.filter(|_| settled.admitted) else {
+        return;
+    };
     settled.effect = Entry::begun_with(first.or(version)).map(|newest| Effect { key, newest });
 }
 
 /// The settled records of a key that are not committed.
 fn of_key(lanes: &[LaneState], key: KeyHash) -> impl Iterator<Item = &Settled> {
-    let settled = lanes.iter().flat_map(|lane| &lane.window).filter_map(|entry| entry.stage.settled());
+    let settled = lanes
+        .iter()
+        .flat_map(|lane| &lane.window)
+        .filter_map(|entry| entry.stage.settled());
     settled.filter(move |settled| settled.key == Some(key))
 }
 
@@ -161,6 +191,8 @@ fn last_settled(lanes: &[LaneState], key: KeyHash, mode: Mode) -> Option<Staged>
         false => newest,
     }?;
     let at = (last.id.lane, last.id.offset);
-    let newest = newest.and_then(|settled| settled.effect).map(|effect| effect.newest);
+    let newest = newest
+        .and_then(|settled| settled.effect)
+        .map(|effect| effect.newest);
     Some(Staged { at, newest })
 }

@@ -1,5 +1,8 @@
 //! One worker, driven by hand: each test is one rule of the state machine.
-#![expect(clippy::wildcard_enum_match_arm, reason = "what a test does not look at is kept aside")]
+#![expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "what a test does not look at is kept aside"
+)]
 
 use bytes::Bytes;
 
@@ -7,8 +10,8 @@ use super::*;
 use crate::core::case::Docket;
 use crate::core::class::{Class, Reason};
 use crate::core::event::{
-    AbortCause, Delivery, Flaw, Generation, Part, Slot, Suspects, Target, Transaction, TransactionResult,
-    Write,
+    AbortCause, Delivery, Flaw, Generation, Part, Slot, Suspects, Target, Transaction,
+    TransactionResult, Write,
 };
 use crate::core::headers::Packed;
 use crate::core::outcome::{Cause, Failure, Outcome, Output, OutputName};
@@ -99,8 +102,14 @@ impl Worker {
 
     /// The same, with these cases.
     fn finding(policy: Policy, docket: Option<Docket>) -> Self {
-        let lanes = policy.lanes().map(|_| LaneStart::Committed(Offset(0))).collect();
-        let mut worker = Self { docket, ..Self::new(policy) };
+        let lanes = policy
+            .lanes()
+            .map(|_| LaneStart::Committed(Offset(0)))
+            .collect();
+        let mut worker = Self {
+            docket,
+            ..Self::new(policy)
+        };
         worker.tell(Event::Assigned(vec![P]));
         let epoch = worker.epoch();
         worker.tell(Event::Restored {
@@ -121,7 +130,10 @@ impl Worker {
     fn now(&self) -> Now {
         let millis = i64::try_from(self.millis).unwrap();
         let mono = Monotonic::from_start(Duration::from_millis(self.millis));
-        Now { wall: Timestamp::from_millis(WALL + millis + self.skew), mono }
+        Now {
+            wall: Timestamp::from_millis(WALL + millis + self.skew),
+            mono,
+        }
     }
 
     fn tell(&mut self, event: Event) {
@@ -139,14 +151,27 @@ impl Worker {
                     if only_notes && self.notes_by_themselves == Answers::Committed {
                         let transaction = transaction.id;
                         let result = TransactionResult::Committed;
-                        self.core.handle(Event::Transacted { transaction, result }, self.now());
+                        self.core.handle(
+                            Event::Transacted {
+                                transaction,
+                                result,
+                            },
+                            self.now(),
+                        );
                     } else {
                         self.transactions.push(*transaction);
                     }
                 }
                 Action::ReadCases { partition, epoch } if self.docket.is_some() => {
                     let docket = Box::new(self.docket.clone().unwrap());
-                    self.core.handle(Event::Cases { partition, epoch, docket }, self.now());
+                    self.core.handle(
+                        Event::Cases {
+                            partition,
+                            epoch,
+                            docket,
+                        },
+                        self.now(),
+                    );
                 }
                 other => self.others.push(other),
             }
@@ -163,24 +188,38 @@ impl Worker {
     }
 
     fn fetch(&mut self, lane: Lane, records: Vec<Record>) {
-        self.tell(Event::Fetched { partition: P, epoch: self.epoch(), lane, records });
+        self.tell(Event::Fetched {
+            partition: P,
+            epoch: self.epoch(),
+            lane,
+            records,
+        });
     }
 
     /// Answers the oldest delivery that is not answered.
     fn answer(&mut self, outcome: Outcome) -> Delivery {
         let delivery = self.deliveries.remove(0);
-        self.tell(Event::Handled { delivery: delivery.id, outcome });
+        self.tell(Event::Handled {
+            delivery: delivery.id,
+            outcome,
+        });
         delivery
     }
 
     fn end(&mut self, result: TransactionResult) -> Transaction {
         let transaction = self.transactions.remove(0);
-        self.tell(Event::Transacted { transaction: transaction.id, result });
+        self.tell(Event::Transacted {
+            transaction: transaction.id,
+            result,
+        });
         transaction
     }
 
     fn breaches(&self) -> Vec<&Action> {
-        self.others.iter().filter(|action| matches!(action, Action::Report(Report::Broken(_)))).collect()
+        self.others
+            .iter()
+            .filter(|action| matches!(action, Action::Report(Report::Broken(_))))
+            .collect()
     }
 }
 
@@ -205,9 +244,12 @@ fn forgets(write: &Write) -> bool {
 
 fn position_in(write: &Write) -> (String, Offset, Standing) {
     match StateEntry::read(write.key.as_deref(), write.value.as_deref()) {
-        Ok(StateEntry::Position { lane, position: Some(LanePosition { offset, standing, .. }) }) => {
-            (lane, offset, standing)
-        }
+        Ok(StateEntry::Position {
+            lane,
+            position: Some(LanePosition {
+                offset, standing, ..
+            }),
+        }) => (lane, offset, standing),
         other => panic!("{other:?}"),
     }
 }
@@ -236,21 +278,38 @@ fn done() -> Outcome {
 }
 
 fn fails(class: Class) -> Outcome {
-    let cause = Cause::Named { class, reason: "broken".parse().unwrap() };
-    Outcome::Failed(Failure { cause, detail: "it broke".to_owned(), retry_after: None })
+    let cause = Cause::Named {
+        class,
+        reason: "broken".parse().unwrap(),
+    };
+    Outcome::Failed(Failure {
+        cause,
+        detail: "it broke".to_owned(),
+        retry_after: None,
+    })
 }
 
 fn passing() -> TransactionResult {
-    TransactionResult::Aborted(AbortCause::Passing { detail: "coordinator".to_owned() })
+    TransactionResult::Aborted(AbortCause::Passing {
+        detail: "coordinator".to_owned(),
+    })
 }
 
 fn header(headers: &Packed, name: &str) -> Option<String> {
-    let header = headers.to_vec().into_iter().find(|header| header.name.as_str() == name)?;
+    let header = headers
+        .to_vec()
+        .into_iter()
+        .find(|header| header.name.as_str() == name)?;
     Some(String::from_utf8(header.value.clone()?.to_vec()).unwrap())
 }
 
 fn source_offset(transaction: &Transaction) -> Offset {
-    transaction.tasks[0].offsets.iter().find(|(lane, _)| *lane == Lane::Source).unwrap().1
+    transaction.tasks[0]
+        .offsets
+        .iter()
+        .find(|(lane, _)| *lane == Lane::Source)
+        .unwrap()
+        .1
 }
 
 fn once(mut policy: Policy) -> Policy {
@@ -263,10 +322,26 @@ fn waiting(offset: i64, wait: i64) -> Record {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(offset, "a")]);
     worker.answer(fails(Class::Transient));
-    let Write { key, value, headers, .. } = worker.transactions.remove(0).writes.remove(0);
+    let Write {
+        key,
+        value,
+        headers,
+        ..
+    } = worker.transactions.remove(0).writes.remove(0);
     let mut headers = headers.to_vec();
-    let due = headers.iter_mut().find(|header| header.name.as_str() == "redrive-due").unwrap();
+    let due = headers
+        .iter_mut()
+        .find(|header| header.name.as_str() == "redrive-due")
+        .unwrap();
     due.value = Some(Bytes::from((WALL + wait).to_string()));
     let timestamp = Timestamp::from_millis(WALL);
-    Record { offset: Offset(offset), timestamp, key, value, headers, unnamed_headers: 0, decoded: None }
+    Record {
+        offset: Offset(offset),
+        timestamp,
+        key,
+        value,
+        headers,
+        unnamed_headers: 0,
+        decoded: None,
+    }
 }

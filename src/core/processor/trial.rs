@@ -48,19 +48,26 @@ impl Processor {
         }
         let open = self.open.as_ref();
         let is_marked = |partition: Partition, task: &Task| {
-            task.tenure.committed.suspect.is_some() || open.is_some_and(|open| open.names_suspect(partition))
+            task.tenure.committed.suspect.is_some()
+                || open.is_some_and(|open| open.names_suspect(partition))
         };
         self.trials.tasks.retain(|partition| {
             let task = self.tasks.get(partition);
-            task.is_some_and(|task| task.tenure.standing == Standing::OnTrial || is_marked(*partition, task))
+            task.is_some_and(|task| {
+                task.tenure.standing == Standing::OnTrial || is_marked(*partition, task)
+            })
         });
         let tasks = || {
-            self.trials.tasks.iter().filter_map(|partition| Some((*partition, self.tasks.get(partition)?)))
+            self.trials
+                .tasks
+                .iter()
+                .filter_map(|partition| Some((*partition, self.tasks.get(partition)?)))
         };
         // A mark that the owner before has left says the same however this one ends.
         let marked = || {
-            tasks()
-                .filter(|(partition, task)| task.tenure.claim != Claim::None && is_marked(*partition, task))
+            tasks().filter(|(partition, task)| {
+                task.tenure.claim != Claim::None && is_marked(*partition, task)
+            })
         };
 
         if let Some((partition, task)) = tasks().find(|(_, task)| task.tenure.suspect.is_some()) {
@@ -88,7 +95,9 @@ impl Processor {
         if let Some((partition, suspect)) =
             next.filter(|_| is_unmarked && self.trials.floor == Floor::Ours && self.running == 0)
         {
-            self.tasks.entry(partition).and_modify(|task| task.tenure.suspect = Some(suspect));
+            self.tasks
+                .entry(partition)
+                .and_modify(|task| task.tenure.suspect = Some(suspect));
             self.touched.insert(partition);
         }
     }
@@ -96,17 +105,32 @@ impl Processor {
 
 /// The records of a task on trial that are first at the gate.
 fn suspects(task: &Task) -> impl Iterator<Item = (Share, Offset)> {
-    let shares = Share::ALL.into_iter().filter(|_| task.tenure.standing == Standing::OnTrial && task.calls());
+    let shares = Share::ALL
+        .into_iter()
+        .filter(|_| task.tenure.standing == Standing::OnTrial && task.calls());
     shares.filter_map(|share| {
-        Some((share, task.waiting(*task.at_gate.of(share).front()?)?.envelope.origin.offset))
+        Some((
+            share,
+            task.waiting(*task.at_gate.of(share).front()?)?
+                .envelope
+                .origin
+                .offset,
+        ))
     })
 }
 
 /// The accused, else one of the lane that has come least far: a source that never runs dry must not keep a tier on trial.
 fn next_suspect(task: &Task) -> Option<Offset> {
     let rank = |(share, suspect): &(Share, Offset)| {
-        let lane = task.at_gate.of(*share).front().and_then(|id| task.lanes.get(id.lane.index()));
-        (task.tenure.inherited.charge.map(Charge::record) != Some(*suspect), lane.map(|lane| lane.done))
+        let lane = task
+            .at_gate
+            .of(*share)
+            .front()
+            .and_then(|id| task.lanes.get(id.lane.index()));
+        (
+            task.tenure.inherited.charge.map(Charge::record) != Some(*suspect),
+            lane.map(|lane| lane.done),
+        )
     };
     suspects(task).min_by_key(rank).map(|(_, suspect)| suspect)
 }

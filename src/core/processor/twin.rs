@@ -75,7 +75,12 @@ pub(super) enum Standing {
 
 impl Default for Twin {
     fn default() -> Self {
-        Self { standing: Standing::Newcomer, streak: None, first_commit: None, commits: 0 }
+        Self {
+            standing: Standing::Newcomer,
+            streak: None,
+            first_commit: None,
+            commits: 0,
+        }
     }
 }
 
@@ -108,12 +113,26 @@ impl Twin {
             (Twins::Fences | Twins::GroupWithin(_), Slot::First) => {}
         }
         self.commits = 0;
-        let Fence { generation, at, slot: _ } = fence;
-        if self.first_commit.is_some_and(|first| at.since(first) >= PROBATION) {
+        let Fence {
+            generation,
+            at,
+            slot: _,
+        } = fence;
+        if self
+            .first_commit
+            .is_some_and(|first| at.since(first) >= PROBATION)
+        {
             self.settle();
         }
-        let known = self.streak.take().filter(|streak| streak.generation == generation);
-        let streak = self.streak.insert(known.unwrap_or(Streak { generation, since: at, fences: 0 }));
+        let known = self
+            .streak
+            .take()
+            .filter(|streak| streak.generation == generation);
+        let streak = self.streak.insert(known.unwrap_or(Streak {
+            generation,
+            since: at,
+            fences: 0,
+        }));
         streak.fences = streak.fences.saturating_add(1);
         let go_on = streak.fences >= FENCES;
         let ends = match (twins, self.standing) {

@@ -35,12 +35,16 @@ fn standing<'a>(
 ) -> Option<(&'a Source, Stands<'a>)> {
     sources.iter().enumerate().find_map(|(place, source)| {
         let stands = match source {
-            Source::Header(name) => {
-                envelope.foreign.iter().rev().find(|header| header.name == *name).map(Stands::InHeader)
-            }
+            Source::Header(name) => envelope
+                .foreign
+                .iter()
+                .rev()
+                .find(|header| header.name == *name)
+                .map(Stands::InHeader),
             Source::Value(_) => {
-                let first =
-                    decoded.and_then(|decoded| decoded.version.as_ref()).filter(|(first, _)| *first == place);
+                let first = decoded
+                    .and_then(|decoded| decoded.version.as_ref())
+                    .filter(|(first, _)| *first == place);
                 first.map(|(_, found)| Stands::InValue(found))
             }
         };
@@ -49,18 +53,34 @@ fn standing<'a>(
 }
 
 /// Why a record has no version, for people.
-pub(super) fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Decoded>) -> String {
+pub(super) fn no_version(
+    sources: &[Source],
+    envelope: &Envelope,
+    decoded: Option<&Decoded>,
+) -> String {
     let wanted = "a whole number of 64 bits or a time (RFC 3339)";
     match standing(sources, envelope, decoded) {
         None => {
-            let places = sources.iter().map(Source::to_string).collect::<Vec<_>>().join(" or ");
+            let places = sources
+                .iter()
+                .map(Source::to_string)
+                .collect::<Vec<_>>()
+                .join(" or ");
             format!("the record has no {places}, where `order.version` says {wanted} stands")
         }
         Some((source, Stands::InHeader(Header { value: None, .. }))) => {
             format!("{source} is null, not {wanted}")
         }
-        Some((source, Stands::InHeader(Header { value: Some(value), .. }))) => {
-            let shown: String = String::from_utf8_lossy(value).chars().take(LONGEST_SHOWN).collect();
+        Some((
+            source,
+            Stands::InHeader(Header {
+                value: Some(value), ..
+            }),
+        )) => {
+            let shown: String = String::from_utf8_lossy(value)
+                .chars()
+                .take(LONGEST_SHOWN)
+                .collect();
             format!("{source} is `{}`, not {wanted}", shown.escape_debug())
         }
         Some((source, Stands::InValue(found))) => format!("{source} is {found}, not {wanted}"),

@@ -15,7 +15,10 @@ use crate::core::time::Timestamp;
 /// Writes leave in the order in which their records were settled, whatever lane or task they are from.
 pub(super) fn in_order(taken: Vec<&Settled>) -> Vec<&Settled> {
     // Beside each other, the numbers are compared without a look at any record.
-    let mut numbered: Vec<_> = taken.into_iter().map(|settled| (settled.order, settled)).collect();
+    let mut numbered: Vec<_> = taken
+        .into_iter()
+        .map(|settled| (settled.order, settled))
+        .collect();
     numbered.sort_by_key(|(order, _)| *order);
     numbered.into_iter().map(|(_, settled)| settled).collect()
 }
@@ -44,7 +47,12 @@ pub(super) fn write_of(
         })),
         Disposition::Retry { tier, due, .. } | Disposition::Hop { tier, due } => {
             let due = lane_due(policy, *tier, now).max(*due);
-            writes.push(copy(settled, Target::Tier(*tier), now, packer.of_waiting(envelope, due)));
+            writes.push(copy(
+                settled,
+                Target::Tier(*tier),
+                now,
+                packer.of_waiting(envelope, due),
+            ));
         }
         Disposition::Hold { place, due } => {
             let order_key = policy.order.key_of(envelope).unwrap_or_default();
@@ -62,7 +70,8 @@ pub(super) fn write_of(
             });
         }
         Disposition::DeadLetter(verdict) => {
-            let headers = packer.of_dead_letter(envelope, verdict, case, payload_of(verdict, settled));
+            let headers =
+                packer.of_dead_letter(envelope, verdict, case, payload_of(verdict, settled));
             writes.push(copy(settled, Target::DeadLetter, now, headers));
         }
         Disposition::Drop(Dropped::Stale) if policy.order.stale_output().is_some() => {
@@ -90,11 +99,23 @@ pub(super) fn entry(
     value: Bytes,
     now: Timestamp,
 ) -> Write {
-    Write { target, partition, timestamp: Some(now), key, value: Some(value), headers: Packed::default() }
+    Write {
+        target,
+        partition,
+        timestamp: Some(now),
+        key,
+        value: Some(value),
+        headers: Packed::default(),
+    }
 }
 
 /// An entry of the state topic; without a value its end.
-pub(super) fn state_entry(partition: Partition, key: Bytes, value: Option<Bytes>, now: Timestamp) -> Write {
+pub(super) fn state_entry(
+    partition: Partition,
+    key: Bytes,
+    value: Option<Bytes>,
+    now: Timestamp,
+) -> Write {
     Write {
         target: Target::State,
         partition,
@@ -108,14 +129,17 @@ pub(super) fn state_entry(partition: Partition, key: Bytes, value: Option<Bytes>
 /// About how many bytes a settled record writes.
 pub(super) fn weight_of(settled: &Settled) -> usize {
     let payload: usize = match &settled.fate {
-        Disposition::Emit(outputs) => {
-            outputs.iter().map(|output| size(output.key.as_ref()) + size(output.value.as_ref())).sum()
-        }
+        Disposition::Emit(outputs) => outputs
+            .iter()
+            .map(|output| size(output.key.as_ref()) + size(output.value.as_ref()))
+            .sum(),
         Disposition::Retry { .. }
         | Disposition::Hop { .. }
         | Disposition::Hold { .. }
         | Disposition::DeadLetter(_)
-        | Disposition::Drop(Dropped::Stale) => size(settled.envelope.key.as_ref()) + size(value_of(settled)),
+        | Disposition::Drop(Dropped::Stale) => {
+            size(settled.envelope.key.as_ref()) + size(value_of(settled))
+        }
         Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) => return 0,
         Disposition::Obeyed(reply) => reply.weight(),
     };
@@ -126,7 +150,9 @@ pub(super) fn weight_of(settled: &Settled) -> usize {
 pub(super) fn size_for(settled: &Settled, target: Target, policy: &Policy) -> usize {
     match &settled.fate {
         Disposition::Emit(outputs) => {
-            let there = outputs.iter().filter(|output| policy.outputs.target(&output.to) == Some(target));
+            let there = outputs
+                .iter()
+                .filter(|output| policy.outputs.target(&output.to) == Some(target));
             there
                 .map(|output| size(output.key.as_ref()) + size(output.value.as_ref()))
                 .max()
@@ -136,7 +162,9 @@ pub(super) fn size_for(settled: &Settled, target: Target, policy: &Policy) -> us
         | Disposition::Hop { .. }
         | Disposition::Hold { .. }
         | Disposition::DeadLetter(_)
-        | Disposition::Drop(Dropped::Stale) => size(settled.envelope.key.as_ref()) + size(value_of(settled)),
+        | Disposition::Drop(Dropped::Stale) => {
+            size(settled.envelope.key.as_ref()) + size(value_of(settled))
+        }
         Disposition::Drop(Dropped::Duplicate | Dropped::Withdrawn) | Disposition::Obeyed(_) => 0,
     }
 }
@@ -154,7 +182,14 @@ fn copy(settled: &Settled, target: Target, now: Timestamp, mut headers: Packed) 
         Form::Bare | Form::Reference => headers = headers::stripped(&headers),
     }
     let (key, value) = (settled.envelope.key.clone(), value_of(settled).cloned());
-    Write { target, partition: settled.id.partition, timestamp: Some(now), key, value, headers }
+    Write {
+        target,
+        partition: settled.id.partition,
+        timestamp: Some(now),
+        key,
+        value,
+        headers,
+    }
 }
 
 /// What a copy or a dead letter carries of the value.

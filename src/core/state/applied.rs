@@ -48,7 +48,11 @@ pub fn applied_key(order_key: &[u8]) -> Bytes {
 impl<'a> Applied<'a> {
     /// The record that was applied.
     pub fn origin(&self) -> Origin {
-        Origin { topic: TopicName::new(self.topic), partition: self.partition, offset: self.offset }
+        Origin {
+            topic: TopicName::new(self.topic),
+            partition: self.partition,
+            offset: self.offset,
+        }
     }
 
     /// The value of its entry.
@@ -56,7 +60,11 @@ impl<'a> Applied<'a> {
         /// Everything but the name of the topic.
         const FIXED: usize = 50;
         let mut value = BytesMut::with_capacity(self.topic.len().saturating_add(FIXED));
-        value.put_u8(if self.record_key.is_some() { KEYED_FORMAT } else { APPLIED_FORMAT });
+        value.put_u8(if self.record_key.is_some() {
+            KEYED_FORMAT
+        } else {
+            APPLIED_FORMAT
+        });
         value.put_i64(self.version.0);
         match self.first {
             None => value.put_u8(0),
@@ -78,7 +86,9 @@ impl<'a> Applied<'a> {
 
     pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [format @ (APPLIED_FORMAT | KEYED_FORMAT)] = rest.array()? else { return None };
+        let [format @ (APPLIED_FORMAT | KEYED_FORMAT)] = rest.array()? else {
+            return None;
+        };
         let version = Version(i64::from_be_bytes(rest.array()?));
         let first = match rest.array()? {
             [0] => None,
@@ -90,7 +100,11 @@ impl<'a> Applied<'a> {
         let topic = str::from_utf8(rest.part()?).ok()?;
         let partition = Partition(i32::from_be_bytes(rest.array()?));
         let offset = Offset(i64::from_be_bytes(rest.array()?));
-        let record_key = if format == KEYED_FORMAT { Some(rest.part()?) } else { None };
+        let record_key = if format == KEYED_FORMAT {
+            Some(rest.part()?)
+        } else {
+            None
+        };
         rest.0.is_empty().then_some(Self {
             version,
             first,

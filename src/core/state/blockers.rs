@@ -72,14 +72,23 @@ impl Blockers {
     /// The value of its entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut to = BytesMut::new();
-        to.put_u8(if self.aside.is_empty() { PLAIN } else { WITH_ASIDE });
+        to.put_u8(if self.aside.is_empty() {
+            PLAIN
+        } else {
+            WITH_ASIDE
+        });
         to.put_u32(u32::try_from(self.waiting.len()).unwrap_or(u32::MAX));
         for Blocker { origin, version } in &self.waiting {
             put_origin(&mut to, origin);
             put_number(&mut to, version.map(|version| version.0));
         }
         to.put_u8(u8::from(self.dead.is_some()));
-        if let Some(DeadPredecessor { origin, version, followed_to }) = &self.dead {
+        if let Some(DeadPredecessor {
+            origin,
+            version,
+            followed_to,
+        }) = &self.dead
+        {
             put_origin(&mut to, origin);
             put_number(&mut to, version.map(|version| version.0));
             put_number(&mut to, *followed_to);
@@ -96,7 +105,9 @@ impl Blockers {
 
     pub(crate) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [format @ (PLAIN | WITH_ASIDE)] = rest.array()? else { return None };
+        let [format @ (PLAIN | WITH_ASIDE)] = rest.array()? else {
+            return None;
+        };
         let count = u32::from_be_bytes(rest.array()?);
         let mut waiting = Vec::new();
         for _ in 0..count {
@@ -112,13 +123,24 @@ impl Blockers {
             }),
             [_] => return None,
         };
-        let runs = if format == WITH_ASIDE { u32::from_be_bytes(rest.array()?) } else { 0 };
+        let runs = if format == WITH_ASIDE {
+            u32::from_be_bytes(rest.array()?)
+        } else {
+            0
+        };
         let run = |_| {
-            let (first, last) = (i64::from_be_bytes(rest.array()?), i64::from_be_bytes(rest.array()?));
+            let (first, last) = (
+                i64::from_be_bytes(rest.array()?),
+                i64::from_be_bytes(rest.array()?),
+            );
             (first <= last).then_some(first..=last)
         };
         let aside = (0..runs).map(run).collect::<Option<_>>()?;
-        rest.0.is_empty().then_some(Self { waiting, dead, aside })
+        rest.0.is_empty().then_some(Self {
+            waiting,
+            dead,
+            aside,
+        })
     }
 }
 

@@ -65,7 +65,11 @@ pub fn clock_key() -> Bytes {
 impl<'a> Held<'a> {
     /// Of a record that is to be held.
     pub fn of(envelope: &'a Envelope, due: Duration) -> Self {
-        Self { due, record_key: envelope.key.as_deref(), value: envelope.value.as_deref() }
+        Self {
+            due,
+            record_key: envelope.key.as_deref(),
+            value: envelope.value.as_deref(),
+        }
     }
 
     /// The value of its entry.
@@ -86,15 +90,26 @@ impl<'a> Held<'a> {
 
     pub(crate) fn read(value: &'a [u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [HELD_FORMAT] = rest.array()? else { return None };
+        let [HELD_FORMAT] = rest.array()? else {
+            return None;
+        };
         let due = millis(&mut rest)?;
         let record_key = optional(&mut rest)?;
         let value = optional(&mut rest)?;
-        rest.0.is_empty().then_some(Self { due, record_key, value })
+        rest.0.is_empty().then_some(Self {
+            due,
+            record_key,
+            value,
+        })
     }
 
     /// Whether an order can release it from its place behind a key: another one may have held it.
-    pub fn fits(&self, order: &OrderPolicy, (key, place): (&[u8], i64), envelope: &Envelope) -> bool {
+    pub fn fits(
+        &self,
+        order: &OrderPolicy,
+        (key, place): (&[u8], i64),
+        envelope: &Envelope,
+    ) -> bool {
         let of_key = matches!(order.key, OrderKey::Value(_)) || order.key_of(envelope) == Some(key);
         let judged = match order.guard {
             Guard::None => true,
@@ -134,7 +149,9 @@ impl TaskClock {
 
     pub(super) fn read(value: &[u8]) -> Option<Self> {
         let mut rest = Rest(value);
-        let [CLOCK_FORMAT] = rest.array()? else { return None };
+        let [CLOCK_FORMAT] = rest.array()? else {
+            return None;
+        };
         let clock = Self(millis(&mut rest)?);
         rest.0.is_empty().then_some(clock)
     }

@@ -77,14 +77,17 @@ impl Keys {
         // Without an order nothing of keys matters, but for records that one has left held.
         let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
         let entry = match StateEntry::read(key, value) {
-            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => return Ok(None),
+            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => {
+                return Ok(None);
+            }
             Err(
                 bad @ (BadStateEntry::Applied { .. }
                 | BadStateEntry::Held { .. }
                 | BadStateEntry::Blockers { .. }
                 | BadStateEntry::Clock { .. }),
             ) => {
-                self.bad.extend(matters.then(|| (key.unwrap_or_default().to_vec(), bad)));
+                self.bad
+                    .extend(matters.then(|| (key.unwrap_or_default().to_vec(), bad)));
                 return Ok(None);
             }
             other => other?,
@@ -94,7 +97,11 @@ impl Keys {
         }
         match entry {
             StateEntry::Applied { key, applied } => self.apply(key, applied),
-            StateEntry::Held { key: of, place, held: Some(held) } => match held.envelope(headers()) {
+            StateEntry::Held {
+                key: of,
+                place,
+                held: Some(held),
+            } => match held.envelope(headers()) {
                 Ok(envelope) => {
                     let entry = HeldEntry {
                         offset,
@@ -108,18 +115,35 @@ impl Keys {
                 }
                 Err(problem) => {
                     let problem = problem.to_string();
-                    let bad = BadStateEntry::Held { key: of.to_vec(), place, problem };
+                    let bad = BadStateEntry::Held {
+                        key: of.to_vec(),
+                        place,
+                        problem,
+                    };
                     self.bad.insert(key.unwrap_or_default().to_vec(), bad);
                 }
             },
-            StateEntry::Held { key, place, held: None } => drop(self.held.remove(&(key.to_vec(), place))),
-            StateEntry::Blockers { key, blockers: Some(blockers) } => {
+            StateEntry::Held {
+                key,
+                place,
+                held: None,
+            } => drop(self.held.remove(&(key.to_vec(), place))),
+            StateEntry::Blockers {
+                key,
+                blockers: Some(blockers),
+            } => {
                 self.blockers.insert(key.to_vec(), blockers);
             }
-            StateEntry::Blockers { key, blockers: None } => drop(self.blockers.remove(key)),
-            StateEntry::Clock(clock) => self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock),
+            StateEntry::Blockers {
+                key,
+                blockers: None,
+            } => drop(self.blockers.remove(key)),
+            StateEntry::Clock(clock) => {
+                self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
+            }
             other @ (StateEntry::Position { .. } | StateEntry::Pause(_) | StateEntry::Unknown) => {
-                self.has_grown = key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
+                self.has_grown =
+                    key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
                 return Ok(Some(other));
             }
         }
@@ -147,10 +171,19 @@ impl Keys {
     fn apply(&mut self, key: &[u8], applied: Option<Applied<'_>>) {
         let hash = self.versions.hash(key);
         match applied {
-            Some(Applied { version, first, fingerprint, .. }) => {
+            Some(Applied {
+                version,
+                first,
+                fingerprint,
+                ..
+            }) => {
                 // A count that another guard did not keep starts with what that one applied.
                 let counts = matches!(self.order.guard, Guard::Contiguous(_));
-                let tag = if counts { first.unwrap_or(version).as_tag() } else { fingerprint };
+                let tag = if counts {
+                    first.unwrap_or(version).as_tag()
+                } else {
+                    fingerprint
+                };
                 self.versions.set(hash, Entry { version, tag });
             }
             None => drop(self.versions.remove(hash)),

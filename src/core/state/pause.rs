@@ -32,7 +32,9 @@ impl Pause {
     }
 
     pub(super) fn read(value: &[u8]) -> Self {
-        let json = value.strip_prefix(&[FORMAT]).and_then(|text| serde_json::from_slice(text).ok());
+        let json = value
+            .strip_prefix(&[FORMAT])
+            .and_then(|text| serde_json::from_slice(text).ok());
         Self::from_json(&json.unwrap_or_default())
     }
 
@@ -42,7 +44,14 @@ impl Pause {
 
     fn from_json(json: &Value) -> Self {
         let text = |name| Some(json.get(name)?.as_str()?.to_owned());
-        let at = json.get("at").and_then(Value::as_i64).map(Timestamp::from_millis);
-        Self { by: text("by"), at, ticket: text("ticket") }
+        let at = json
+            .get("at")
+            .and_then(Value::as_i64)
+            .map(Timestamp::from_millis);
+        Self {
+            by: text("by"),
+            at,
+            ticket: text("ticket"),
+        }
     }
 }

@@ -51,7 +51,9 @@ fn exact() -> LanePosition {
         at: Timestamp::from_millis(1_700_000_000_000),
         founding: Founding(6),
         topic: TopicName::new("orders"),
-        id: Some(TopicId([1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16])),
+        id: Some(TopicId([
+            1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16,
+        ])),
     }
 }
 
@@ -70,7 +72,10 @@ fn read(value: Option<&[u8]>) -> Result<StateEntry<'_>, BadStateEntry> {
 }
 
 fn entry(position: Option<LanePosition>) -> StateEntry<'static> {
-    StateEntry::Position { lane: "retry.5s".to_owned(), position }
+    StateEntry::Position {
+        lane: "retry.5s".to_owned(),
+        position,
+    }
 }
 
 #[test]
@@ -85,9 +90,19 @@ fn positions_of_every_format_are_read_and_the_newest_is_written() {
 
 #[test]
 fn what_is_applied_is_read_in_every_format_and_written_in_the_newest() {
-    for (bytes, applied) in [(Some(COUNTED), Some(counted())), (Some(LATEST), Some(latest())), (None, None)] {
+    for (bytes, applied) in [
+        (Some(COUNTED), Some(counted())),
+        (Some(LATEST), Some(latest())),
+        (None, None),
+    ] {
         let read = StateEntry::read(Some(APPLIED_KEY), bytes);
-        assert_eq!(read, Ok(StateEntry::Applied { key: b"a\0\xff", applied }));
+        assert_eq!(
+            read,
+            Ok(StateEntry::Applied {
+                key: b"a\0\xff",
+                applied
+            })
+        );
     }
     assert_eq!(counted().to_bytes(), COUNTED);
     assert_eq!(latest().to_bytes(), LATEST);
@@ -106,20 +121,37 @@ fn what_is_applied_and_cut_or_longer_or_of_another_format_is_told_with_its_key()
             changed
         };
         let topic = whole.windows(6).position(|part| part == b"orders").unwrap();
-        let others =
-            [longer, with(0, 2), with(9, 2), with(topic, 0xff), with(topic - 1, 5), with(topic - 4, 0xff)];
+        let others = [
+            longer,
+            with(0, 2),
+            with(9, 2),
+            with(topic, 0xff),
+            with(topic - 1, 5),
+            with(topic - 4, 0xff),
+        ];
         for bytes in cut.chain(others.iter().map(Vec::as_slice)) {
-            let told = StateEntry::read(Some(APPLIED_KEY), Some(bytes)).map_err(|error| error.to_string());
+            let told =
+                StateEntry::read(Some(APPLIED_KEY), Some(bytes)).map_err(|error| error.to_string());
             let words = "what is applied of the key `a\\x00\\xff` cannot be read";
-            assert!(told.as_ref().is_err_and(|told| told.starts_with(words)), "{told:?}");
+            assert!(
+                told.as_ref().is_err_and(|told| told.starts_with(words)),
+                "{told:?}"
+            );
         }
     }
 }
 
 #[test]
 fn kinds_of_later_versions_are_passed_over_whatever_they_hold() {
-    for key in [&b"\0\0\0\x01z\0\0\0\x02ab"[..], b"\0\0\0\x01x\0\0\0\0\0\0\0\x01\xff", b"\0\0\0\x07o/pause"] {
-        assert_eq!(StateEntry::read(Some(key), Some(b"\xff\xff")), Ok(StateEntry::Unknown));
+    for key in [
+        &b"\0\0\0\x01z\0\0\0\x02ab"[..],
+        b"\0\0\0\x01x\0\0\0\0\0\0\0\x01\xff",
+        b"\0\0\0\x07o/pause",
+    ] {
+        assert_eq!(
+            StateEntry::read(Some(key), Some(b"\xff\xff")),
+            Ok(StateEntry::Unknown)
+        );
     }
 }
 
@@ -130,7 +162,10 @@ fn a_position_that_is_cut_or_longer_or_of_another_format_is_told_with_its_lane()
     let other = [&b"\x02"[..], EXACT.get(1..).unwrap_or_default()].concat();
     for bytes in cut.chain([&longer[..], &other]) {
         let told = read(Some(bytes)).map_err(|error| error.to_string());
-        assert!(told.clone().is_err_and(|words| words.contains("retry.5s")), "{told:?}");
+        assert!(
+            told.clone().is_err_and(|words| words.contains("retry.5s")),
+            "{told:?}"
+        );
     }
 }
 
@@ -147,6 +182,10 @@ fn a_key_that_is_no_list_of_parts_is_told() {
         b"\0\0\0\x01v\0\0\0\x02a",
         b"\0\0\0\x01v\0\0\0\x01a!",
     ] {
-        assert_eq!(StateEntry::read(Some(key), None), Err(BadStateEntry::Key), "{key:?}");
+        assert_eq!(
+            StateEntry::read(Some(key), None),
+            Err(BadStateEntry::Key),
+            "{key:?}"
+        );
     }
 }

@@ -32,9 +32,11 @@ pub struct Withdrawn(pub BTreeMap<(String, Offset), Origin>);
 impl Withdrawn {
     /// Takes in a record of the state topic, of any kind.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
-        let Some(place) = key.and_then(place_in) else { return };
-        let origin =
-            value.and_then(|value| Origin::read(str::from_utf8(value.strip_prefix(&[FORMAT])?).ok()?));
+        let Some(place) = key.and_then(place_in) else {
+            return;
+        };
+        let origin = value
+            .and_then(|value| Origin::read(str::from_utf8(value.strip_prefix(&[FORMAT])?).ok()?));
         match origin {
             Some(origin) => self.0.insert(place, origin),
             None => self.0.remove(&place),
@@ -46,5 +48,8 @@ fn place_in(key: &[u8]) -> Option<(String, Offset)> {
     let mut rest = Rest(key);
     rest.part().filter(|kind| *kind == WITHDRAWN)?;
     let lane = str::from_utf8(rest.part()?).ok()?.to_owned();
-    Some((lane, Offset(i64::from_be_bytes(rest.part()?.try_into().ok()?))))
+    Some((
+        lane,
+        Offset(i64::from_be_bytes(rest.part()?.try_into().ok()?)),
+    ))
 }

@@ -5,13 +5,21 @@ use crate::core::time::Timestamp;
 /// As [`Timestamp::from_rfc3339`] says.
 pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
     let (date, text) = text.split_first_chunk::<10>()?;
-    let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else { return None };
-    let (year, month, day) = (number([y0, y1, y2, y3])?, number([m0, m1])?, number([d0, d1])?);
+    let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else {
+        return None;
+    };
+    let (year, month, day) = (
+        number([y0, y1, y2, y3])?,
+        number([m0, m1])?,
+        number([d0, d1])?,
+    );
     if day == 0 || day > days_of_month(year, month)? {
         return None;
     }
     let (time, text) = text.split_first_chunk::<9>()?;
-    let [b'T' | b't' | b' ', h0, h1, b':', m0, m1, b':', s0, s1] = *time else { return None };
+    let [b'T' | b't' | b' ', h0, h1, b':', m0, m1, b':', s0, s1] = *time else {
+        return None;
+    };
     let (hour, minute, second) = (number([h0, h1])?, number([m0, m1])?, number([s0, s1])?);
     let (millis, offset) = fraction(text)?;
     let offset = minutes_east(offset)?;
@@ -23,7 +31,9 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
     if second == 60 && minutes.rem_euclid(MINUTES_OF_DAY) != MINUTES_OF_DAY - 1 {
         return None;
     }
-    Some(Timestamp::from_millis((minutes * 60 + second) * 1_000 + millis))
+    Some(Timestamp::from_millis(
+        (minutes * 60 + second) * 1_000 + millis,
+    ))
 }
 
 const MINUTES_OF_DAY: i64 = 24 * 60;
@@ -42,7 +52,10 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
 /// As [`Timestamp::to_rfc3339`] says.
 pub(super) fn write(time: Timestamp) -> String {
     let millis = time.as_millis();
-    let (days, of_day) = (millis.div_euclid(MILLIS_OF_DAY), millis.rem_euclid(MILLIS_OF_DAY));
+    let (days, of_day) = (
+        millis.div_euclid(MILLIS_OF_DAY),
+        millis.rem_euclid(MILLIS_OF_DAY),
+    );
     let (year, month, day) = civil_from_days(days);
     if !(0..=9_999).contains(&year) {
         return format!("{millis} ms");
@@ -65,7 +78,11 @@ fn civil_from_days(days: i64) -> (i64, i64, i64) {
     // Months from March on.
     let shifted = (5 * day_of_year + 2) / 153;
     let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 { shifted + 3 } else { shifted - 9 };
+    let month = if shifted < 10 {
+        shifted + 3
+    } else {
+        shifted - 9
+    };
     (era * 400 + year_of_era + i64::from(month <= 2), month, day)
 }
 
@@ -82,11 +99,18 @@ fn days_of_month(year: i64, month: i64) -> Option<i64> {
 
 /// The milliseconds of a fraction of a second, if there is one, and the text behind it.
 fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
-    let Some(text) = text.strip_prefix(b".") else { return Some((0, text)) };
+    let Some(text) = text.strip_prefix(b".") else {
+        return Some((0, text));
+    };
     let digits = text.iter().take_while(|byte| byte.is_ascii_digit()).count();
-    let (digits, rest) = text.split_at_checked(digits).filter(|(digits, _)| !digits.is_empty())?;
+    let (digits, rest) = text
+        .split_at_checked(digits)
+        .filter(|(digits, _)| !digits.is_empty())?;
     let mut three = [b'0'; 3];
-    three.iter_mut().zip(digits).for_each(|(place, digit)| *place = *digit);
+    three
+        .iter_mut()
+        .zip(digits)
+        .for_each(|(place, digit)| *place = *digit);
     Some((number(three)?, rest))
 }
 
@@ -105,9 +129,11 @@ fn minutes_east(offset: &[u8]) -> Option<i64> {
 }
 
 fn number<const N: usize>(digits: [u8; N]) -> Option<i64> {
-    digits
-        .into_iter()
-        .try_fold(0, |sum, digit| digit.is_ascii_digit().then(|| sum * 10 + i64::from(digit - b'0')))
+    digits.into_iter().try_fold(0, |sum, digit| {
+        digit
+            .is_ascii_digit()
+            .then(|| sum * 10 + i64::from(digit - b'0'))
+    })
 }
 
 #[cfg(test)]
@@ -182,7 +208,8 @@ mod tests {
             for month in 0..15 {
                 for day in 0..34 {
                     let read = millis(&format!("{year:04}-{month:02}-{day:02}T00:00:00Z"));
-                    let exists = (1..=12).contains(&month) && (1..=days_of(year, month)).contains(&day);
+                    let exists =
+                        (1..=12).contains(&month) && (1..=days_of(year, month)).contains(&day);
                     assert_eq!(read, exists.then_some(expected), "{year}-{month}-{day}");
                     expected += if exists { 86_400_000 } else { 0 };
                 }
@@ -194,7 +221,11 @@ mod tests {
     /// By the rhyme, not by the code's table.
     fn days_of(year: u32, month: u32) -> u32 {
         match month {
-            2 if year.is_multiple_of(400) || (year.is_multiple_of(4) && !year.is_multiple_of(100)) => 29,
+            2 if year.is_multiple_of(400)
+                || (year.is_multiple_of(4) && !year.is_multiple_of(100)) =>
+            {
+                29
+            }
             2 => 28,
             month => 30 + (month + month / 8) % 2,
         }
@@ -217,10 +248,18 @@ mod tests {
 
     #[test]
     fn every_offset_shifts_by_itself_and_no_other_is_read() {
-        for (hours, minutes) in (0..100).flat_map(|hours| (0..100).map(move |minutes| (hours, minutes))) {
+        for (hours, minutes) in
+            (0..100).flat_map(|hours| (0..100).map(move |minutes| (hours, minutes)))
+        {
             let shift = (hours < 24 && minutes < 60).then_some((hours * 60 + minutes) * 60_000);
-            assert_eq!(millis(&format!("1970-01-01T00:00:00-{hours:02}:{minutes:02}")), shift);
-            assert_eq!(millis(&format!("1970-01-01T00:00:00+{hours:02}:{minutes:02}")), shift.map(|by| -by));
+            assert_eq!(
+                millis(&format!("1970-01-01T00:00:00-{hours:02}:{minutes:02}")),
+                shift
+            );
+            assert_eq!(
+                millis(&format!("1970-01-01T00:00:00+{hours:02}:{minutes:02}")),
+                shift.map(|by| -by)
+            );
         }
     }
 
@@ -244,8 +283,14 @@ mod tests {
             (".000999999999", 0),
             (".99999999999999999999", 999),
         ] {
-            assert_eq!(millis(&format!("1970-01-01T00:00:00{fraction}Z")), Some(expected));
-            assert_eq!(millis(&format!("1969-12-31T23:59:59{fraction}Z")), Some(expected - 1_000));
+            assert_eq!(
+                millis(&format!("1970-01-01T00:00:00{fraction}Z")),
+                Some(expected)
+            );
+            assert_eq!(
+                millis(&format!("1969-12-31T23:59:59{fraction}Z")),
+                Some(expected - 1_000)
+            );
         }
     }
 
@@ -255,12 +300,20 @@ mod tests {
         for end in 0..whole.len() {
             assert_eq!(millis(&whole[..end]), None, "{}", &whole[..end]);
         }
-        for (place, byte) in (0..whole.len()).flat_map(|place| b"x:+ \0\xff".map(|byte| (place, byte))) {
+        for (place, byte) in
+            (0..whole.len()).flat_map(|place| b"x:+ \0\xff".map(|byte| (place, byte)))
+        {
             let mut changed = whole.as_bytes().to_vec();
             changed[place] = byte;
-            let same_kind =
-                (place == 10 && byte == b' ') || (place == 21 && byte == b'+') || changed == whole.as_bytes();
-            assert_eq!(parse(&changed).is_some(), same_kind, "{}", changed.escape_ascii());
+            let same_kind = (place == 10 && byte == b' ')
+                || (place == 21 && byte == b'+')
+                || changed == whole.as_bytes();
+            assert_eq!(
+                parse(&changed).is_some(),
+                same_kind,
+                "{}",
+                changed.escape_ascii()
+            );
         }
         for text in [
             "2024-02-29T12:00:00",

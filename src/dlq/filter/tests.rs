@@ -28,8 +28,16 @@ fn letter() -> Letter {
         header(name::ATTEMPT, 4),
         header(name::VERSION, -7),
     ];
-    let (key, value) = (Bytes::from_static(b"\x00\xff\x01"), Bytes::from_static(b"\0\0\0\0\x09{}"));
-    let record = record(NOW.minus(Duration::from_secs(3_600)), Some(key), Some(value), headers);
+    let (key, value) = (
+        Bytes::from_static(b"\x00\xff\x01"),
+        Bytes::from_static(b"\0\0\0\0\x09{}"),
+    );
+    let record = record(
+        NOW.minus(Duration::from_secs(3_600)),
+        Some(key),
+        Some(value),
+        headers,
+    );
     Letter::new(&TopicName::new("dlq"), Partition(3), record)
 }
 
@@ -51,34 +59,49 @@ fn every_term_takes_what_it_names_and_nothing_beside_it() {
         ("origin", json!("orders/3/17-18"), json!("orders/3/0-17")),
         ("since", json!("60m"), json!("59m")),
         ("until", json!("59m"), json!("60m")),
-        ("since", json!("2027-01-15T07:00:00Z"), json!("2027-01-15T07:00:01Z")),
+        (
+            "since",
+            json!("2027-01-15T07:00:00Z"),
+            json!("2027-01-15T07:00:01Z"),
+        ),
         ("attempts", json!("4"), json!("5")),
         ("attempts", json!("-4"), json!("-3")),
         ("attempts", json!("4-"), json!("5-9")),
-        ("header", json!(["tenant=a=b"]), json!(["tenant=a=b", "tenant=a"])),
+        (
+            "header",
+            json!(["tenant=a=b"]),
+            json!(["tenant=a=b", "tenant=a"]),
+        ),
         ("detail-matches", json!(r"stock of \d+$"), json!("^stock")),
         ("version", json!(-7), json!(7)),
         ("schema-id", json!(9), json!(0)),
     ];
     for (flag, hit, miss) in terms_with_a_hit_and_a_miss {
         let takes = |value| {
-            terms(&json!({ flag: value })).read(AWAITING, NOW).unwrap().takes_evidence(
-                &letter(),
-                &Mask::default(),
-                |_| false,
-            )
+            terms(&json!({ flag: value }))
+                .read(AWAITING, NOW)
+                .unwrap()
+                .takes_evidence(&letter(), &Mask::default(), |_| false)
         };
-        assert!(takes(&hit) && !takes(&miss), "--{flag} {hit}, and not {miss}");
+        assert!(
+            takes(&hit) && !takes(&miss),
+            "--{flag} {hit}, and not {miss}"
+        );
     }
 }
 
 #[test]
 fn a_pattern_cannot_spell_out_what_is_masked_in_a_detail() {
     let (mut letter, mut mask) = (letter(), Mask::default());
-    letter.record.headers.push(header(HeaderName::from_static("article"), 4711));
+    letter
+        .record
+        .headers
+        .push(header(HeaderName::from_static("article"), 4711));
     mask.headers.push(HeaderName::from_static("article"));
     let takes = |pattern| {
-        let filter = terms(&json!({ "detail-matches": pattern })).read(AWAITING, NOW).unwrap();
+        let filter = terms(&json!({ "detail-matches": pattern }))
+            .read(AWAITING, NOW)
+            .unwrap();
         filter.takes_evidence(&letter, &mask, |_| false)
     };
     assert!(takes("no stock") && !takes("of 4"));
@@ -86,7 +109,9 @@ fn a_pattern_cannot_spell_out_what_is_masked_in_a_detail() {
 
 #[test]
 fn a_claim_counts_until_its_lease_ends() {
-    let case = Change::Claim(Duration::from_secs(60)).of(&letter().case, "ada", Duration::MAX, NOW).unwrap();
+    let case = Change::Claim(Duration::from_secs(60))
+        .of(&letter().case, "ada", Duration::MAX, NOW)
+        .unwrap();
     let takes = |given: Value, seconds| {
         terms(&given)
             .read(&[State::Open], NOW.plus(Duration::from_secs(seconds)))
@@ -96,7 +121,9 @@ fn a_claim_counts_until_its_lease_ends() {
     assert!(takes(json!({ "owner": "ada" }), 59) && !takes(json!({ "owner": "ada" }), 60));
     assert!(!takes(json!({ "owner": "grace" }), 0));
     assert!(!takes(json!({}), 59) && takes(json!({}), 60));
-    assert!(takes(json!({ "state": "closed,claimed" }), 0) && !takes(json!({ "state": "closed" }), 0));
+    assert!(
+        takes(json!({ "state": "closed,claimed" }), 0) && !takes(json!({ "state": "closed" }), 0)
+    );
 }
 
 #[test]
@@ -112,32 +139,49 @@ fn what_cannot_be_read_is_named() {
         ("detail-matches", "("),
     ];
     for (flag, text) in bad {
-        let error = terms(&json!({ flag: text })).read(AWAITING, NOW).unwrap_err();
-        assert!(matches!(&error, DlqError::Input(words) if words.contains(text)), "--{flag} {text}: {error}");
+        let error = terms(&json!({ flag: text }))
+            .read(AWAITING, NOW)
+            .unwrap_err();
+        assert!(
+            matches!(&error, DlqError::Input(words) if words.contains(text)),
+            "--{flag} {text}: {error}"
+        );
     }
 }
 
 #[test]
 fn its_words_are_those_of_a_command_line() {
-    let mut words = terms(&json!({ "cases": ["a/0/1#1"], "header": ["a=1", "b=2"], "schema-id": 9 })).words();
+    let mut words =
+        terms(&json!({ "cases": ["a/0/1#1"], "header": ["a=1", "b=2"], "schema-id": 9 })).words();
     words.sort();
-    assert_eq!(words, ["--header=a=1", "--header=b=2", "--schema-id=9", "a/0/1#1"]);
+    assert_eq!(
+        words,
+        ["--header=a=1", "--header=b=2", "--schema-id=9", "a/0/1#1"]
+    );
 }
 
 #[test]
 fn pinned_terms_match_the_same_times_later() {
     let pinned = |given: Value| {
         let filter = terms(&given).read(AWAITING, NOW).unwrap().pinned();
-        let later = filter.read(AWAITING, NOW.plus(Duration::from_secs(600))).unwrap();
+        let later = filter
+            .read(AWAITING, NOW.plus(Duration::from_secs(600)))
+            .unwrap();
         [later.since, later.until].map(|time| time.map(|time| NOW.since(time).as_secs()))
     };
     assert_eq!(pinned(json!({})), [None, Some(0)]);
-    assert_eq!(pinned(json!({ "since": "2m", "until": "1m" })), [Some(120), Some(60)]);
+    assert_eq!(
+        pinned(json!({ "since": "2m", "until": "1m" })),
+        [Some(120), Some(60)]
+    );
     assert_eq!(pinned(json!({ "cases": ["a/0/1#1"] })), [None, None]);
 }
 
 fn takes(filter: &Value, letter: &Letter) -> bool {
-    terms(filter).read(AWAITING, NOW).unwrap().takes_evidence(letter, &Mask::default(), |_| false)
+    terms(filter)
+        .read(AWAITING, NOW)
+        .unwrap()
+        .takes_evidence(letter, &Mask::default(), |_| false)
 }
 
 #[test]
@@ -145,8 +189,14 @@ fn groups_of_one_kind_add_up_and_groups_of_different_kinds_narrow() {
     let id = |kind, name| GroupId::of(kind, name).to_string();
     let [its, other] = ["exhausted", "deadline"].map(|reason| id(Kind::Reason, reason));
     assert!(takes(&json!({ "group": [other, its] }), &letter()));
-    assert!(takes(&json!({ "group": [its, id(Kind::Class, "transient")] }), &letter()));
-    assert!(!takes(&json!({ "group": [its, id(Kind::Class, "poison")] }), &letter()));
+    assert!(takes(
+        &json!({ "group": [its, id(Kind::Class, "transient")] }),
+        &letter()
+    ));
+    assert!(!takes(
+        &json!({ "group": [its, id(Kind::Class, "poison")] }),
+        &letter()
+    ));
 }
 
 #[test]

@@ -17,9 +17,13 @@ pub(super) const SHARE_GROUP: &str = "__dlq.errors.";
 
 pub(super) fn read_connect(record: &Record) -> Account {
     let hop = field::since_last(&record.headers, &format!("{CONNECT}stage"));
-    let [stage, class, message, trace] =
-        ["stage", "exception.class.name", "exception.message", "exception.stacktrace"]
-            .map(|name| field::text(hop, &format!("{CONNECT}{name}")));
+    let [stage, class, message, trace] = [
+        "stage",
+        "exception.class.name",
+        "exception.message",
+        "exception.stacktrace",
+    ]
+    .map(|name| field::text(hop, &format!("{CONNECT}{name}")));
     let chain = Chain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
     // Connect repeats on this exception only, until `errors.retry.timeout`.
     let retried = chain.has("RetriableException");
@@ -64,7 +68,9 @@ pub(super) fn read_share_group(record: &Record) -> Account {
     let message = field::text(&record.headers, &format!("{SHARE_GROUP}message"));
     // The two causes of `ShareGroupDLQManager`; the broker never learns the consumer's exception.
     let (class, reason) = match message.as_deref() {
-        Some("Offset delivery count exceeded the threshold.") => (Class::Transient, Reason::Named(LIMIT)),
+        Some("Offset delivery count exceeded the threshold.") => {
+            (Class::Transient, Reason::Named(LIMIT))
+        }
         Some("Offset rejected by client.") => (Class::Permanent, Reason::Named(REJECT)),
         Some(_) | None => (Class::Permanent, System::ShareGroup.reason()),
     };

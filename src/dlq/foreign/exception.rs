@@ -23,24 +23,33 @@ impl<'a> Chain<'a> {
     /// Adds a cause, if anything is known of it.
     pub(super) fn caused_by(mut self, class: Option<&'a str>, message: Option<&'a str>) -> Self {
         if class.is_some() || message.is_some() {
-            self.0.push(Exception { class: class.unwrap_or_default(), message: message.unwrap_or_default() });
+            self.0.push(Exception {
+                class: class.unwrap_or_default(),
+                message: message.unwrap_or_default(),
+            });
         }
         self
     }
 
     /// Adds the causes in what `Throwable.printStackTrace` wrote. Those of suppressed exceptions are indented, and left out.
     pub(super) fn traced(mut self, trace: Option<&'a str>) -> Self {
-        let causes = trace.unwrap_or_default().lines().filter_map(|line| line.strip_prefix("Caused by: "));
+        let causes = trace
+            .unwrap_or_default()
+            .lines()
+            .filter_map(|line| line.strip_prefix("Caused by: "));
         let causes = causes.map(|cause| cause.split_once(": ").unwrap_or((cause, "")));
         // A message may hold such a line too, and a chain that loops ends in `[CIRCULAR REFERENCE: …]`.
         let causes = causes.filter(|(class, _)| !class.is_empty() && !class.contains(' '));
-        self.0.extend(causes.map(|(class, message)| Exception { class, message }));
+        self.0
+            .extend(causes.map(|(class, message)| Exception { class, message }));
         self
     }
 
     /// Whether one of the exceptions has this simple name.
     pub(super) fn has(&self, name: &str) -> bool {
-        self.0.iter().any(|exception| exception.simple_name() == name)
+        self.0
+            .iter()
+            .any(|exception| exception.simple_name() == name)
     }
 
     /// The class, where the exceptions tell one. A timeout goes first: a parser also fails on an answer that broke off.
@@ -48,7 +57,10 @@ impl<'a> Chain<'a> {
         if self.0.iter().any(Exception::is_timeout) {
             Some(Class::Unknown)
         } else {
-            self.0.iter().any(Exception::is_of_decoding).then_some(Class::Poison)
+            self.0
+                .iter()
+                .any(Exception::is_of_decoding)
+                .then_some(Class::Poison)
         }
     }
 
@@ -60,12 +72,28 @@ impl<'a> Chain<'a> {
 
     /// Class and message of the innermost exception, on one line.
     pub(super) fn detail(&self) -> String {
-        let Some(Exception { class, message }) = self.0.last() else { return String::new() };
+        let Some(Exception { class, message }) = self.0.last() else {
+            return String::new();
+        };
         // Frames of Java and .NET, where a message quotes a stack trace.
-        let frames = ["\n\tat ", "\n   at "].into_iter().filter_map(|frame| message.find(frame)).min();
-        let message = frames.and_then(|end| message.get(..end)).unwrap_or(message).trim();
-        let between = if class.is_empty() || message.is_empty() { "" } else { ": " };
-        let text = class.chars().chain(between.chars()).chain(message.chars()).take(LONGEST_DETAIL);
+        let frames = ["\n\tat ", "\n   at "]
+            .into_iter()
+            .filter_map(|frame| message.find(frame))
+            .min();
+        let message = frames
+            .and_then(|end| message.get(..end))
+            .unwrap_or(message)
+            .trim();
+        let between = if class.is_empty() || message.is_empty() {
+            ""
+        } else {
+            ": "
+        };
+        let text = class
+            .chars()
+            .chain(between.chars())
+            .chain(message.chars())
+            .take(LONGEST_DETAIL);
         // It is shown on terminals.
         cut_detail(text.map(|c| if c.is_control() { ' ' } else { c }).collect())
     }
@@ -76,14 +104,21 @@ impl Exception<'_> {
     fn simple_name(&self) -> &str {
         let class = self.class.split('`').next().unwrap_or_default();
         let mut parts = class.rsplit(['.', '$', '+']);
-        parts.find(|part| !part.bytes().all(|byte| byte.is_ascii_digit())).unwrap_or_default()
+        parts
+            .find(|part| !part.bytes().all(|byte| byte.is_ascii_digit()))
+            .unwrap_or_default()
     }
 
     fn is_timeout(&self) -> bool {
         const NAMES: [&str; 3] = ["timeout", "timedout", "deadlineexceeded"];
         // Sockets, gRPC in Java and .NET, `HttpClient` in .NET and HTTP 504 say it in the message of a general exception.
-        const MESSAGES: [&str; 5] =
-            ["timed out", "deadline_exceeded", "deadlineexceeded", "httpclient.timeout", "gateway timeout"];
+        const MESSAGES: [&str; 5] = [
+            "timed out",
+            "deadline_exceeded",
+            "deadlineexceeded",
+            "httpclient.timeout",
+            "gateway timeout",
+        ];
         mentions(self.simple_name(), &NAMES) || mentions(self.message, &MESSAGES)
     }
 

@@ -20,7 +20,11 @@ pub(super) fn signs_with(name: &str, record: &Record) -> bool {
 }
 
 pub(super) fn read(record: &Record) -> Account {
-    let prefix = if field::last(&record.headers, "source_topic").is_some() { NEW } else { OLD };
+    let prefix = if field::last(&record.headers, "source_topic").is_some() {
+        NEW
+    } else {
+        OLD
+    };
     let part = |name| field::last(&record.headers, &format!("{prefix}{name}"));
     let attempts = part("attempts").and_then(field::decimal);
     // Before 2.5 the number of the partition took the place of the key, to keep the order. The last of those versions
@@ -45,6 +49,8 @@ pub(super) fn read(record: &Record) -> Account {
 /// By whole names: the prefixes are words that anybody may use.
 fn is_added(name: &str) -> bool {
     let part = name.strip_prefix(NEW).or_else(|| name.strip_prefix(OLD));
-    matches!(part, Some("topic" | "partition" | "offset" | "consumer_group" | "key" | "attempts"))
-        || name == "source_trace_id"
+    matches!(
+        part,
+        Some("topic" | "partition" | "offset" | "consumer_group" | "key" | "attempts")
+    ) || name == "source_trace_id"
 }

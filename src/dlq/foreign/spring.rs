@@ -12,15 +12,22 @@ use crate::dlq::foreign::exception::Chain;
 use crate::dlq::foreign::{Account, System, class_after, field};
 
 pub(super) fn signs_with(name: &str) -> bool {
-    ["kafka_dlt-", "kafka_original-", "kafka_exception-", "kafka_key-exception-"]
-        .iter()
-        .any(|prefix| name.starts_with(prefix))
+    [
+        "kafka_dlt-",
+        "kafka_original-",
+        "kafka_exception-",
+        "kafka_key-exception-",
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(prefix))
 }
 
 pub(super) fn read(record: &Record) -> Account {
     let headers = record.headers.as_slice();
     let names = || headers.iter().map(|header| header.name.as_str());
-    let first_family = names().find_map(|name| family(name, "original-topic")).unwrap_or(DLT);
+    let first_family = names()
+        .find_map(|name| family(name, "original-topic"))
+        .unwrap_or(DLT);
     let original = |part: &str| field::first(headers, &format!("{first_family}original-{part}"));
 
     // Where key and value are both broken, the value's exception is written last.
@@ -63,7 +70,9 @@ const DLT: &str = "kafka_dlt-";
 
 /// The prefix of `name`, if it is the header `rest` of one of the two families.
 fn family(name: &str, rest: &str) -> Option<&'static str> {
-    [DLT, "kafka_"].into_iter().find(|prefix| name.strip_prefix(prefix) == Some(rest))
+    [DLT, "kafka_"]
+        .into_iter()
+        .find(|prefix| name.strip_prefix(prefix) == Some(rest))
 }
 
 fn origin<'a>(original: impl Fn(&str) -> Option<&'a [u8]>) -> Option<Origin> {

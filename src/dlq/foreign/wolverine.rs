@@ -20,11 +20,14 @@ pub(super) fn signs_with(name: &str, record: &Record) -> bool {
 pub(super) fn read(record: &Record) -> Account {
     let headers = record.headers.as_slice();
     // `exception-stack` holds frames only, no inner exception.
-    let [class, message] = ["exception-type", "exception-message"].map(|name| field::text(headers, name));
+    let [class, message] =
+        ["exception-type", "exception-message"].map(|name| field::text(headers, name));
     let chain = Chain::new(class.as_deref(), message.as_deref());
     let counts = ["attempts", "wolverine-kafka-retry-attempt"].into_iter();
     // The envelope counts 0 where no handler was reached.
-    let attempts = counts.filter_map(|name| field::decimal(field::last(headers, name)?)).max();
+    let attempts = counts
+        .filter_map(|name| field::decimal(field::last(headers, name)?))
+        .max();
     let attempts = attempts.filter(|attempts| *attempts > 0);
     Account {
         origin: origin(headers),
@@ -54,13 +57,19 @@ const ADDED: [&str; 8] = [
 fn origin(headers: &[Header]) -> Option<Origin> {
     let part = |name| field::last(headers, name);
     // The scheme is `kafka`, or the name of a further broker.
-    let (_, topic) = str::from_utf8(part("original-destination")?).ok()?.split_once("://topic/")?;
+    let (_, topic) = str::from_utf8(part("original-destination")?)
+        .ok()?
+        .split_once("://topic/")?;
     // Behind a retry topic, partition and offset are those in the retry topic: the first place is lost.
     if part("wolverine-kafka-retry-source").is_some_and(|source| source != topic.as_bytes()) {
         return None;
     }
     let partition = Partition(field::decimal(part("original-partition")?)?);
-    field::origin(topic.as_bytes(), partition, Offset(field::decimal(part("original-offset")?)?))
+    field::origin(
+        topic.as_bytes(),
+        partition,
+        Offset(field::decimal(part("original-offset")?)?),
+    )
 }
 
 /// Reads `yyyy-MM-dd HH:mm:ss:ffffff Z`.

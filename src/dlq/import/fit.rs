@@ -15,12 +15,17 @@ const ZSTD_LEVEL: i32 = 3;
 
 /// A lower bound of the bytes that a record takes, if that is more than `limit`.
 pub(super) fn excess(record: &Record, limit: usize, kafka: &Kafka) -> Option<usize> {
-    let headers = record
-        .headers
-        .iter()
-        .flat_map(|header| [header.name.as_str().as_bytes(), header.value.as_deref().unwrap_or_default()]);
-    let parts: Vec<&[u8]> =
-        [record.key.as_deref(), record.value.as_deref()].into_iter().flatten().chain(headers).collect();
+    let headers = record.headers.iter().flat_map(|header| {
+        [
+            header.name.as_str().as_bytes(),
+            header.value.as_deref().unwrap_or_default(),
+        ]
+    });
+    let parts: Vec<&[u8]> = [record.key.as_deref(), record.value.as_deref()]
+        .into_iter()
+        .flatten()
+        .chain(headers)
+        .collect();
     if BATCH_HEADER + parts.iter().map(|part| part.len()).sum::<usize>() <= limit {
         return None;
     }
@@ -36,7 +41,11 @@ pub(super) fn excess(record: &Record, limit: usize, kafka: &Kafka) -> Option<usi
 
 fn gzip(plain: &[u8]) -> Option<usize> {
     let mut encoder = GzEncoder::new(Vec::new(), Compression::default());
-    encoder.write_all(plain).and_then(|()| encoder.finish()).ok().map(|bytes| bytes.len())
+    encoder
+        .write_all(plain)
+        .and_then(|()| encoder.finish())
+        .ok()
+        .map(|bytes| bytes.len())
 }
 
 fn zstd(plain: &[u8]) -> Option<usize> {
@@ -55,13 +64,26 @@ mod tests {
 
     #[test]
     fn a_record_is_measured_after_compression_with_the_configured_codec() {
-        let noise: Vec<u8> = (0..100u8).flat_map(|number| Sha256::digest([number])).collect();
-        for (codec, repetition_fits) in [(None, true), (Some("gzip"), true), (Some("None"), false)] {
+        let noise: Vec<u8> = (0..100u8)
+            .flat_map(|number| Sha256::digest([number]))
+            .collect();
+        for (codec, repetition_fits) in [(None, true), (Some("gzip"), true), (Some("None"), false)]
+        {
             let mut kafka = fixture::kafka("127.0.0.1:1");
-            let text = |codec: &str| Text { plain: codec.to_owned(), shown: Shown::Plain };
-            kafka.properties.extend(codec.map(|codec| ("compression.type".to_owned(), text(codec))));
+            let text = |codec: &str| Text {
+                plain: codec.to_owned(),
+                shown: Shown::Plain,
+            };
+            kafka
+                .properties
+                .extend(codec.map(|codec| ("compression.type".to_owned(), text(codec))));
             let fits = |value: &[u8]| {
-                let record = record(Timestamp::from_millis(0), None, Some(value.to_vec().into()), Vec::new());
+                let record = record(
+                    Timestamp::from_millis(0),
+                    None,
+                    Some(value.to_vec().into()),
+                    Vec::new(),
+                );
                 excess(&record, 1_000, &kafka).is_none()
             };
             assert_eq!(

@@ -23,7 +23,12 @@ const KEPT: [HeaderName; 6] = [
 const OF_VALUE: [HeaderName; 2] = [name::VERSION, name::SCHEMA_ID];
 
 /// Of a dead letter, or of a record of the source.
-pub(super) fn of(letter: Letter, Job { id, by, order, .. }: &Job, rules: &Rules, now: Timestamp) -> Record {
+pub(super) fn of(
+    letter: Letter,
+    Job { id, by, order, .. }: &Job,
+    rules: &Rules,
+    now: Timestamp,
+) -> Record {
     // What stands there for these is only the event id in its place: the owner of the task looks for the real one again.
     let is_named = !matches!(
         letter.parsed(&name::REASON),
@@ -34,18 +39,37 @@ pub(super) fn of(letter: Letter, Job { id, by, order, .. }: &Job, rules: &Rules,
             || is_named && header.name == name::OPERATION_ID
             || order.kind != Kind::Edit && OF_VALUE.contains(&header.name)
     };
-    let in_doubt =
-        letter.parsed(&name::CLASS) == Some(Class::Unknown) || letter.parsed(&name::IN_DOUBT) == Some(true);
-    let mut own: Vec<Header> = letter.record.headers.iter().filter(is_kept).cloned().collect();
+    let in_doubt = letter.parsed(&name::CLASS) == Some(Class::Unknown)
+        || letter.parsed(&name::IN_DOUBT) == Some(true);
+    let mut own: Vec<Header> = letter
+        .record
+        .headers
+        .iter()
+        .filter(is_kept)
+        .cloned()
+        .collect();
     own.extend(origin_headers(&letter.id.origin, letter.case.born));
-    own.extend([header(name::REPLAY_ID, id), header(name::REPLAYS, letter.replays().saturating_add(1))]);
+    own.extend([
+        header(name::REPLAY_ID, id),
+        header(name::REPLAYS, letter.replays().saturating_add(1)),
+    ]);
     own.push(header(name::OPERATOR, by));
     own.extend((order.kind != Kind::Resend).then(|| header(name::CASE, &letter.id)));
     own.extend((order.kind == Kind::Edit).then(|| header(name::ERRAND, Errand::Edit)));
     own.extend((in_doubt && !order.options.verified).then(|| header(name::IN_DOUBT, true)));
-    own.extend(order.options.force_version.then(|| header(name::FORCED, true)));
+    own.extend(
+        order
+            .options
+            .force_version
+            .then(|| header(name::FORCED, true)),
+    );
     own.extend(rules.wait.map(|wait| header(name::DUE, now.plus(wait))));
-    let Record { key, value, headers, .. } = letter.record;
+    let Record {
+        key,
+        value,
+        headers,
+        ..
+    } = letter.record;
     let mut all = headers::foreign(headers);
     all.extend(own);
     record(now, key, order.value.clone().or(value), all)

@@ -30,7 +30,14 @@ pub(super) struct Feed {
 
 impl Feed {
     pub(super) fn new(Plan { topic, chosen, .. }: Plan, kind: Kind) -> Self {
-        Self { topic, kind, unread: chosen, ready: BTreeMap::new(), served: None, lost: 0 }
+        Self {
+            topic,
+            kind,
+            unread: chosen,
+            ready: BTreeMap::new(),
+            served: None,
+            lost: 0,
+        }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -40,7 +47,11 @@ impl Feed {
     /// From the first record that is left of each partition to behind its last.
     pub(super) fn ranges(&self) -> Vec<OffsetRange> {
         let ready = self.ready.iter().filter_map(|(task, letters)| {
-            Some((*task, letters.front()?.place.offset, letters.back()?.place.offset))
+            Some((
+                *task,
+                letters.front()?.place.offset,
+                letters.back()?.place.offset,
+            ))
         });
         let unread = self
             .unread
@@ -50,7 +61,12 @@ impl Feed {
         for (partition, from, last) in ready.chain(unread) {
             ranges
                 .entry(partition)
-                .or_insert(OffsetRange { topic: self.topic.clone(), partition, from, to: from })
+                .or_insert(OffsetRange {
+                    topic: self.topic.clone(),
+                    partition,
+                    from,
+                    to: from,
+                })
                 .to = last.next();
         }
         ranges.into_values().collect()
@@ -63,7 +79,9 @@ impl Feed {
         }
         let (mut letters, mut bytes) = (Vec::new(), 0);
         for _ in 0..most {
-            let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else { break };
+            let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else {
+                break;
+            };
             if let Some(letter) = self.whole(office, letter)? {
                 bytes += weight(&letter.record);
                 letters.push(letter);
@@ -77,13 +95,24 @@ impl Feed {
     /// Returns records that were taken and not sent, so that they are taken again first.
     pub(super) fn put_back(&mut self, letters: Vec<Letter>) {
         for letter in letters.into_iter().rev() {
-            self.ready.entry(letter.place.partition).or_default().push_front(letter);
+            self.ready
+                .entry(letter.place.partition)
+                .or_default()
+                .push_front(letter);
         }
     }
 
     fn next(&mut self) -> Option<Letter> {
-        let behind = (self.served.map_or(Bound::Unbounded, Bound::Excluded), Bound::Unbounded);
-        let task = *self.ready.range(behind).next().or(self.ready.first_key_value())?.0;
+        let behind = (
+            self.served.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let task = *self
+            .ready
+            .range(behind)
+            .next()
+            .or(self.ready.first_key_value())?
+            .0;
         let letters = self.ready.get_mut(&task)?;
         let letter = letters.pop_front();
         if letters.is_empty() {
@@ -99,19 +128,28 @@ impl Feed {
             return Ok(Some(letter));
         }
         let origin = &letter.id.origin;
-        let is_there = office
-            .logs
-            .partitions(&origin.topic)?
-            .is_some_and(|count| usize::try_from(origin.partition.0).is_ok_and(|number| number < count));
-        let found =
-            if is_there { office.logs.record(&origin.topic, origin.partition, origin.offset)? } else { None };
+        let is_there = office.logs.partitions(&origin.topic)?.is_some_and(|count| {
+            usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
+        });
+        let found = if is_there {
+            office
+                .logs
+                .record(&origin.topic, origin.partition, origin.offset)?
+        } else {
+            None
+        };
         // A topic that was made anew has another record there. Not every other system tells the time of the origin.
         let is_it = |record: &Record| {
             record.timestamp == letter.case.born || letter.parsed::<u32>(&name::REPLAYS) == Some(0)
         };
-        let Some(found) = found.filter(is_it) else { return Ok(None) };
+        let Some(found) = found.filter(is_it) else {
+            return Ok(None);
+        };
         (letter.record.key, letter.record.value) = (found.key, found.value);
-        letter.record.headers.retain(|header| header.name.as_str().starts_with(PREFIX));
+        letter
+            .record
+            .headers
+            .retain(|header| header.name.as_str().starts_with(PREFIX));
         letter.record.headers.splice(..0, foreign(found.headers));
         Ok(Some(letter))
     }
@@ -129,15 +167,31 @@ impl Feed {
         };
         let (ranges, mut bytes): (Vec<_>, _) = (self.unread.iter().filter_map(range).collect(), 0);
         office.logs.read(&ranges, |task, record| {
-            let Some(offsets) = self.unread.get_mut(&task) else { return ControlFlow::Continue(()) };
-            if offsets.drain(..offsets.partition_point(|offset| *offset <= record.offset)).next_back()
+            let Some(offsets) = self.unread.get_mut(&task) else {
+                return ControlFlow::Continue(());
+            };
+            if offsets
+                .drain(..offsets.partition_point(|offset| *offset <= record.offset))
+                .next_back()
                 == Some(record.offset)
             {
                 bytes += weight(&record);
-                let read = if self.kind == Kind::Resend { Letter::outside } else { Letter::new };
-                self.ready.entry(task).or_default().push_back(read(&self.topic, task, apart(record)));
+                let read = if self.kind == Kind::Resend {
+                    Letter::outside
+                } else {
+                    Letter::new
+                };
+                self.ready.entry(task).or_default().push_back(read(
+                    &self.topic,
+                    task,
+                    apart(record),
+                ));
             }
-            if bytes < BATCH_BYTES * 4 { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+            if bytes < BATCH_BYTES * 4 {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
         })?;
         for range in ranges.iter().filter(|_| bytes < BATCH_BYTES * 4) {
             self.unread.entry(range.partition).and_modify(|offsets| {
@@ -152,7 +206,10 @@ impl Feed {
 /// In allocations of its own: it would keep those of all that were read with it.
 fn apart(mut record: Record) -> Record {
     let parts = [&mut record.key, &mut record.value].into_iter();
-    for part in parts.chain(record.headers.iter_mut().map(|header| &mut header.value)).flatten() {
+    for part in parts
+        .chain(record.headers.iter_mut().map(|header| &mut header.value))
+        .flatten()
+    {
         *part = Bytes::copy_from_slice(part);
     }
     record

@@ -138,8 +138,8 @@ impl Job {
 
     /// Whether it has ended as was expected; where nothing was, without a failure.
     pub(crate) fn is_success(&self) -> bool {
-        let is_judged =
-            self.order.options.expect.is_some() || !self.results.contains_key(ReplayResult::Failed.as_str());
+        let is_judged = self.order.options.expect.is_some()
+            || !self.results.contains_key(ReplayResult::Failed.as_str());
         self.state == JobState::Done && self.differences.is_empty() && is_judged && self.lost == 0
     }
 
@@ -149,7 +149,10 @@ impl Job {
     }
 
     pub(super) fn ranges(&self) -> Vec<OffsetRange> {
-        self.left.iter().filter_map(|range| range.parse().ok()).collect()
+        self.left
+            .iter()
+            .filter_map(|range| range.parse().ok())
+            .collect()
     }
 
     /// Takes in the results so far, and compares them once it has ended.
@@ -158,15 +161,26 @@ impl Job {
         if results.ended() < self.results.values().sum() {
             return;
         }
-        self.results =
-            results.counts.iter().map(|(result, count)| (result.as_str().to_owned(), *count)).collect();
+        self.results = results
+            .counts
+            .iter()
+            .map(|(result, count)| (result.as_str().to_owned(), *count))
+            .collect();
         self.troubles = [self.refused.as_slice(), &results.troubles].concat();
         let differs = |(result, count): (&ReplayResult, &u64)| {
             let found = results.count(*result);
-            (found != *count)
-                .then(|| format!("{count} {} were expected, and there are {found}", result.as_str()))
+            (found != *count).then(|| {
+                format!(
+                    "{count} {} were expected, and there are {found}",
+                    result.as_str()
+                )
+            })
         };
-        self.differences = expected.iter().filter(|_| self.state.has_ended()).filter_map(differs).collect();
+        self.differences = expected
+            .iter()
+            .filter(|_| self.state.has_ended())
+            .filter_map(differs)
+            .collect();
     }
 }
 
@@ -174,7 +188,10 @@ impl Office {
     /// The jobs of this pipeline as their processes last wrote them, the newest first.
     pub(crate) fn jobs(&self) -> Result<Vec<Job>, DlqError> {
         let board = self.board_to_report()?;
-        let ids = board.entries.keys().filter_map(|key| str::from_utf8(key.strip_prefix(b"job/")?).ok());
+        let ids = board
+            .entries
+            .keys()
+            .filter_map(|key| str::from_utf8(key.strip_prefix(b"job/")?).ok());
         let mut jobs: Vec<Job> = ids
             .filter_map(|id| board.job(id, self.now()))
             .filter(|job| job.pipeline == self.pipeline.name)
@@ -185,26 +202,45 @@ impl Office {
 
     /// One job with the results as they are now; `None` where no job has this id.
     pub(crate) fn job(&self, id: &ReplayId) -> Result<Option<Job>, DlqError> {
-        let Some(mut job) = self.job_on(&self.board_to_report()?, id)? else { return Ok(None) };
+        let Some(mut job) = self.job_on(&self.board_to_report()?, id)? else {
+            return Ok(None);
+        };
         // Receipts are kept for as long as cases are; what a job has counted, for ever.
         if job.under_way() > 0 {
-            let expected =
-                job.order.options.read(&self.pipeline).map(|rules| rules.expect).unwrap_or_default();
+            let expected = job
+                .order
+                .options
+                .read(&self.pipeline)
+                .map(|rules| rules.expect)
+                .unwrap_or_default();
             job.note(&Results::read(self, id, &job.receipts_from)?, &expected);
         }
         Ok(Some(job))
     }
 
     /// Tells a job something, whether a process runs it or not. Gives it as it is then.
-    pub(crate) fn steer(&self, id: &ReplayId, steer: &Steer, actor: &Actor) -> Result<Job, DlqError> {
+    pub(crate) fn steer(
+        &self,
+        id: &ReplayId,
+        steer: &Steer,
+        actor: &Actor,
+    ) -> Result<Job, DlqError> {
         let (kind, what) = match steer {
             Steer::Pause => ("wish", "pause"),
             Steer::Resume => ("wish", "resume"),
             Steer::Cancel => ("wish", "cancel"),
             Steer::Rate(rate) => per_second(rate).map(|_| ("rate", rate.as_str()))?,
         };
-        let word = if kind == "rate" { format!("rate {what}") } else { what.to_owned() };
-        let action = Action { actor, what: format!("job {id} {word}"), filter: Vec::new() };
+        let word = if kind == "rate" {
+            format!("rate {what}")
+        } else {
+            what.to_owned()
+        };
+        let action = Action {
+            actor,
+            what: format!("job {id} {word}"),
+            filter: Vec::new(),
+        };
         let mut board = self.board_at_once()?;
         // It may stand behind an open transaction.
         if self.job_on(&board, id)?.is_none() {
@@ -212,24 +248,40 @@ impl Office {
         }
         match self.job_on(&board, id)?.map(|job| job.state) {
             None => {
-                return Err(
-                    self.refuse(&action, &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"))
-                );
+                return Err(self.refuse(
+                    &action,
+                    &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"),
+                ));
             }
             Some(JobState::Cancelled) if *steer == Steer::Cancel => {}
             Some(state) if state.has_ended() => {
                 return Err(self.refuse(
                     &action,
-                    &format!("job `{id}` is {}\nhint: what is left takes a new replay", state.as_str()),
+                    &format!(
+                        "job `{id}` is {}\nhint: what is left takes a new replay",
+                        state.as_str()
+                    ),
                 ));
             }
             Some(_) => {}
         }
-        let told = self.entry(kind, id, &Told { what: what.to_owned(), by: actor.by.clone() });
+        let told = self.entry(
+            kind,
+            id,
+            &Told {
+                what: what.to_owned(),
+                by: actor.by.clone(),
+            },
+        );
         board.take(told.2.clone());
         // The audit first: a job is told nothing that is not there.
         let scribe = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
-        scribe.write(vec![self.audited(&action, Compliance::Obeyed, "", Value::Null)])?;
+        scribe.write(vec![self.audited(
+            &action,
+            Compliance::Obeyed,
+            "",
+            Value::Null,
+        )])?;
         scribe.write(vec![told])?;
         Ok(board.job(id.as_str(), self.now()).unwrap_or_default())
     }
@@ -240,9 +292,11 @@ impl Office {
                 "job `{id}` is of pipeline `{}`\nhint: --pipeline {}",
                 job.pipeline, job.pipeline
             ))),
-            None if board.entries.contains_key(format!("job/{id}").as_bytes()) => Err(DlqError::Refused(
-                format!("job `{id}` cannot be read: a newer redrive may have written it"),
-            )),
+            None if board.entries.contains_key(format!("job/{id}").as_bytes()) => {
+                Err(DlqError::Refused(format!(
+                    "job `{id}` cannot be read: a newer redrive may have written it"
+                )))
+            }
             job => Ok(job),
         }
     }
@@ -252,13 +306,22 @@ impl Office {
         (
             &self.topology.jobs.name,
             Partition(0),
-            record(self.now(), Some(format!("{kind}/{id}").into()), Some(value.into()), Vec::new()),
+            record(
+                self.now(),
+                Some(format!("{kind}/{id}").into()),
+                Some(value.into()),
+                Vec::new(),
+            ),
         )
     }
 
     /// With everything that was written before this is called.
     pub(super) fn board(&self) -> Result<Board, DlqError> {
-        self.board_in(&self.logs.settled(&self.topology.jobs.name, &[Partition(0)])?)
+        self.board_in(
+            &self
+                .logs
+                .settled(&self.topology.jobs.name, &[Partition(0)])?,
+        )
     }
 
     /// As far as it can be read without waiting for the transaction that a killed process has left open.
@@ -272,7 +335,10 @@ impl Office {
     }
 
     fn board_in(&self, ranges: &[OffsetRange]) -> Result<Board, DlqError> {
-        let mut board = Board { next: ranges.first().map(|range| range.to), ..Board::default() };
+        let mut board = Board {
+            next: ranges.first().map(|range| range.to),
+            ..Board::default()
+        };
         self.logs.read(ranges, |_, record| {
             board.take(record);
             ControlFlow::Continue(())
@@ -284,7 +350,10 @@ impl Office {
 impl Board {
     pub(super) fn take(&mut self, record: Record) {
         // Copied: each would keep what was read with it.
-        let (key, value) = (Bytes::copy_from_slice(&record.key.unwrap_or_default()), record.value);
+        let (key, value) = (
+            Bytes::copy_from_slice(&record.key.unwrap_or_default()),
+            record.value,
+        );
         match value {
             Some(value) => self.entries.insert(key, Bytes::copy_from_slice(&value)),
             None => self.entries.remove(&key),
@@ -296,11 +365,15 @@ impl Board {
         if job.state.has_ended() {
             return;
         }
-        job.rate = self.told("rate", &job.id).and_then(|told| per_second(&told.what).ok()).or(job.rate);
+        job.rate = self
+            .told("rate", &job.id)
+            .and_then(|told| per_second(&told.what).ok())
+            .or(job.rate);
         (job.state, job.why) = match self.told("wish", &job.id) {
-            Some(Told { what, by }) if what == "cancel" => {
-                (JobState::Cancelled, Some(format!("`{by}` has cancelled it")))
-            }
+            Some(Told { what, by }) if what == "cancel" => (
+                JobState::Cancelled,
+                Some(format!("`{by}` has cancelled it")),
+            ),
             Some(Told { what, by }) if what == "pause" => {
                 (JobState::Paused, Some(format!("`{by}` has paused it")))
             }
@@ -309,7 +382,8 @@ impl Board {
     }
 
     fn job(&self, id: &str, now: Timestamp) -> Option<Job> {
-        let mut job: Job = serde_json::from_slice(self.entries.get(format!("job/{id}").as_bytes())?).ok()?;
+        let mut job: Job =
+            serde_json::from_slice(self.entries.get(format!("job/{id}").as_bytes())?).ok()?;
         self.tell(&mut job);
         if job.state == JobState::Running && !job.is_attended(now) {
             job.state = JobState::Interrupted;

@@ -18,16 +18,23 @@ pub(super) struct Pace {
 impl Pace {
     /// The first record may go at once.
     pub(super) const fn new(now: Monotonic) -> Self {
-        Self { tokens: 1.0, filled: now }
+        Self {
+            tokens: 1.0,
+            filled: now,
+        }
     }
 
     /// How many may go now, of `most`, at so many per second.
     pub(super) fn allows(&mut self, rate: Option<f64>, most: u64, now: Monotonic) -> u64 {
-        let passed = now.since(std::mem::replace(&mut self.filled, now)).as_secs_f64();
+        let passed = now
+            .since(std::mem::replace(&mut self.filled, now))
+            .as_secs_f64();
         let Some(rate) = rate else { return most };
         // One more, so that what is left of a token is not lost at a low rate.
         self.tokens = (self.tokens + rate * passed).min(rate * CATCHES_UP.as_secs_f64() + 1.0);
-        Duration::try_from_secs_f64(self.tokens).map_or(0, |whole| whole.as_secs()).min(most)
+        Duration::try_from_secs_f64(self.tokens)
+            .map_or(0, |whole| whole.as_secs())
+            .min(most)
     }
 
     pub(super) fn took(&mut self, records: u64) {

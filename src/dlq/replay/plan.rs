@@ -76,9 +76,13 @@ pub(crate) fn why_in_words(why: &str) -> &'static str {
     match why {
         "replaying" => "another replay has them",
         "claimed" => "somebody else has claimed them; `dlq show` says who, `dlq release` ends that",
-        "finished" => "they are recovered or closed; one that failed again is the next case of its origin",
+        "finished" => {
+            "they are recovered or closed; one that failed again is the next case of its origin"
+        }
         "max-replays" => "they were replayed `max-replays` times",
-        "bad-header-name" => "a header name cannot be carried; only `edit` sends them, without that header",
+        "bad-header-name" => {
+            "a header name cannot be carried; only `edit` sends them, without that header"
+        }
         "dead-letter" => {
             "they are dead letters that await a person; `dlq replay` sends them, and ends their cases"
         }
@@ -152,7 +156,10 @@ impl Office {
         at: Timestamp,
         resumed: Option<&Job>,
     ) -> Result<Plan, DlqError> {
-        let (rules, mut filter) = (order.options.read(&self.pipeline)?, order.filter.read(AWAITING, at)?);
+        let (rules, mut filter) = (
+            order.options.read(&self.pipeline)?,
+            order.filter.read(AWAITING, at)?,
+        );
         filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
         let left = resumed.map(Job::ranges);
         let mut planner = Planner {
@@ -175,18 +182,31 @@ impl Office {
             self.scan_in(&Shelf::Own, ranges, &filter, |letter| planner.take(letter))?;
             return planner.finish(&rules, at, &self.pipeline.dead_letter.name);
         }
-        let (topic, source) = (&self.pipeline.source, self.logs.ranges(&self.pipeline.source)?);
+        let (topic, source) = (
+            &self.pipeline.source,
+            self.logs.ranges(&self.pipeline.source)?,
+        );
         // Sent again from here, it would leave its case open, and be run once more from there.
-        let of_source =
-            Terms { origin: Some(topic.to_string()), ..Terms::default() }.read(&State::ALL, at)?;
+        let of_source = Terms {
+            origin: Some(topic.to_string()),
+            ..Terms::default()
+        }
+        .read(&State::ALL, at)?;
         self.scan(&Shelf::Own, &of_source, |Letter { id, case, .. }| {
             if !case.state.is_finished() || planner.has_changed(&case) {
                 planner.dead.insert((id.origin.partition, id.origin.offset));
             }
             ControlFlow::Continue(())
         })?;
-        let committed = self.logs.committed(topic, source.iter().map(|range| range.partition))?;
-        planner.committed = Some(committed.into_iter().map(|(task, (next, _))| (task, next)).collect());
+        let committed = self
+            .logs
+            .committed(topic, source.iter().map(|range| range.partition))?;
+        planner.committed = Some(
+            committed
+                .into_iter()
+                .map(|(task, (next, _))| (task, next))
+                .collect(),
+        );
         let ranges = match left {
             Some(left) => left,
             None => self.of_source(&filter, source, &mut planner.preview.refusal)?,
@@ -210,7 +230,12 @@ impl Office {
         refusal: &mut Option<String>,
     ) -> Result<Vec<OffsetRange>, DlqError> {
         let deleted = |range: &OffsetRange| {
-            let OffsetRange { topic, partition, from, .. } = range;
+            let OffsetRange {
+                topic,
+                partition,
+                from,
+                ..
+            } = range;
             format!(
                 "retention has deleted `{topic}/{partition}` before offset `{from}`, where the range may begin\nhint: begin it later, or name the offsets with --origin"
             )
@@ -223,7 +248,9 @@ impl Office {
             )));
         }
         ranges.retain(|range| {
-            origin.and_then(|origin| origin.partition).is_none_or(|partition| partition == range.partition)
+            origin
+                .and_then(|origin| origin.partition)
+                .is_none_or(|partition| partition == range.partition)
         });
         let mut later = match filter.since {
             Some(since) => self.logs.since(ranges.clone(), |_| since)?,
@@ -232,7 +259,8 @@ impl Office {
         for (kept, range) in ranges.iter().zip(&mut later) {
             let is_cut = match origin.and_then(|origin| origin.offsets.as_ref()) {
                 Some(offsets) => {
-                    (range.from, range.to) = (range.from.max(offsets.start), range.to.min(offsets.end));
+                    (range.from, range.to) =
+                        (range.from.max(offsets.start), range.to.min(offsets.end));
                     offsets.start < kept.from
                 }
                 // Nothing that is kept is older than the range, so something that is deleted may have been in it.
@@ -252,20 +280,48 @@ impl Office {
 }
 
 /// Whether an order says enough, and nothing that means nothing.
-fn check(Order { kind, filter, options, .. }: &Order) -> Result<(), DlqError> {
-    let Terms { origin, since, until, key, header, .. } = filter.clone();
-    let has_offsets = origin.as_ref().is_some_and(|origin| origin.split('/').count() > 2);
+fn check(
+    Order {
+        kind,
+        filter,
+        options,
+        ..
+    }: &Order,
+) -> Result<(), DlqError> {
+    let Terms {
+        origin,
+        since,
+        until,
+        key,
+        header,
+        ..
+    } = filter.clone();
+    let has_offsets = origin
+        .as_ref()
+        .is_some_and(|origin| origin.split('/').count() > 2);
     let why = match kind {
         Kind::Replay if filter.is_empty() && !options.all => {
             "there is no filter\nhint: name one, or say --all"
         }
         Kind::Edit if filter.cases.len() != 1 => "an edit is of one case",
         Kind::Resend
-            if !has_offsets && (since.is_none() || until.is_none()) && !(options.all && origin.is_some()) =>
+            if !has_offsets
+                && (since.is_none() || until.is_none())
+                && !(options.all && origin.is_some()) =>
         {
             "no range is named, with both its ends\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; a whole topic or partition needs --all"
         }
-        Kind::Resend if *filter != (Terms { origin, since, until, key, header, ..Terms::default() }) => {
+        Kind::Resend
+            if *filter
+                != (Terms {
+                    origin,
+                    since,
+                    until,
+                    key,
+                    header,
+                    ..Terms::default()
+                }) =>
+        {
             "records of the source are chosen by --origin, --since, --until, --key and --header alone"
         }
         Kind::Replay | Kind::Edit | Kind::Resend => return Ok(()),
@@ -278,28 +334,38 @@ impl Planner<'_> {
         self.preview.matched += 1;
         if let Some(value) = &self.order.value {
             letter.record.value = Some(value.clone());
-            letter.record.headers.retain(|header| header.name != name::VERSION);
+            letter
+                .record
+                .headers
+                .retain(|header| header.name != name::VERSION);
         }
         let (task, keyed) = (letter.place.partition, self.versions.key_of(&letter));
         let has_moved = keyed
             .as_ref()
             .and_then(|(key, _)| self.versions.applied(key, task))
             .is_some_and(|(known_to, _)| known_to != task);
-        let is_lost =
-            match (self.order.kind == Kind::Replay).then(|| self.referred.is_gone(&letter)).transpose() {
-                Ok(is_gone) => is_gone == Some(true),
-                Err(error) => {
-                    self.failed = Err(error);
-                    return ControlFlow::Break(());
-                }
-            };
-        if let Some(why) =
-            self.obstacle(&letter).or(is_lost.then_some(EVIDENCE_LOST)).or(has_moved.then_some("moved"))
+        let is_lost = match (self.order.kind == Kind::Replay)
+            .then(|| self.referred.is_gone(&letter))
+            .transpose()
+        {
+            Ok(is_gone) => is_gone == Some(true),
+            Err(error) => {
+                self.failed = Err(error);
+                return ControlFlow::Break(());
+            }
+        };
+        if let Some(why) = self
+            .obstacle(&letter)
+            .or(is_lost.then_some(EVIDENCE_LOST))
+            .or(has_moved.then_some("moved"))
         {
             *self.preview.left_out.entry(why).or_default() += 1;
             if self.preview.left_out_first.len() < NAMED {
-                let name =
-                    if self.committed.is_some() { letter.place.to_string() } else { letter.id.to_string() };
+                let name = if self.committed.is_some() {
+                    letter.place.to_string()
+                } else {
+                    letter.id.to_string()
+                };
                 self.preview.left_out_first.push((name, why));
             }
             return ControlFlow::Continue(());
@@ -311,15 +377,17 @@ impl Planner<'_> {
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
         // Of one that only names its value, that is not known here.
-        let judged =
-            keyed.filter(|_| !self.order.options.force_version && letter.text(&name::PAYLOAD_REF).is_none());
+        let judged = keyed.filter(|_| {
+            !self.order.options.force_version && letter.text(&name::PAYLOAD_REF).is_none()
+        });
         self.candidates.push(Candidate {
             at: letter.record.timestamp,
             offset: letter.place.offset,
             task,
             group: *self.groups.entry(name).or_insert(next),
             foreseen: judged.and_then(|(key, version)| {
-                self.versions.foresee(task, (&key, version?), letter.record.value.as_deref())
+                self.versions
+                    .foresee(task, (&key, version?), letter.record.value.as_deref())
             }),
             was_replayed: letter.replays() > 0,
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
@@ -337,13 +405,16 @@ impl Planner<'_> {
         let obstacles = [
             (
                 "not-read-yet",
-                self.committed
-                    .as_ref()
-                    .is_some_and(|next| next.get(&letter.place.partition) <= Some(&letter.place.offset)),
+                self.committed.as_ref().is_some_and(|next| {
+                    next.get(&letter.place.partition) <= Some(&letter.place.offset)
+                }),
             ),
             ("finished", case.state.is_finished()),
             ("replaying", case.state == State::Replaying),
-            ("claimed", case.owner(self.now).is_some_and(|owner| owner != self.by)),
+            (
+                "claimed",
+                case.owner(self.now).is_some_and(|owner| owner != self.by),
+            ),
             (
                 "max-replays",
                 self.committed.is_none()
@@ -354,28 +425,68 @@ impl Planner<'_> {
                 letter.record.unnamed_headers > 0
                     || !is_edit && letter.parsed(&name::REASON) == Some(Reason::BadHeaderName),
             ),
-            (HISTORY_LOST, letter.is_history_lost && !self.order.options.ignore_lost_history),
-            ("dead-letter", self.dead.contains(&(letter.place.partition, letter.place.offset))),
-            (PASSED_OVER, self.has_changed(case) && case.owner(self.now) != Some(self.by)),
+            (
+                HISTORY_LOST,
+                letter.is_history_lost && !self.order.options.ignore_lost_history,
+            ),
+            (
+                "dead-letter",
+                self.dead
+                    .contains(&(letter.place.partition, letter.place.offset)),
+            ),
+            (
+                PASSED_OVER,
+                self.has_changed(case) && case.owner(self.now) != Some(self.by),
+            ),
         ];
-        obstacles.into_iter().find(|(_, holds)| *holds).map(|(why, _)| why)
+        obstacles
+            .into_iter()
+            .find(|(_, holds)| *holds)
+            .map(|(why, _)| why)
     }
 
     fn finish(self, rules: &Rules, at: Timestamp, topic: &TopicName) -> Result<Plan, DlqError> {
         self.versions.were_read()?;
         self.failed?;
-        let Self { office, order, mut candidates, groups, mut preview, .. } = self;
-        let limit =
-            order.options.limit.map_or(usize::MAX, |limit| usize::try_from(limit).unwrap_or(usize::MAX));
-        if let Some(beyond) = candidates.len().checked_sub(limit).filter(|beyond| *beyond > 0) {
-            candidates.sort_unstable_by_key(|candidate| (candidate.at, candidate.offset, candidate.task));
+        let Self {
+            office,
+            order,
+            mut candidates,
+            groups,
+            mut preview,
+            ..
+        } = self;
+        let limit = order.options.limit.map_or(usize::MAX, |limit| {
+            usize::try_from(limit).unwrap_or(usize::MAX)
+        });
+        if let Some(beyond) = candidates
+            .len()
+            .checked_sub(limit)
+            .filter(|beyond| *beyond > 0)
+        {
+            candidates
+                .sort_unstable_by_key(|candidate| (candidate.at, candidate.offset, candidate.task));
             candidates.truncate(limit);
             candidates.sort_unstable_by_key(|candidate| candidate.offset);
-            preview.left_out.insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
+            preview
+                .left_out
+                .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
         }
-        let (mut chosen, mut counts, mut unknown) =
-            (BTreeMap::<_, VecDeque<_>>::new(), BTreeMap::<u32, u64>::new(), 0_u64);
-        for Candidate { offset, task, group, foreseen, was_replayed, is_unknown, .. } in candidates {
+        let (mut chosen, mut counts, mut unknown) = (
+            BTreeMap::<_, VecDeque<_>>::new(),
+            BTreeMap::<u32, u64>::new(),
+            0_u64,
+        );
+        for Candidate {
+            offset,
+            task,
+            group,
+            foreseen,
+            was_replayed,
+            is_unknown,
+            ..
+        } in candidates
+        {
             chosen.entry(task).or_default().push_back(offset);
             *counts.entry(group).or_default() += 1;
             foreseen
@@ -385,13 +496,23 @@ impl Planner<'_> {
             preview.to_send += 1;
             unknown += u64::from(is_unknown);
         }
-        preview.groups =
-            groups.into_iter().filter_map(|(name, group)| Some((name, *counts.get(&group)?))).collect();
-        let (policy, tier) =
-            (&office.pipeline.policy, order.options.to.as_ref().map(|tier| format!(", then {tier}")));
+        preview.groups = groups
+            .into_iter()
+            .filter_map(|(name, group)| Some((name, *counts.get(&group)?)))
+            .collect();
+        let (policy, tier) = (
+            &office.pipeline.policy,
+            order
+                .options
+                .to
+                .as_ref()
+                .map(|tier| format!(", then {tier}")),
+        );
         preview.destination = format!("{}{}", policy.replay, tier.unwrap_or_default());
-        (preview.rate, preview.seconds) =
-            (rules.rate, rules.rate.map(|rate| approximate(preview.to_send) / rate));
+        (preview.rate, preview.seconds) = (
+            rules.rate,
+            rules.rate.map(|rate| approximate(preview.to_send) / rate),
+        );
         let refusals = [
             (order.kind == Kind::Edit && !policy.dead_letters.allow_edit).then(|| {
                 format!("pipeline `{}` allows no edits\nhint: `allow-edit = true` under [pipeline.{}.dead-letter]", policy.name, policy.name)
@@ -412,6 +533,11 @@ impl Planner<'_> {
             }),
         ];
         preview.refusal = refusals.into_iter().flatten().next();
-        Ok(Plan { preview, at, topic: topic.clone(), chosen })
+        Ok(Plan {
+            preview,
+            at,
+            topic: topic.clone(),
+            chosen,
+        })
     }
 }

@@ -39,7 +39,11 @@ pub(crate) struct Results {
 impl Office {
     /// Where receipts of what is sent from now on can begin, by task.
     pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
-        Ok(self.case_ranges(&Shelf::Own)?.iter().map(|range| range.to.0).collect())
+        Ok(self
+            .case_ranges(&Shelf::Own)?
+            .iter()
+            .map(|range| range.to.0)
+            .collect())
     }
 }
 
@@ -47,7 +51,10 @@ impl Results {
     /// Those that there are now, from these [ends](Office::case_ends) on.
     pub(super) fn read(office: &Office, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
         let mut ranges = office.case_ranges(&Shelf::Own)?;
-        ranges.iter_mut().zip(from).for_each(|(range, from)| range.from = range.from.max(Offset(*from)));
+        ranges
+            .iter_mut()
+            .zip(from)
+            .for_each(|(range, from)| range.from = range.from.max(Offset(*from)));
         let mut results = Self::new(id, None);
         office.logs.read(&ranges, |_, record| {
             results.take(&record);
@@ -63,16 +70,26 @@ impl Results {
         from: &[i64],
         failures_in_100: Option<usize>,
     ) -> Result<Self, DlqError> {
-        let (logs, topic) = (office.reader(Isolation::Committed)?, office.pipeline.cases.name.clone());
-        logs.follow(&topic, (0..).map(Partition).zip(from.iter().copied().map(Offset)))?;
-        Ok(Self { followed: Some((logs, topic)), ..Self::new(id, failures_in_100) })
+        let (logs, topic) = (
+            office.reader(Isolation::Committed)?,
+            office.pipeline.cases.name.clone(),
+        );
+        logs.follow(
+            &topic,
+            (0..).map(Partition).zip(from.iter().copied().map(Offset)),
+        )?;
+        Ok(Self {
+            followed: Some((logs, topic)),
+            ..Self::new(id, failures_in_100)
+        })
     }
 
     /// Takes in what has come, waiting up to `wait`. Says whether anything has.
     pub(crate) fn hear(&mut self, wait: Duration) -> Result<bool, DlqError> {
         let (before, followed) = (self.taken + self.ended(), self.followed.take());
-        let heard =
-            followed.iter().try_for_each(|(logs, topic)| logs.hear(topic, wait, |record| self.take(&record)));
+        let heard = followed
+            .iter()
+            .try_for_each(|(logs, topic)| logs.hear(topic, wait, |record| self.take(&record)));
         self.followed = followed;
         Ok(heard.map(|()| self.taken + self.ended() > before)?)
     }
@@ -100,16 +117,30 @@ impl Results {
     }
 
     fn take(&mut self, record: &Record) {
-        let receipt =
-            record.key.as_ref().and_then(|key| Receipt::read(&self.id, key, record.value.as_deref()));
-        let Some(Receipt { subject, result, is_first, words, .. }) = receipt else { return };
+        let receipt = record
+            .key
+            .as_ref()
+            .and_then(|key| Receipt::read(&self.id, key, record.value.as_deref()));
+        let Some(Receipt {
+            subject,
+            result,
+            is_first,
+            words,
+            ..
+        }) = receipt
+        else {
+            return;
+        };
         self.taken += u64::from(is_first);
         if result == ReplayResult::Waiting {
             return;
         }
         *self.counts.entry(result).or_default() += 1;
-        if matches!(result, ReplayResult::Failed | ReplayResult::Dropped) && self.troubles.len() < NAMED {
-            self.troubles.push(format!("{subject} {}: {words}", result.as_str()));
+        if matches!(result, ReplayResult::Failed | ReplayResult::Dropped)
+            && self.troubles.len() < NAMED
+        {
+            self.troubles
+                .push(format!("{subject} {}: {words}", result.as_str()));
         }
         self.recent.push_front(result == ReplayResult::Failed);
         self.recent.truncate(RECENT);

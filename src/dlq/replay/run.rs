@@ -50,9 +50,17 @@ pub(crate) struct Runner<'a> {
 
 impl Office {
     /// Begins a job, or goes on with the one that has this id; whoever ran that before is fenced. Nothing is sent yet.
-    pub(crate) fn begin(&self, id: &ReplayId, order: &Order, actor: &Actor) -> Result<Runner<'_>, DlqError> {
-        let mut action =
-            Action { actor, what: format!("{} {id}", order.kind.as_str()), filter: order.filter.words() };
+    pub(crate) fn begin(
+        &self,
+        id: &ReplayId,
+        order: &Order,
+        actor: &Actor,
+    ) -> Result<Runner<'_>, DlqError> {
+        let mut action = Action {
+            actor,
+            what: format!("{} {id}", order.kind.as_str()),
+            filter: order.filter.words(),
+        };
         order.options.read(&self.pipeline)?;
         // A command that is wrong must not fence a job that runs.
         let found = self.job_on(&self.board_at_once()?, id)?;
@@ -60,7 +68,11 @@ impl Office {
             return Err(self.refuse(&action, &why));
         }
         // Initialised first: only then is it certain how far the process before has come.
-        let scribe = Scribe::transactional(&self.topology.kafka, &self.pipeline, self.transactional_id(id))?;
+        let scribe = Scribe::transactional(
+            &self.topology.kafka,
+            &self.pipeline,
+            self.transactional_id(id),
+        )?;
         let board = self.board()?;
         let found = self.job_on(&board, id)?;
         if let Some(why) = refusal(id, found.as_ref(), order, actor) {
@@ -71,8 +83,12 @@ impl Office {
             Some(mut job) => {
                 (action.what, action.filter) = (format!("go-on {id}"), job.order.filter.words());
                 job.order.value.clone_from(&order.value);
-                let plan =
-                    self.plan_in(&job.order, &job.by, Timestamp::from_millis(job.started), Some(&job))?;
+                let plan = self.plan_in(
+                    &job.order,
+                    &job.by,
+                    Timestamp::from_millis(job.started),
+                    Some(&job),
+                )?;
                 let feed = Feed::new(plan, job.order.kind);
                 (job, feed)
             }
@@ -82,8 +98,10 @@ impl Office {
                 "`--key` cannot be matched, so the replay would miss records: {error}\nhint: try again when the schema registry is available"
             )));
         }
-        let (rules, commands) =
-            (job.order.options.read(&self.pipeline)?, self.reader(Isolation::Uncommitted)?);
+        let (rules, commands) = (
+            job.order.options.read(&self.pipeline)?,
+            self.reader(Isolation::Uncommitted)?,
+        );
         commands.follow(
             &self.topology.jobs.name,
             [(Partition(0), board.next.unwrap_or(Offset(0)))].into_iter(),
@@ -106,14 +124,26 @@ impl Office {
             transaction_size,
         };
         runner.board.tell(&mut runner.job);
-        runner.write(vec![self.audited(&action, Compliance::Obeyed, "", runner.counts())])?;
+        runner.write(vec![self.audited(
+            &action,
+            Compliance::Obeyed,
+            "",
+            runner.counts(),
+        )])?;
         Ok(runner)
     }
 
-    fn new_job(&self, id: &ReplayId, order: &Order, action: &Action<'_>) -> Result<(Job, Feed), DlqError> {
+    fn new_job(
+        &self,
+        id: &ReplayId,
+        order: &Order,
+        action: &Action<'_>,
+    ) -> Result<(Job, Feed), DlqError> {
         let plan = self.plan(order, &action.actor.by)?;
-        if let Some(why) =
-            plan.digest().refusal(order.digest.as_ref()).or_else(|| plan.preview.refusal.clone())
+        if let Some(why) = plan
+            .digest()
+            .refusal(order.digest.as_ref())
+            .or_else(|| plan.preview.refusal.clone())
         {
             return Err(self.refuse(action, &why));
         }
@@ -125,7 +155,12 @@ impl Office {
             order: order.clone(),
             started: plan.at.as_millis(),
             planned: plan.preview.to_send,
-            left_out: plan.preview.left_out.iter().map(|(why, count)| ((*why).to_owned(), *count)).collect(),
+            left_out: plan
+                .preview
+                .left_out
+                .iter()
+                .map(|(why, count)| ((*why).to_owned(), *count))
+                .collect(),
             rate: plan.preview.rate,
             receipts_from: self.case_ends()?,
             matches_last_failure: true,
@@ -136,9 +171,17 @@ impl Office {
 }
 
 /// Why a person may not begin this, or go on with it.
-pub(crate) fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor) -> Option<String> {
+pub(crate) fn refusal(
+    id: &ReplayId,
+    found: Option<&Job>,
+    order: &Order,
+    actor: &Actor,
+) -> Option<String> {
     let Some(job) = found else {
-        return actor.ticket.is_none().then(|| "no ticket is named\nhint: --ticket OPS-1234".to_owned());
+        return actor
+            .ticket
+            .is_none()
+            .then(|| "no ticket is named\nhint: --ticket OPS-1234".to_owned());
     };
     let is_bare = order.filter.is_empty() && order.options == Options::default();
     if job.state.has_ended() {
@@ -169,13 +212,18 @@ impl<'a> Runner<'a> {
     }
 
     /// Works until the job has ended, or until `turn`, which sees it several times a second, has had enough.
-    pub(crate) fn run(mut self, mut turn: impl FnMut(&Job) -> ControlFlow<()>) -> Result<Job, DlqError> {
+    pub(crate) fn run(
+        mut self,
+        mut turn: impl FnMut(&Job) -> ControlFlow<()>,
+    ) -> Result<Job, DlqError> {
         let (mut pace, mut sent_at) = (Pace::new(self.now()), None);
         let mut wait = Duration::ZERO;
         loop {
             self.results.hear(std::mem::replace(&mut wait, TURN / 5))?;
             self.commands
-                .hear(&self.office.topology.jobs.name, Duration::ZERO, |record| self.board.take(record))?;
+                .hear(&self.office.topology.jobs.name, Duration::ZERO, |record| {
+                    self.board.take(record)
+                })?;
             self.board.tell(&mut self.job);
             self.judge();
             if self.job.state.has_ended() {
@@ -186,7 +234,10 @@ impl<'a> Runner<'a> {
                 self.job.written = 0;
                 let entry = self.entry();
                 self.scribe.write(vec![entry])?;
-                return Ok(Job { state: JobState::Interrupted, ..self.job });
+                return Ok(Job {
+                    state: JobState::Interrupted,
+                    ..self.job
+                });
             }
             let allowed = pace.allows(self.job.rate, self.room(), self.now());
             let is_time = self.job.rate.is_none()
@@ -209,9 +260,18 @@ impl<'a> Runner<'a> {
             return 0;
         }
         // One that waits in a tier may still fail: under a threshold it counts until it has ended.
-        let back = if options.has_threshold() { self.results.ended() } else { self.results.taken };
-        let canary = options.canary.filter(|canary| job.sent <= *canary && self.results.ended() < *canary);
-        let most = canary.unwrap_or(job.planned).min(job.planned).min(back.saturating_add(self.rules.batch));
+        let back = if options.has_threshold() {
+            self.results.ended()
+        } else {
+            self.results.taken
+        };
+        let canary = options
+            .canary
+            .filter(|canary| job.sent <= *canary && self.results.ended() < *canary);
+        let most = canary
+            .unwrap_or(job.planned)
+            .min(job.planned)
+            .min(back.saturating_add(self.rules.batch));
         most.saturating_sub(job.sent)
     }
 
@@ -220,7 +280,11 @@ impl<'a> Runner<'a> {
         let replay = &office.pipeline.replay.name;
         let letters = self.feed.take(office, most.min(self.transaction_size))?;
         let copy = |letter: &Letter| {
-            (replay, letter.place.partition, copy::of(letter.clone(), &self.job, &self.rules, now))
+            (
+                replay,
+                letter.place.partition,
+                copy::of(letter.clone(), &self.job, &self.rules, now),
+            )
         };
         let lines: Vec<Line<'_>> = letters.iter().map(copy).collect();
         let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
@@ -228,7 +292,11 @@ impl<'a> Runner<'a> {
         let lost = std::mem::take(&mut self.feed.lost);
         if lost > 0 {
             self.job.lost += lost;
-            *self.job.left_out.entry(EVIDENCE_LOST.to_owned()).or_default() += lost;
+            *self
+                .job
+                .left_out
+                .entry(EVIDENCE_LOST.to_owned())
+                .or_default() += lost;
         }
         match self.try_write(lines) {
             Ok(()) => {
@@ -256,10 +324,14 @@ impl<'a> Runner<'a> {
         job.lost += 1;
         *job.left_out.entry(REFUSED.to_owned()).or_default() += 1;
         if job.refused.len() < NAMED {
-            let name =
-                if job.order.kind == Kind::Resend { letter.place.to_string() } else { letter.id.to_string() };
-            job.refused
-                .push(format!("{name} refused by topic `{topic}`: {detail}; see `redrive topics plan`"));
+            let name = if job.order.kind == Kind::Resend {
+                letter.place.to_string()
+            } else {
+                letter.id.to_string()
+            };
+            job.refused.push(format!(
+                "{name} refused by topic `{topic}`: {detail}; see `redrive topics plan`"
+            ));
         }
     }
 
@@ -269,7 +341,10 @@ impl<'a> Runner<'a> {
         let (options, failed) = (&job.order.options, results.count(ReplayResult::Failed));
         let why = if options.canary.is_some_and(|canary| job.sent <= canary) && failed > 0 {
             Some("the canary has failed".to_owned())
-        } else if options.stop_after_failures.is_some_and(|most| failed >= most) {
+        } else if options
+            .stop_after_failures
+            .is_some_and(|most| failed >= most)
+        {
             Some(format!("`{failed}` have failed"))
         } else {
             options
@@ -282,7 +357,8 @@ impl<'a> Runner<'a> {
         if is_all_sent && results.ended() >= job.sent {
             (job.state, job.why) = (JobState::Done, None);
             let passed_over = job.planned.saturating_sub(job.sent + job.lost);
-            job.left_out.extend((passed_over > 0).then(|| (PASSED_OVER.to_owned(), passed_over)));
+            job.left_out
+                .extend((passed_over > 0).then(|| (PASSED_OVER.to_owned(), passed_over)));
         } else if !is_all_sent && why.is_some() {
             (job.state, job.why) = (JobState::Stopped, why);
         }
@@ -329,13 +405,24 @@ impl<'a> Runner<'a> {
 
     /// The job's record, with the ranges that the feed has not handed out.
     fn entry(&mut self) -> Line<'a> {
-        let left = if self.job.state == JobState::Done { Vec::new() } else { self.feed.ranges() };
+        let left = if self.job.state == JobState::Done {
+            Vec::new()
+        } else {
+            self.feed.ranges()
+        };
         self.job.left = left.iter().map(ToString::to_string).collect();
         self.office.entry("job", &self.id, &self.job)
     }
 
     fn counts(&self) -> Value {
-        let Job { planned, sent, left_out, results, order, .. } = &self.job;
+        let Job {
+            planned,
+            sent,
+            left_out,
+            results,
+            order,
+            ..
+        } = &self.job;
         json!({ "planned": planned, "sent": sent, "left_out": left_out, "results": results, "options": order.options })
     }
 

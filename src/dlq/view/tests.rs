@@ -9,11 +9,18 @@ use crate::dlq::letter::header;
 const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
 
 fn letter(key: Option<Bytes>, value: Option<Bytes>, headers: Vec<Header>) -> Letter {
-    Letter::new(&TopicName::new("dlq"), Partition(0), record(NOW, key, value, headers))
+    Letter::new(
+        &TopicName::new("dlq"),
+        Partition(0),
+        record(NOW, key, value, headers),
+    )
 }
 
 fn part() -> impl Strategy<Value = Option<Bytes>> {
-    let bytes = prop_oneof![vec(any::<u8>(), 0..6), ".{0,6}".prop_map(String::into_bytes)];
+    let bytes = prop_oneof![
+        vec(any::<u8>(), 0..6),
+        ".{0,6}".prop_map(String::into_bytes)
+    ];
     option::of(bytes.prop_map(Bytes::from))
 }
 
@@ -25,8 +32,14 @@ fn with_secrets(value: &'static str) -> (Letter, Mask) {
         header(name::DETAIL, "4111 is refused for sesame"),
         header(HeaderName::from_static("tenant"), "north"),
     ];
-    let mask = Mask { pointers: vec!["/card".parse().unwrap()], headers: vec![token] };
-    (letter(Some("of-4111".into()), Some(value.into()), headers), mask)
+    let mask = Mask {
+        pointers: vec!["/card".parse().unwrap()],
+        headers: vec![token],
+    };
+    (
+        letter(Some("of-4111".into()), Some(value.into()), headers),
+        mask,
+    )
 }
 
 fn printed((letter, mask): &(Letter, Mask), sight: Sight) -> String {
@@ -35,17 +48,39 @@ fn printed((letter, mask): &(Letter, Mask), sight: Sight) -> String {
 
 #[test]
 fn what_is_masked_in_a_value_with_a_schema_is_not_shown_whether_the_registry_answers_or_not() {
-    let mask = Mask { pointers: vec!["/card".parse().unwrap()], headers: Vec::new() };
-    let headers =
-        vec![header(name::OPERATION_ID, "of-4111"), header(HeaderName::from_static("card"), "4111")];
-    let letter = letter(Some("\u{8}4111".into()), Some("\0\0\0\0\u{7}\u{8}4111".into()), headers);
+    let mask = Mask {
+        pointers: vec!["/card".parse().unwrap()],
+        headers: Vec::new(),
+    };
+    let headers = vec![
+        header(name::OPERATION_ID, "of-4111"),
+        header(HeaderName::from_static("card"), "4111"),
+    ];
+    let letter = letter(
+        Some("\u{8}4111".into()),
+        Some("\0\0\0\0\u{7}\u{8}4111".into()),
+        headers,
+    );
     let (key, value) = (Some(r#""4111""#.into()), Some(r#"{"card":"4111"}"#.into()));
-    let away = Rendered { key: key.clone(), why_not: Some("away".to_owned()), ..Rendered::default() };
-    for (rendered, sight) in [Rendered { key, value, ..Rendered::default() }, away]
-        .iter()
-        .flat_map(|rendered| [Sight::Hidden, Sight::Masked, Sight::Plain].map(|sight| (rendered, sight)))
-    {
-        let printed = serde_json::to_string(&Line::of(&letter, rendered, &mask, sight, NOW)).unwrap();
+    let away = Rendered {
+        key: key.clone(),
+        why_not: Some("away".to_owned()),
+        ..Rendered::default()
+    };
+    for (rendered, sight) in [
+        Rendered {
+            key,
+            value,
+            ..Rendered::default()
+        },
+        away,
+    ]
+    .iter()
+    .flat_map(|rendered| {
+        [Sight::Hidden, Sight::Masked, Sight::Plain].map(|sight| (rendered, sight))
+    }) {
+        let printed =
+            serde_json::to_string(&Line::of(&letter, rendered, &mask, sight, NOW)).unwrap();
         assert_eq!(printed.contains("4111"), sight == Sight::Plain, "{printed}");
     }
 }
@@ -65,7 +100,9 @@ proptest! {
 #[test]
 fn each_sight_shows_what_it_may_and_no_more() {
     let shown = with_secrets(r#"{"card":"4111","again":"card 4111","town":"Ulm"}"#);
-    let seen = |sight| ["4111", "sesame", "Ulm", "north"].map(|word| printed(&shown, sight).contains(word));
+    let seen = |sight| {
+        ["4111", "sesame", "Ulm", "north"].map(|word| printed(&shown, sight).contains(word))
+    };
     assert_eq!(seen(Sight::Hidden), [false; 4]);
     assert_eq!(seen(Sight::Masked), [false, false, true, true]);
     assert_eq!(seen(Sight::Plain), [true; 4]);
@@ -89,13 +126,17 @@ fn a_line_with_anything_left_out_is_not_imported() {
 
 #[test]
 fn a_detail_tells_no_beginning_of_a_secret_and_no_word_of_a_value_that_is_no_json() {
-    for (value, detail) in
-        [(r#"{"card":"55006600"}"#, "no card 5500"), (r#"{"card":"5500 66"#, "5500 is no card")]
-    {
+    for (value, detail) in [
+        (r#"{"card":"55006600"}"#, "no card 5500"),
+        (r#"{"card":"5500 66"#, "5500 is no card"),
+    ] {
         let (mut letter, mask) = with_secrets(value);
         letter.record.headers[1] = header(name::DETAIL, detail);
         let printed = printed(&(letter, mask), Sight::Masked);
-        assert!(!printed.contains("5500") && printed.contains("no "), "{printed}");
+        assert!(
+            !printed.contains("5500") && printed.contains("no "),
+            "{printed}"
+        );
     }
 }
 
@@ -112,7 +153,8 @@ fn a_field_is_masked_however_it_is_written() {
         letter.record.headers[1] = header(name::DETAIL, format!("refused: {value}"));
         let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
         assert!(
-            line.detail.contains("Ulm") && !printed(&(letter, mask), Sight::Masked).contains("5500"),
+            line.detail.contains("Ulm")
+                && !printed(&(letter, mask), Sight::Masked).contains("5500"),
             "{line:?}"
         );
     }

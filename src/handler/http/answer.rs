@@ -10,7 +10,9 @@ use serde_json::Value;
 use crate::core::class::Class;
 use crate::core::classify::classify;
 use crate::core::envelope::Envelope;
-use crate::core::outcome::{ANSWER_TOO_LARGE, Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName};
+use crate::core::outcome::{
+    ANSWER_TOO_LARGE, Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName,
+};
 use crate::core::pointer::Pointer;
 use crate::core::rule::{Rule, Stage};
 use crate::handler::http::response::{Body, Whole};
@@ -49,14 +51,34 @@ impl Reader {
         answer: Answer,
         output_headers: OutputHeaders,
     ) -> Self {
-        let (rules, encodes) = (&pipeline.policy.failure.rules, pipeline.payload.encode.is_some());
+        let (rules, encodes) = (
+            &pipeline.policy.failure.rules,
+            pipeline.payload.encode.is_some(),
+        );
         let conditions = || rules.iter().map(|rule| &rule.when);
-        let named = conditions().flat_map(|when| &when.headers).map(|(name, _)| name.clone()).collect();
+        let named = conditions()
+            .flat_map(|when| &when.headers)
+            .map(|(name, _)| name.clone())
+            .collect();
         let success = conditions()
             .filter(|when| when.may_match_success() && when.stage != Some(Stage::Verify))
-            .map(|when| if when.code.is_empty() { Scrutiny::Head } else { Scrutiny::Body })
+            .map(|when| {
+                if when.code.is_empty() {
+                    Scrutiny::Head
+                } else {
+                    Scrutiny::Body
+                }
+            })
             .fold(Scrutiny::Nothing, Ord::max);
-        Self { rules: rules.clone(), code, named, success, answer, output_headers, encodes }
+        Self {
+            rules: rules.clone(),
+            code,
+            named,
+            success,
+            answer,
+            output_headers,
+            encodes,
+        }
     }
 
     /// The outcome of an answer whose status says that the work is done.
@@ -93,8 +115,9 @@ impl Reader {
         let mut headers = envelope.foreign.clone();
         if self.output_headers == OutputHeaders::DescribeResponse {
             // A value that comes back unchanged may need its schema id to be read.
-            let is_echo =
-                envelope.value.as_ref() == Some(&value) && !self.encodes && !response.contains_key("ce-id");
+            let is_echo = envelope.value.as_ref() == Some(&value)
+                && !self.encodes
+                && !response.contains_key("ce-id");
             if !is_echo {
                 payload_headers::remove_descriptions(&mut headers);
                 payload_headers::add_cloud_event(&mut headers, response);
@@ -103,17 +126,34 @@ impl Reader {
                 payload_headers::add_content_type(&mut headers, response);
             }
         }
-        Output { to: OutputName::Main, key: envelope.key.clone(), value: Some(value), headers }
+        Output {
+            to: OutputName::Main,
+            key: envelope.key.clone(),
+            value: Some(value),
+            headers,
+        }
     }
 
     /// An answer in the parts that rules match.
     pub(super) fn failure(&self, whole: &Whole) -> Failure {
-        let (Whole { status, headers, .. }, body) = (whole, whole.bytes());
-        let reason = headers.get(REDRIVE_REASON).and_then(|reason| reason.to_str().ok()?.parse().ok());
+        let (
+            Whole {
+                status, headers, ..
+            },
+            body,
+        ) = (whole, whole.bytes());
+        let reason = headers
+            .get(REDRIVE_REASON)
+            .and_then(|reason| reason.to_str().ok()?.parse().ok());
         let code = self.code.as_ref().and_then(|place| code(body, place));
         let named = self.named.iter().flat_map(|name| {
             let values = headers.get_all(name).into_iter();
-            values.map(|value| (name.clone(), String::from_utf8_lossy(value.as_bytes()).into_owned()))
+            values.map(|value| {
+                (
+                    name.clone(),
+                    String::from_utf8_lossy(value.as_bytes()).into_owned(),
+                )
+            })
         });
         let mut detail = status.to_string();
         if let Some(code) = code.as_deref().and_then(explanation::one_line) {
@@ -125,8 +165,17 @@ impl Reader {
         {
             detail = format!("{detail}: {text}");
         }
-        let cause = Cause::Status { status: status.as_u16(), reason, code, headers: named.collect() };
-        Failure { cause, detail, retry_after: retry_after::read(headers) }
+        let cause = Cause::Status {
+            status: status.as_u16(),
+            reason,
+            code,
+            headers: named.collect(),
+        };
+        Failure {
+            cause,
+            detail,
+            retry_after: retry_after::read(headers),
+        }
     }
 }
 

@@ -43,12 +43,18 @@ pub(super) fn new(
 ) -> Result<Client, BuildHandlerError> {
     // Ends before the call's own time limit does, so that a host that does not answer at all is told from one
     // that was asked: nothing was sent.
-    let connector = Connector::new(tls(url, spec.ca_file.as_deref(), spec.protocol)?, timeout / 2);
+    let connector = Connector::new(
+        tls(url, spec.ca_file.as_deref(), spec.protocol)?,
+        timeout / 2,
+    );
     Ok(match spec.protocol {
         HttpProtocol::Http1 => Client::Http1(Box::new(Http1::new(connector, max_age))),
-        HttpProtocol::Http2 => {
-            Client::Http2(Box::new(Http2::new(connector, spec.concurrency, timeout, max_age)))
-        }
+        HttpProtocol::Http2 => Client::Http2(Box::new(Http2::new(
+            connector,
+            spec.concurrency,
+            timeout,
+            max_age,
+        ))),
     })
 }
 
@@ -59,7 +65,11 @@ pub(crate) fn single(
     timeout: Duration,
 ) -> Result<Pool, BuildHandlerError> {
     let connector = Connector::new(tls(url, ca_file, HttpProtocol::Http1)?, timeout / 2);
-    Ok(pool(legacy::Builder::new(TokioExecutor::new()), connector, 1))
+    Ok(pool(
+        legacy::Builder::new(TokioExecutor::new()),
+        connector,
+        1,
+    ))
 }
 
 /// A pool that keeps up to `kept` idle connections.
@@ -71,11 +81,25 @@ pub(super) fn pool(mut builder: legacy::Builder, connector: Connector, kept: usi
         .build(connector)
 }
 
-fn tls(url: &Url, ca_file: Option<&Path>, protocol: HttpProtocol) -> Result<ClientConfig, BuildHandlerError> {
-    let trust = if url.scheme() == "http" { Trust::Nobody } else { Trust::System(ca_file) };
+fn tls(
+    url: &Url,
+    ca_file: Option<&Path>,
+    protocol: HttpProtocol,
+) -> Result<ClientConfig, BuildHandlerError> {
+    let trust = if url.scheme() == "http" {
+        Trust::Nobody
+    } else {
+        Trust::System(ca_file)
+    };
     let mut config = tls::client(trust).map_err(|error| match error {
-        TlsError::File { path, why } => BuildHandlerError::File { key: "ca-file", path, why },
-        TlsError::Library(error) => BuildHandlerError::Client { why: error.to_string() },
+        TlsError::File { path, why } => BuildHandlerError::File {
+            key: "ca-file",
+            path,
+            why,
+        },
+        TlsError::Library(error) => BuildHandlerError::Client {
+            why: error.to_string(),
+        },
     })?;
     config.alpn_protocols = vec![match protocol {
         HttpProtocol::Http1 => b"http/1.1".to_vec(),

@@ -44,7 +44,10 @@ impl Connector {
         tcp.set_tcp_user_timeout(Some(KEEP_ALIVE * 2));
         // The connector divides this one among the addresses of a name.
         tcp.set_connect_timeout(Some(timeout));
-        Self { https: HttpsConnector::from((tcp, tls)), timeout }
+        Self {
+            https: HttpsConnector::from((tcp, tls)),
+            timeout,
+        }
     }
 }
 
@@ -62,10 +65,14 @@ impl Service<Uri> for Connector {
         Box::pin(async move {
             let connected = tokio::time::timeout(timeout, https.oneshot(uri)).await;
             let inner = connected.map_err(|_| format!("no connection within {timeout:?}"))??;
-            if matches!(&inner, MaybeHttpsStream::Http(tcp) if is_connected_to_itself(tcp.inner())) {
+            if matches!(&inner, MaybeHttpsStream::Http(tcp) if is_connected_to_itself(tcp.inner()))
+            {
                 return Err("connection refused".into());
             }
-            Ok(Stream { inner, evidence: Evidence::default() })
+            Ok(Stream {
+                inner,
+                evidence: Evidence::default(),
+            })
         })
     }
 }
@@ -100,17 +107,18 @@ impl Service<Name> for Resolver {
 
     fn call(&mut self, name: Name) -> Self::Future {
         let turn = self.lookups.fetch_add(1, Ordering::Relaxed);
-        Box::pin(
-            async move { Ok(rotated(GaiResolver::new().oneshot(name).await?.collect(), turn).into_iter()) },
-        )
+        Box::pin(async move {
+            Ok(rotated(GaiResolver::new().oneshot(name).await?.collect(), turn).into_iter())
+        })
     }
 }
 
 /// `getaddrinfo` sorts addresses, so all connections would go to one replica. The family that it prefers stays first.
 fn rotated(addresses: Vec<SocketAddr>, turn: usize) -> Vec<SocketAddr> {
     let family = addresses.first().map(SocketAddr::is_ipv4);
-    let (mut preferred, others): (Vec<_>, Vec<_>) =
-        addresses.into_iter().partition(|address| Some(address.is_ipv4()) == family);
+    let (mut preferred, others): (Vec<_>, Vec<_>) = addresses
+        .into_iter()
+        .partition(|address| Some(address.is_ipv4()) == family);
     let first = turn.checked_rem(preferred.len()).unwrap_or_default();
     preferred.rotate_left(first);
     preferred.extend(others);
@@ -233,7 +241,11 @@ impl Read for Stream {
 /// After the peer has closed the connection, writes are discarded instead of failing. A server may respond before it has read
 /// the request (RFC 9112, section 9.5), and hyper would report the write error without reading that response.
 impl Write for Stream {
-    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+    fn poll_write(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        bytes: &[u8],
+    ) -> Poll<io::Result<usize>> {
         self.poll_write_vectored(context, &[IoSlice::new(bytes)])
     }
 
@@ -253,7 +265,11 @@ impl Write for Stream {
         facts.needs_flush = true;
         facts.has_sent_bytes |= matches!(result, Poll::Ready(Ok(1..)));
         facts.is_closed = is_closed_by_peer(&result);
-        if facts.is_closed { Poll::Ready(Ok(length)) } else { result }
+        if facts.is_closed {
+            Poll::Ready(Ok(length))
+        } else {
+            result
+        }
     }
 
     fn is_write_vectored(&self) -> bool {
@@ -270,7 +286,11 @@ impl Write for Stream {
         facts.waiter.take().into_iter().for_each(Waker::wake);
         facts.needs_flush &= !matches!(result, Poll::Ready(Ok(())));
         facts.is_closed = is_closed_by_peer(&result);
-        if facts.is_closed { Poll::Ready(Ok(())) } else { result }
+        if facts.is_closed {
+            Poll::Ready(Ok(()))
+        } else {
+            result
+        }
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
@@ -285,7 +305,9 @@ fn is_closed_by_peer<T>(result: &Poll<io::Result<T>>) -> bool {
 /// An alert that only ends a handshake.
 fn handshake_alert(error: &io::Error) -> Option<AlertDescription> {
     use AlertDescription as Alert;
-    let Some(rustls::Error::AlertReceived(alert)) = error.get_ref()?.downcast_ref() else { return None };
+    let Some(rustls::Error::AlertReceived(alert)) = error.get_ref()?.downcast_ref() else {
+        return None;
+    };
     let of_handshakes = [
         Alert::CertificateRequired,
         Alert::BadCertificate,
@@ -313,15 +335,24 @@ mod tests {
         assert!(is_connected_to_itself(&socket.connect(own).await.unwrap()));
 
         let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
-        assert!(!is_connected_to_itself(&TcpStream::connect(listener.local_addr().unwrap()).await.unwrap()));
+        assert!(!is_connected_to_itself(
+            &TcpStream::connect(listener.local_addr().unwrap())
+                .await
+                .unwrap()
+        ));
     }
 
     #[test]
     fn connections_take_turns_among_the_addresses_of_the_preferred_family() {
-        let addresses: Vec<SocketAddr> =
-            ["127.0.0.1:80", "[::1]:80", "127.0.0.2:80"].map(|text| text.parse().unwrap()).into();
-        let order =
-            |turn| rotated(addresses.clone(), turn).iter().map(ToString::to_string).collect::<Vec<_>>();
+        let addresses: Vec<SocketAddr> = ["127.0.0.1:80", "[::1]:80", "127.0.0.2:80"]
+            .map(|text| text.parse().unwrap())
+            .into();
+        let order = |turn| {
+            rotated(addresses.clone(), turn)
+                .iter()
+                .map(ToString::to_string)
+                .collect::<Vec<_>>()
+        };
         assert_eq!(order(0), ["127.0.0.1:80", "127.0.0.2:80", "[::1]:80"]);
         assert_eq!(order(1), ["127.0.0.2:80", "127.0.0.1:80", "[::1]:80"]);
         assert_eq!(rotated(Vec::new(), 3), []);

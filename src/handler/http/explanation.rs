@@ -13,18 +13,36 @@ const MAX_LENGTH: usize = 200;
 const MAX_ITEMS: usize = 3;
 
 /// The members that hold messages in RFC 9457, OAuth 2.0 and common frameworks.
-const MESSAGE_FIELDS: [&str; 7] =
-    ["title", "error", "error_description", "message", "detail", "msg", "errors"];
+const MESSAGE_FIELDS: [&str; 7] = [
+    "title",
+    "error",
+    "error_description",
+    "message",
+    "detail",
+    "msg",
+    "errors",
+];
 
 /// The message of a response that is no success, if it has one.
 pub(super) fn of(response: &Whole) -> Option<String> {
-    let header = |name| response.headers.get(name).and_then(|value| value.to_str().ok());
+    let header = |name| {
+        response
+            .headers
+            .get(name)
+            .and_then(|value| value.to_str().ok())
+    };
     if let Some(location) = header(LOCATION).filter(|_| response.status.is_redirection()) {
         // Credentials and the query may hold secrets.
         let target = location.split(['?', '#']).next()?.rsplit('@').next()?;
-        return one_line(&format!("redirects are not followed; set `url` to the final address, {target}"));
+        return one_line(&format!(
+            "redirects are not followed; set `url` to the final address, {target}"
+        ));
     }
-    let media_type = header(CONTENT_TYPE)?.split(';').next()?.trim().to_ascii_lowercase();
+    let media_type = header(CONTENT_TYPE)?
+        .split(';')
+        .next()?
+        .trim()
+        .to_ascii_lowercase();
     if media_type == "text/plain" {
         return one_line(&String::from_utf8_lossy(response.bytes()));
     }
@@ -37,20 +55,32 @@ pub(super) fn of(response: &Whole) -> Option<String> {
 
 /// A text on one line and cut to length; `None` if it is empty.
 pub(super) fn one_line(text: &str) -> Option<String> {
-    let line = text.trim().chars().map(|letter| if letter.is_control() { ' ' } else { letter });
+    let line = text
+        .trim()
+        .chars()
+        .map(|letter| if letter.is_control() { ' ' } else { letter });
     Some(line.take(MAX_LENGTH).collect::<String>()).filter(|line| !line.is_empty())
 }
 
 fn message(value: &Value) -> Option<String> {
     let text = match value {
         Value::String(text) => text.clone(),
-        Value::Array(items) => {
-            items.iter().filter_map(message).take(MAX_ITEMS).collect::<Vec<_>>().join("; ")
-        }
+        Value::Array(items) => items
+            .iter()
+            .filter_map(message)
+            .take(MAX_ITEMS)
+            .collect::<Vec<_>>()
+            .join("; "),
         Value::Object(members) => {
-            let messages = MESSAGE_FIELDS.iter().filter_map(|name| message(members.get(*name)?));
-            let mut parts: Vec<_> =
-                members.get("loc").and_then(field_path).into_iter().chain(messages).collect();
+            let messages = MESSAGE_FIELDS
+                .iter()
+                .filter_map(|name| message(members.get(*name)?));
+            let mut parts: Vec<_> = members
+                .get("loc")
+                .and_then(field_path)
+                .into_iter()
+                .chain(messages)
+                .collect();
             parts.dedup();
             parts.join(": ")
         }
@@ -62,9 +92,18 @@ fn message(value: &Value) -> Option<String> {
 /// FastAPI's `["body", "items", 0]` as `body.items.0`.
 fn field_path(location: &Value) -> Option<String> {
     let step = |step: &Value| {
-        step.as_str().map(str::to_owned).or_else(|| step.as_u64().map(|index| index.to_string()))
+        step.as_str()
+            .map(str::to_owned)
+            .or_else(|| step.as_u64().map(|index| index.to_string()))
     };
-    Some(location.as_array()?.iter().filter_map(step).collect::<Vec<_>>().join("."))
+    Some(
+        location
+            .as_array()?
+            .iter()
+            .filter_map(step)
+            .collect::<Vec<_>>()
+            .join("."),
+    )
 }
 
 #[cfg(test)]

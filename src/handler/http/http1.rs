@@ -67,24 +67,36 @@ struct Connection {
 impl Http1 {
     pub(super) fn new(connector: Connector, max_age: Option<Duration>) -> Self {
         let opening = Arc::new(Semaphore::new(MAX_OPENING));
-        Self { connector, max_age, idle: Arc::default(), released: Notify::new(), opening }
+        Self {
+            connector,
+            max_age,
+            idle: Arc::default(),
+            released: Notify::new(),
+            opening,
+        }
     }
 
     /// Sends one request and reads its response. Repeats it only if a reused connection provably did not carry it.
-    pub(super) async fn call(&self, request: impl Fn() -> Request, bounds: Bounds) -> Result<Whole, Failure> {
+    pub(super) async fn call(
+        &self,
+        request: impl Fn() -> Request,
+        bounds: Bounds,
+    ) -> Result<Whole, Failure> {
         loop {
             let mut request = request();
-            let connection = timeout_at(bounds.deadline, self.acquire(request.uri(), bounds.timeout)).await;
             let connection =
-                connection.map_err(|_| not_sent(format!("no connection within {:?}", bounds.timeout)))?;
+                timeout_at(bounds.deadline, self.acquire(request.uri(), bounds.timeout)).await;
+            let connection = connection
+                .map_err(|_| not_sent(format!("no connection within {:?}", bounds.timeout)))?;
             let mut connection = connection.map_err(|error| broken(Cause::NotSent, &*error))?;
             to_origin_form(&mut request);
             connection.evidence.begin_request();
-            let failure = match timeout_at(bounds.deadline, connection.sender.send_request(request)).await {
-                Ok(Ok(response)) => return self.finish(connection, response, bounds).await,
-                Ok(Err(error)) => broken(Cause::Cut, &error),
-                Err(_) => bounds.timed_out(),
-            };
+            let failure =
+                match timeout_at(bounds.deadline, connection.sender.send_request(request)).await {
+                    Ok(Ok(response)) => return self.finish(connection, response, bounds).await,
+                    Ok(Err(error)) => broken(Cause::Cut, &error),
+                    Err(_) => bounds.timed_out(),
+                };
             if let Some(detail) = connection.evidence.refused_handshake() {
                 return Err(not_sent(detail));
             }
@@ -95,10 +107,24 @@ impl Http1 {
                 continue;
             }
             // A server may refuse one record for its size. That must cost attempts, and is no sign of an outage.
-            let partly_sent = Cause::Named { class: Class::Transient, reason: INCOMPLETE_REQUEST };
-            let cause = if connection.evidence.has_sent_bytes() { partly_sent } else { Cause::NotSent };
-            let detail = format!("the request could not be sent completely: {}", failure.detail);
-            return Err(Failure { cause, detail, retry_after: None });
+            let partly_sent = Cause::Named {
+                class: Class::Transient,
+                reason: INCOMPLETE_REQUEST,
+            };
+            let cause = if connection.evidence.has_sent_bytes() {
+                partly_sent
+            } else {
+                Cause::NotSent
+            };
+            let detail = format!(
+                "the request could not be sent completely: {}",
+                failure.detail
+            );
+            return Err(Failure {
+                cause,
+                detail,
+                retry_after: None,
+            });
         }
     }
 
@@ -124,9 +150,11 @@ impl Http1 {
                 Ok(whole)
             }
             // A server that refuses a request unread resets the connection, which can cut its response.
-            (Err(_), true) if !status.is_success() => {
-                Ok(Whole { status, headers: HeaderMap::new(), body: Body::Whole(Bytes::new()) })
-            }
+            (Err(_), true) if !status.is_success() => Ok(Whole {
+                status,
+                headers: HeaderMap::new(),
+                body: Body::Whole(Bytes::new()),
+            }),
             (whole, _) => whole,
         }
     }
@@ -163,14 +191,20 @@ impl Http1 {
             let newest = lock(&self.idle).connections.pop_back();
             if let Some((since, mut connection)) = newest {
                 let now = Instant::now();
-                let is_current = now < since + IDLE && connection.expires.is_none_or(|expires| now < expires);
-                return (is_current && connection.sender.ready().await.is_ok()).then_some(connection);
+                let is_current =
+                    now < since + IDLE && connection.expires.is_none_or(|expires| now < expires);
+                return (is_current && connection.sender.ready().await.is_ok())
+                    .then_some(connection);
             }
             self.released.notified().await;
         }
     }
 
-    async fn connect(&self, uri: &Uri, permit: Option<OwnedSemaphorePermit>) -> Result<Connection, BoxError> {
+    async fn connect(
+        &self,
+        uri: &Uri,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<Connection, BoxError> {
         let opening = permit.map(|permit| {
             let (opening, accepted) = oneshot::channel();
             tokio::spawn(async move {
@@ -183,7 +217,14 @@ impl Http1 {
         let evidence = stream.evidence.clone();
         let (sender, connection) = http1::handshake(stream).await?;
         let task = tokio::spawn(connection).abort_handle();
-        Ok(Connection { sender, evidence, expires: expiry(self.max_age), task, is_reused: false, opening })
+        Ok(Connection {
+            sender,
+            evidence,
+            expires: expiry(self.max_age),
+            task,
+            is_reused: false,
+            opening,
+        })
     }
 
     fn release(&self, mut connection: Connection) {
@@ -228,7 +269,10 @@ fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
 /// Moves the authority from the request target to `Host` (RFC 9112, section 3.2.1).
 fn to_origin_form(request: &mut Request) {
     let uri = std::mem::take(request.uri_mut());
-    if let Some(Ok(host)) = uri.authority().map(|authority| HeaderValue::from_str(authority.as_str())) {
+    if let Some(Ok(host)) = uri
+        .authority()
+        .map(|authority| HeaderValue::from_str(authority.as_str()))
+    {
         request.headers_mut().entry(HOST).or_insert(host);
     }
     if let Some(target) = uri.into_parts().path_and_query {

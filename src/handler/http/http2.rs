@@ -49,16 +49,28 @@ impl Http2 {
         let mut builder = Builder::new(OneAtATime::default());
         builder.http2_only(true).timer(TokioTimer::new());
         // A call that times out leaves its connection open: a dead one would take all further calls with it.
-        builder.http2_keep_alive_interval(timeout).http2_keep_alive_timeout(timeout);
+        builder
+            .http2_keep_alive_interval(timeout)
+            .http2_keep_alive_timeout(timeout);
         builder.http2_keep_alive_while_idle(true);
         // Until the server has told its limit. Nobody knows what became of a call that waits for a stream at a GOAWAY.
         builder.http2_initial_max_send_streams(concurrency + 1);
         let [shared, apart] = [1, 0].map(|kept| pool(builder.clone(), connector.clone(), kept));
-        Self { builder, connector, max_age, shared: Mutex::new((shared, expiry(max_age))), apart }
+        Self {
+            builder,
+            connector,
+            max_age,
+            shared: Mutex::new((shared, expiry(max_age))),
+            apart,
+        }
     }
 
     /// Sends one request and reads its response.
-    pub(super) async fn call(&self, request: impl Fn() -> Request, bounds: Bounds) -> Result<Whole, Failure> {
+    pub(super) async fn call(
+        &self,
+        request: impl Fn() -> Request,
+        bounds: Bounds,
+    ) -> Result<Whole, Failure> {
         let response = timeout_at(bounds.deadline, self.send(request, bounds.timeout / 2)).await;
         Whole::read(response.map_err(|_| bounds.timed_out())??, bounds).await
     }
@@ -75,10 +87,16 @@ impl Http2 {
             let mut request = request();
             let connection = capture_connection(&mut request);
             let had_connection = || connection.connection_metadata().is_some();
-            let head: usize =
-                request.headers().iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-            let mut response =
-                if head > LARGE_HEAD { self.apart.request(request) } else { self.on_shared(request) };
+            let head: usize = request
+                .headers()
+                .iter()
+                .map(|(name, value)| name.as_str().len() + value.len())
+                .sum();
+            let mut response = if head > LARGE_HEAD {
+                self.apart.request(request)
+            } else {
+                self.on_shared(request)
+            };
             let result = match tokio::time::timeout(to_connect, &mut response).await {
                 Ok(result) => result,
                 Err(_) if had_connection() => response.await,
@@ -90,8 +108,12 @@ impl Http2 {
                 Err((_, error)) if error.is_connect() || !had_connection() => {
                     return Err(broken(Cause::NotSent, &error));
                 }
-                Err((_, error)) if !is_turned_away(&error) => return Err(broken(Cause::Cut, &error)),
-                Err((_, error)) if tries.next().is_none() => return Err(broken(Cause::NotSent, &error)),
+                Err((_, error)) if !is_turned_away(&error) => {
+                    return Err(broken(Cause::Cut, &error));
+                }
+                Err((_, error)) if tries.next().is_none() => {
+                    return Err(broken(Cause::NotSent, &error));
+                }
                 Err(_) => {}
             }
         }
@@ -100,7 +122,10 @@ impl Http2 {
     fn on_shared(&self, request: Request) -> ResponseFuture {
         let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
         if shared.1.is_some_and(|expires| expires <= Instant::now()) {
-            *shared = (pool(self.builder.clone(), self.connector.clone(), 1), expiry(self.max_age));
+            *shared = (
+                pool(self.builder.clone(), self.connector.clone(), 1),
+                expiry(self.max_age),
+            );
         }
         shared.0.request(request)
     }
@@ -108,7 +133,10 @@ impl Http2 {
 
 fn refused_handshake(connection: &CaptureConnection) -> Option<String> {
     let mut extras = Extensions::new();
-    connection.connection_metadata().as_ref()?.get_extras(&mut extras);
+    connection
+        .connection_metadata()
+        .as_ref()?
+        .get_extras(&mut extras);
     extras.get::<Evidence>()?.refused_handshake()
 }
 
@@ -116,7 +144,11 @@ fn refused_handshake(connection: &CaptureConnection) -> Option<String> {
 /// section 8.7): it refuses the stream, or ends the connection in order before it, as nginx does after every 1,000 requests.
 fn is_turned_away(error: &Error) -> bool {
     let promises = |said: &h2::Error| {
-        let promise = if said.is_go_away() { Reason::NO_ERROR } else { Reason::REFUSED_STREAM };
+        let promise = if said.is_go_away() {
+            Reason::NO_ERROR
+        } else {
+            Reason::REFUSED_STREAM
+        };
         said.is_remote() && said.reason() == Some(promise)
     };
     chain(error).any(|error| {

@@ -71,16 +71,24 @@ impl Http {
         options: HttpOptions,
         answer: Answer,
     ) -> Result<Self, BuildHandlerError> {
-        let (form, max_age) =
-            (Form::new(app, pipeline, spec, options.cloudevents)?, options.max_connection_age);
+        let (form, max_age) = (
+            Form::new(app, pipeline, spec, options.cloudevents)?,
+            options.max_connection_age,
+        );
         Ok(Self {
             client: client::new(spec, form.url(), spec.timeout, max_age)?,
             form,
             token: spec.token.as_ref().map(Token::new).transpose()?,
             timeout: spec.timeout,
-            max_response_size: options.max_response_size.unwrap_or(HttpOptions::MAX_RESPONSE_SIZE),
+            max_response_size: options
+                .max_response_size
+                .unwrap_or(HttpOptions::MAX_RESPONSE_SIZE),
             reader: Reader::new(pipeline, spec.code.clone(), answer, options.output_headers),
-            verifier: spec.verify.as_ref().map(|verify| Verifier::new(spec, verify, max_age)).transpose()?,
+            verifier: spec
+                .verify
+                .as_ref()
+                .map(|verify| Verifier::new(spec, verify, max_age))
+                .transpose()?,
         })
     }
 
@@ -91,22 +99,29 @@ impl Http {
         timeout: Duration,
         request: impl Fn() -> Request,
     ) -> Result<Whole, Failure> {
-        let bounds =
-            Bounds { timeout, deadline: Instant::now() + timeout, max_response_size: self.max_response_size };
+        let bounds = Bounds {
+            timeout,
+            deadline: Instant::now() + timeout,
+            max_response_size: self.max_response_size,
+        };
         let Some(token) = &self.token else {
             return self.call(client, &request, None, bounds).await;
         };
         let bearer = token.current();
-        let whole = self.call(client, &request, Some(bearer.clone()), bounds).await?;
+        let whole = self
+            .call(client, &request, Some(bearer.clone()), bounds)
+            .await?;
         if whole.status != StatusCode::UNAUTHORIZED {
             return Ok(whole);
         }
         match timeout_at(bounds.deadline, token.renew(&bearer)).await {
             Ok(Renewal::Newer(bearer)) => self.call(client, &request, Some(bearer), bounds).await,
             Ok(Renewal::Same) | Err(_) => Ok(whole),
-            Ok(Renewal::Unreadable(detail)) => {
-                Err(Failure { cause: Cause::NoToken, detail, retry_after: None })
-            }
+            Ok(Renewal::Unreadable(detail)) => Err(Failure {
+                cause: Cause::NoToken,
+                detail,
+                retry_after: None,
+            }),
         }
     }
 
@@ -138,7 +153,10 @@ impl Http {
 
 impl Handler for Http {
     async fn handle(&self, delivery: Delivery) -> Outcome {
-        match self.send(&self.client, self.timeout, || self.form.request(&delivery)).await {
+        match self
+            .send(&self.client, self.timeout, || self.form.request(&delivery))
+            .await
+        {
             Ok(whole) if whole.status.is_success() => self.reader.result(whole, &delivery.envelope),
             Ok(whole) => Outcome::Failed(self.reader.failure(&whole)),
             Err(failure) => Outcome::Failed(failure),
@@ -149,7 +167,10 @@ impl Handler for Http {
         let Some(verifier) = &self.verifier else {
             return Finding::NoAnswer(not_sent("the handler has no `verify`".to_owned()));
         };
-        verifier.ask(self, &delivery).await.unwrap_or_else(Finding::NoAnswer)
+        verifier
+            .ask(self, &delivery)
+            .await
+            .unwrap_or_else(Finding::NoAnswer)
     }
 }
 
@@ -164,7 +185,11 @@ impl Bounds {
 }
 
 const fn not_sent(detail: String) -> Failure {
-    Failure { cause: Cause::NotSent, detail, retry_after: None }
+    Failure {
+        cause: Cause::NotSent,
+        detail,
+        retry_after: None,
+    }
 }
 
 /// JSON parsers may ignore a byte order mark (RFC 8259, section 8.1).
@@ -181,10 +206,12 @@ fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn 
 fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
     // The system has time limits of its own: for keep-alive, and for bytes that are not acknowledged.
     let mut of_system = chain(error).filter_map(|error| {
-        error.downcast_ref().or_else(|| error.downcast_ref().and_then(h2::Error::get_io))
+        error
+            .downcast_ref()
+            .or_else(|| error.downcast_ref().and_then(h2::Error::get_io))
     });
-    let timed_out =
-        cause == Cause::Cut && of_system.any(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut);
+    let timed_out = cause == Cause::Cut
+        && of_system.any(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut);
     Failure {
         cause: if timed_out { Cause::TimedOut } else { cause },
         detail: in_words(error),
@@ -194,7 +221,10 @@ fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
 
 /// An error and its causes on one line.
 pub(crate) fn in_words(error: &(dyn Error + 'static)) -> String {
-    chain(error).map(ToString::to_string).collect::<Vec<_>>().join(": ")
+    chain(error)
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
 }
 
 #[cfg(test)]
@@ -208,7 +238,13 @@ mod tests {
             broken(cause, error.as_ref()).cause
         };
         assert_eq!(cause(Cause::Cut, io::ErrorKind::TimedOut), Cause::TimedOut);
-        assert_eq!(cause(Cause::Cut, io::ErrorKind::ConnectionReset), Cause::Cut);
-        assert_eq!(cause(Cause::NotSent, io::ErrorKind::TimedOut), Cause::NotSent);
+        assert_eq!(
+            cause(Cause::Cut, io::ErrorKind::ConnectionReset),
+            Cause::Cut
+        );
+        assert_eq!(
+            cause(Cause::NotSent, io::ErrorKind::TimedOut),
+            Cause::NotSent
+        );
     }
 }

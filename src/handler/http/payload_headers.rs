@@ -38,17 +38,25 @@ pub(super) fn content_type(delivery: &Delivery) -> Option<HeaderValue> {
         .filter(|text| text.contains(&b'/'))
         .and_then(|text| HeaderValue::from_maybe_shared(text.clone()).ok());
     let is_json = || {
-        str::from_utf8(without_bom(body)).is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
+        str::from_utf8(without_bom(body))
+            .is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
     };
-    declared
-        .or_else(|| Some(if is_json() { JSON } else { HeaderValue::from_static("application/octet-stream") }))
+    declared.or_else(|| {
+        Some(if is_json() {
+            JSON
+        } else {
+            HeaderValue::from_static("application/octet-stream")
+        })
+    })
 }
 
 /// The `ce-*` headers of a record that is a CloudEvent. Empty in structured mode, where the value holds the attributes.
 pub(super) fn cloud_event(delivery: &Delivery) -> Option<Vec<(HeaderName, HeaderValue)>> {
     let headers = &delivery.envelope.foreign;
-    let is_structured = last(headers, "content-type")
-        .is_some_and(|text| text.to_ascii_lowercase().starts_with(b"application/cloudevents"));
+    let is_structured = last(headers, "content-type").is_some_and(|text| {
+        text.to_ascii_lowercase()
+            .starts_with(b"application/cloudevents")
+    });
     if is_structured && delivery.json.is_none() {
         return Some(Vec::new());
     }
@@ -58,11 +66,19 @@ pub(super) fn cloud_event(delivery: &Delivery) -> Option<Vec<(HeaderName, Header
     }
     let attributes = headers.iter().filter_map(|header| {
         let name = header.name.as_str().to_ascii_lowercase();
-        let attribute = name.strip_prefix("ce_").filter(|attribute| is_attribute(attribute))?;
-        Some((HeaderName::try_from(format!("ce-{attribute}")).ok()?, value::text(header.value.as_ref()?)))
+        let attribute = name
+            .strip_prefix("ce_")
+            .filter(|attribute| is_attribute(attribute))?;
+        Some((
+            HeaderName::try_from(format!("ce-{attribute}")).ok()?,
+            value::text(header.value.as_ref()?),
+        ))
     });
     // The record's own version replaces this one.
-    let version = (HeaderName::from_static("ce-specversion"), HeaderValue::from_static("1.0"));
+    let version = (
+        HeaderName::from_static("ce-specversion"),
+        HeaderValue::from_static("1.0"),
+    );
     Some(std::iter::once(version).chain(attributes).collect())
 }
 
@@ -71,14 +87,19 @@ pub(super) fn remove_descriptions(headers: &mut Vec<Header>) {
     headers.retain(|header| {
         let name = header.name.as_str().to_ascii_lowercase();
         !DESCRIBE_VALUE.contains(&name.as_str())
-            && !DESCRIBE_VALUE_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+            && !DESCRIBE_VALUE_PREFIXES
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
     });
 }
 
 /// Adds the content type and coding of a response, unless the record has them.
 pub(super) fn add_content_type(headers: &mut Vec<Header>, response: &HeaderMap) {
     for name in [CONTENT_TYPE, CONTENT_ENCODING] {
-        if let Some(text) = response.get(&name).filter(|_| last(headers, name.as_str()).is_none()) {
+        if let Some(text) = response
+            .get(&name)
+            .filter(|_| last(headers, name.as_str()).is_none())
+        {
             headers.push(header(name.as_str(), text.as_bytes().to_vec()));
         }
     }
@@ -87,22 +108,37 @@ pub(super) fn add_content_type(headers: &mut Vec<Header>, response: &HeaderMap) 
 /// Adds the attributes of a response that is a CloudEvent in binary mode.
 pub(super) fn add_cloud_event(headers: &mut Vec<Header>, response: &HeaderMap) {
     headers.extend(response.iter().filter_map(|(name, text)| {
-        let attribute = name.as_str().strip_prefix("ce-").filter(|attribute| is_attribute(attribute))?;
-        Some(header(&format!("ce_{attribute}"), percent_decode(text.as_bytes()).collect()))
+        let attribute = name
+            .as_str()
+            .strip_prefix("ce-")
+            .filter(|attribute| is_attribute(attribute))?;
+        Some(header(
+            &format!("ce_{attribute}"),
+            percent_decode(text.as_bytes()).collect(),
+        ))
     }));
 }
 
 /// `datacontenttype` travels as the content type in both bindings.
 fn is_attribute(name: &str) -> bool {
-    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric()) && name != "datacontenttype"
+    !name.is_empty()
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && name != "datacontenttype"
 }
 
 /// Of repeated headers the last one counts, as in Kafka's `lastHeader`.
 fn last<'a>(headers: &'a [Header], name: &str) -> Option<&'a Bytes> {
-    headers.iter().rfind(|header| header.name.as_str().eq_ignore_ascii_case(name))?.value.as_ref()
+    headers
+        .iter()
+        .rfind(|header| header.name.as_str().eq_ignore_ascii_case(name))?
+        .value
+        .as_ref()
 }
 
 /// The value is a copy, so that the record does not keep a connection's buffer.
 fn header(name: &str, value: Vec<u8>) -> Header {
-    Header { name: record::HeaderName::new(name), value: Some(value.into()) }
+    Header {
+        name: record::HeaderName::new(name),
+        value: Some(value.into()),
+    }
 }

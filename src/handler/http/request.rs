@@ -94,16 +94,21 @@ impl Form {
                 continue;
             }
             if headers.contains_key(&key) || (key == AUTHORIZATION && spec.token.is_some()) {
-                return Err(header(name.as_str(), "it is forwarded, and the handler sets it as well"));
+                return Err(header(
+                    name.as_str(),
+                    "it is forwarded, and the handler sets it as well",
+                ));
             }
             // The context is sent anyway, and only where it is well-formed.
             if !(spec.trace_context && [TRACEPARENT, TRACESTATE].contains(&key)) {
                 forward.push(key);
             }
         }
-        let event =
-            [(CE_SOURCE, format!("/{app}/{}", pipeline.name)), (CE_TYPE, pipeline.source.to_string())]
-                .map(|(name, text)| (name, value::text(&text.into())));
+        let event = [
+            (CE_SOURCE, format!("/{app}/{}", pipeline.name)),
+            (CE_TYPE, pipeline.source.to_string()),
+        ]
+        .map(|(name, text)| (name, value::text(&text.into())));
         let (url, uri) = url(&spec.url)?;
         Ok(Self {
             url,
@@ -143,7 +148,10 @@ impl Form {
     pub(super) fn question(&self, method: VerifyMethod, url: Uri, delivery: &Delivery) -> Request {
         let mut request = self.head(Method::GET, url, delivery);
         // A 404 may be cached without saying so (RFC 9110, section 15.1).
-        request.headers_mut().append(CACHE_CONTROL, HeaderValue::from_static("no-cache, no-store"));
+        request.headers_mut().append(
+            CACHE_CONTROL,
+            HeaderValue::from_static("no-cache, no-store"),
+        );
         if method == VerifyMethod::Post {
             *request.method_mut() = Method::POST;
             // Or whatever makes POSTs idempotent would keep this answer, and give it again when it is no longer true.
@@ -166,8 +174,8 @@ impl Form {
         let operation_id = envelope.identity.operation_id.as_ref().unwrap_or(&event_id);
         headers.insert(IDEMPOTENCY_KEY, value::text(operation_id));
         self.forward(&envelope.foreign, headers);
-        let own_event =
-            (self.cloudevents == CloudEvents::Forward).then(|| payload_headers::cloud_event(delivery));
+        let own_event = (self.cloudevents == CloudEvents::Forward)
+            .then(|| payload_headers::cloud_event(delivery));
         if let Some(attributes) = own_event.flatten() {
             for (name, value) in attributes.into_iter().take(MAX_HEADERS) {
                 headers.insert(name, value);
@@ -195,23 +203,33 @@ impl Form {
         if let Some(version) = envelope.version {
             headers.insert(VERSION, HeaderValue::from(version.0));
         }
-        if let Some(Ok(id)) =
-            envelope.life.replay.as_ref().map(|replay| HeaderValue::from_str(replay.id.as_str()))
+        if let Some(Ok(id)) = envelope
+            .life
+            .replay
+            .as_ref()
+            .map(|replay| HeaderValue::from_str(replay.id.as_str()))
         {
             headers.insert(REPLAY_ID, id);
         }
         if self.trace_context
             && let Some(context) = TraceContext::of(&envelope.foreign)
         {
-            for (name, value) in [(TRACEPARENT, Some(context.traceparent())), (TRACESTATE, context.state)] {
+            for (name, value) in [
+                (TRACEPARENT, Some(context.traceparent())),
+                (TRACESTATE, context.state),
+            ] {
                 if let Some(Ok(value)) = value.map(HeaderValue::from_maybe_shared) {
                     headers.insert(name, value);
                 }
             }
         }
-        headers.entry(ACCEPT).or_insert(HeaderValue::from_static("*/*"));
+        headers
+            .entry(ACCEPT)
+            .or_insert(HeaderValue::from_static("*/*"));
         // Without it, any content coding is acceptable (RFC 9110, section 12.5.3).
-        headers.entry(ACCEPT_ENCODING).or_insert(HeaderValue::from_static("identity"));
+        headers
+            .entry(ACCEPT_ENCODING)
+            .or_insert(HeaderValue::from_static("identity"));
         headers.entry(USER_AGENT).or_insert(AGENT);
         if envelope.value.is_none() {
             headers.insert(TOMBSTONE, HeaderValue::from_static("true"));
@@ -222,7 +240,10 @@ impl Form {
     /// Adds the record's headers that `forward-headers` selects. HTTP cannot carry nulls or control characters.
     fn forward(&self, record: &[Header], headers: &mut HeaderMap) {
         for Header { name, value } in record {
-            let named = self.forward.iter().find(|named| named.as_str().eq_ignore_ascii_case(name.as_str()));
+            let named = self
+                .forward
+                .iter()
+                .find(|named| named.as_str().eq_ignore_ascii_case(name.as_str()));
             if let Some(name) = named.cloned().or_else(|| self.by_pattern(name.as_str()))
                 && let Some(Ok(value)) = value.clone().map(HeaderValue::from_maybe_shared)
                 && headers.keys_len() < MAX_HEADERS
@@ -235,9 +256,15 @@ impl Form {
     /// A pattern never selects a header that redrive or the topology sets, or one that changes how a body is read.
     fn by_pattern(&self, name: &str) -> Option<HeaderName> {
         let begins_with = |prefix: &String| {
-            name.get(..prefix.len()).is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+            name.get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
         };
-        let name = self.forward_prefixes.iter().any(begins_with).then(|| own_name(name))?.ok()?;
+        let name = self
+            .forward_prefixes
+            .iter()
+            .any(begins_with)
+            .then(|| own_name(name))?
+            .ok()?;
         let is_taken = self.headers.contains_key(&name)
             || name.as_str().starts_with("content-")
             || name == ACCEPT_ENCODING
@@ -249,7 +276,9 @@ impl Form {
 fn set_body(request: &mut Request, body: Bytes) {
     if body.is_empty() {
         // The client leaves it out, and some servers then answer 411 (RFC 9110, 8.6 asks for it).
-        request.headers_mut().insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        request
+            .headers_mut()
+            .insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
     }
     *request.body_mut() = body.into();
 }
@@ -267,17 +296,30 @@ fn own_name(name: &str) -> Result<HeaderName, BuildHandlerError> {
 }
 
 fn header(name: &str, why: &'static str) -> BuildHandlerError {
-    BuildHandlerError::Header { name: name.to_owned(), why }
+    BuildHandlerError::Header {
+        name: name.to_owned(),
+        why,
+    }
 }
 
 /// The URL in normal form and as the client takes it, if it can be called.
 pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
     let refuse = |url: &str, why: &str, hint| {
-        Err(BuildHandlerError::Url { url: url.to_owned(), why: why.to_owned(), hint })
+        Err(BuildHandlerError::Url {
+            url: url.to_owned(),
+            why: why.to_owned(),
+            hint,
+        })
     };
     let mut url = match Url::parse(text) {
         Ok(url) => url,
-        Err(error) => return refuse(text, &error.to_string(), "a whole one: http://orders:8080/confirm"),
+        Err(error) => {
+            return refuse(
+                text,
+                &error.to_string(),
+                "a whole one: http://orders:8080/confirm",
+            );
+        }
     };
     if !matches!(url.scheme(), "http" | "https") {
         return refuse(text, "neither http nor https", "http://… or https://…");
@@ -285,10 +327,18 @@ pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
     if !url.username().is_empty() || url.password().is_some() {
         let _ = url.set_username("");
         let _ = url.set_password(None);
-        return refuse(url.as_str(), "it holds a user or a password", "use `token` or `headers`");
+        return refuse(
+            url.as_str(),
+            "it holds a user or a password",
+            "use `token` or `headers`",
+        );
     }
     match Uri::try_from(url.as_str()) {
         Ok(uri) => Ok((url, uri)),
-        Err(error) => refuse(text, &error.to_string(), "percent-encode what HTTP does not carry"),
+        Err(error) => refuse(
+            text,
+            &error.to_string(),
+            "percent-encode what HTTP does not carry",
+        ),
     }
 }

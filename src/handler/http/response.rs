@@ -32,11 +32,24 @@ pub(super) enum Body {
 
 impl Whole {
     /// If the body ends early the outcome is unknown, whatever the status said.
-    pub(super) async fn read(response: Response<Incoming>, bounds: Bounds) -> Result<Self, Failure> {
+    pub(super) async fn read(
+        response: Response<Incoming>,
+        bounds: Bounds,
+    ) -> Result<Self, Failure> {
         let (head, incoming) = response.into_parts();
-        let body = timeout_at(bounds.deadline, body(incoming, head.version, bounds.max_response_size)).await;
-        let body = body.map_err(|_| bounds.timed_out())?.map_err(|error| broken(Cause::Cut, &*error))?;
-        Ok(Self { status: head.status, headers: head.headers, body })
+        let body = timeout_at(
+            bounds.deadline,
+            body(incoming, head.version, bounds.max_response_size),
+        )
+        .await;
+        let body = body
+            .map_err(|_| bounds.timed_out())?
+            .map_err(|error| broken(Cause::Cut, &*error))?;
+        Ok(Self {
+            status: head.status,
+            headers: head.headers,
+            body,
+        })
     }
 
     /// The body; empty if it cannot be used.
@@ -52,9 +65,15 @@ impl Whole {
         if !self.headers.contains_key(CONTENT_ENCODING) {
             return;
         }
-        let lines = self.headers.get_all(CONTENT_ENCODING).into_iter().filter_map(|line| line.to_str().ok());
-        let codings: Vec<_> =
-            lines.flat_map(|line| line.split(',')).map(|name| name.trim().to_ascii_lowercase()).collect();
+        let lines = self
+            .headers
+            .get_all(CONTENT_ENCODING)
+            .into_iter()
+            .filter_map(|line| line.to_str().ok());
+        let codings: Vec<_> = lines
+            .flat_map(|line| line.split(','))
+            .map(|name| name.trim().to_ascii_lowercase())
+            .collect();
         self.headers.remove(CONTENT_ENCODING);
         for coding in codings.iter().rev() {
             let coded = self.bytes();
@@ -62,12 +81,15 @@ impl Whole {
                 _ if coded.is_empty() => return,
                 "gzip" | "x-gzip" => inflate(MultiGzDecoder::new(coded), limit),
                 "deflate" => inflate(ZlibDecoder::new(coded), limit),
-                "br" | "zstd" | "compress" => Err(io::Error::other("only gzip and deflate are supported")),
+                "br" | "zstd" | "compress" => {
+                    Err(io::Error::other("only gzip and deflate are supported"))
+                }
                 // Some servers put a character set or `none` here.
                 _ => continue,
             };
-            self.body = decoded
-                .unwrap_or_else(|error| Body::Undecodable(format!("`Content-Encoding: {coding}`: {error}")));
+            self.body = decoded.unwrap_or_else(|error| {
+                Body::Undecodable(format!("`Content-Encoding: {coding}`: {error}"))
+            });
         }
     }
 }
@@ -95,6 +117,12 @@ async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<
 
 fn inflate(decoder: impl Read, limit: usize) -> io::Result<Body> {
     let mut all = Vec::new();
-    decoder.take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1)).read_to_end(&mut all)?;
-    Ok(if all.len() > limit { Body::Longer(limit) } else { Body::Whole(all.into()) })
+    decoder
+        .take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1))
+        .read_to_end(&mut all)?;
+    Ok(if all.len() > limit {
+        Body::Longer(limit)
+    } else {
+        Body::Whole(all.into())
+    })
 }

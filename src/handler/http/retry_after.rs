@@ -10,11 +10,19 @@ use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 pub(super) fn read(headers: &HeaderMap) -> Option<Duration> {
     let asked = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if !asked.is_empty() && asked.bytes().all(|byte| byte.is_ascii_digit()) {
-        return Some(Duration::from_secs(u64::from(asked.parse().unwrap_or(u32::MAX))));
+        return Some(Duration::from_secs(u64::from(
+            asked.parse().unwrap_or(u32::MAX),
+        )));
     }
     let until = httpdate::parse_http_date(asked).ok()?;
-    let date = headers.get(DATE).and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
-    Some(until.duration_since(date.unwrap_or_else(now)).unwrap_or_default())
+    let date = headers
+        .get(DATE)
+        .and_then(|date| httpdate::parse_http_date(date.to_str().ok()?).ok());
+    Some(
+        until
+            .duration_since(date.unwrap_or_else(now))
+            .unwrap_or_default(),
+    )
 }
 
 #[expect(
@@ -39,10 +47,16 @@ mod tests {
 
     #[test]
     fn seconds_are_read_and_bounded() {
-        assert_eq!(asked(&[("retry-after", "120")]), Some(Duration::from_secs(120)));
+        assert_eq!(
+            asked(&[("retry-after", "120")]),
+            Some(Duration::from_secs(120))
+        );
         assert_eq!(asked(&[("retry-after", "0")]), Some(Duration::ZERO));
         let longest = Some(Duration::from_secs(u64::from(u32::MAX)));
-        assert_eq!(asked(&[("retry-after", "99999999999999999999999")]), longest);
+        assert_eq!(
+            asked(&[("retry-after", "99999999999999999999999")]),
+            longest
+        );
     }
 
     #[test]
@@ -52,8 +66,15 @@ mod tests {
             asked(&[until, ("date", "Wed, 21 Oct 2015 07:28:00 GMT")]),
             Some(Duration::from_secs(120))
         );
-        assert_eq!(asked(&[until, ("date", "Wed, 21 Oct 2015 07:31:00 GMT")]), Some(Duration::ZERO));
-        assert_eq!(asked(&[until]), Some(Duration::ZERO), "long past by this machine's clock");
+        assert_eq!(
+            asked(&[until, ("date", "Wed, 21 Oct 2015 07:31:00 GMT")]),
+            Some(Duration::ZERO)
+        );
+        assert_eq!(
+            asked(&[until]),
+            Some(Duration::ZERO),
+            "long past by this machine's clock"
+        );
     }
 
     #[test]

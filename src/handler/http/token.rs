@@ -32,21 +32,33 @@ impl Token {
     pub(super) fn new(spec: &Spec) -> Result<Self, BuildHandlerError> {
         let (current, file) = match spec {
             Spec::Fixed(text) => {
-                let current = bearer(&text.plain)
-                    .map_err(|why| BuildHandlerError::Header { name: "authorization".to_owned(), why })?;
+                let current = bearer(&text.plain).map_err(|why| BuildHandlerError::Header {
+                    name: "authorization".to_owned(),
+                    why,
+                })?;
                 (current, None)
             }
             Spec::File(path) => {
-                let file = |why| BuildHandlerError::File { key: "token", path: path.clone(), why };
+                let file = |why| BuildHandlerError::File {
+                    key: "token",
+                    path: path.clone(),
+                    why,
+                };
                 (read(path).map_err(file)?, Some(path.clone()))
             }
         };
-        Ok(Self { current: RwLock::new(current), file })
+        Ok(Self {
+            current: RwLock::new(current),
+            file,
+        })
     }
 
     /// The value of the `Authorization` header.
     pub(super) fn current(&self) -> HeaderValue {
-        self.current.read().unwrap_or_else(PoisonError::into_inner).clone()
+        self.current
+            .read()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 
     /// Looks for a newer token than the one refused. Of many calls refused at once the first reads the file, the
@@ -67,9 +79,9 @@ impl Token {
                 *self.current.write().unwrap_or_else(PoisonError::into_inner) = found.clone();
                 Renewal::Newer(found)
             }
-            Err(why) => {
-                Renewal::Unreadable(format!("the token was refused, and its file cannot be used: {why}"))
-            }
+            Err(why) => Renewal::Unreadable(format!(
+                "the token was refused, and its file cannot be used: {why}"
+            )),
         }
     }
 }

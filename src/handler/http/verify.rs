@@ -39,7 +39,9 @@ impl Verifier {
         max_age: Option<Duration>,
     ) -> Result<Self, BuildHandlerError> {
         let (template, _) = request::url(&spec.url.replace(Verify::PLACEHOLDER, MARK))?;
-        if !template.path().contains(MARK) && !template.query().is_some_and(|query| query.contains(MARK)) {
+        if !template.path().contains(MARK)
+            && !template.query().is_some_and(|query| query.contains(MARK))
+        {
             return Err(BuildHandlerError::Url {
                 url: spec.url.split('?').next().unwrap_or_default().to_owned(),
                 why: "it leads to the same place for every operation".to_owned(),
@@ -63,8 +65,14 @@ impl Verifier {
         let question = || http.form.question(self.spec.method, url.clone(), delivery);
         let whole = http.send(&self.client, self.spec.timeout, question).await?;
         let failure = http.reader.failure(&whole);
-        match self.spec.said(&http.reader.rules, &failure.cause).ok_or(failure)? {
-            Said::Applied => Ok(Finding::Applied(http.reader.result(whole, &delivery.envelope))),
+        match self
+            .spec
+            .said(&http.reader.rules, &failure.cause)
+            .ok_or(failure)?
+        {
+            Said::Applied => Ok(Finding::Applied(
+                http.reader.result(whole, &delivery.envelope),
+            )),
             Said::NotApplied => Ok(Finding::NotApplied),
             Said::Pending => Ok(Finding::Pending),
         }
@@ -73,7 +81,9 @@ impl Verifier {
     /// `None` where the id cannot be spelled. Parsers resolve `.` and `..` even as `%2E`
     /// (<https://url.spec.whatwg.org/#double-dot-path-segment>), and proxies such as nginx do so between `%2F`, too.
     fn url(&self, id: &[u8]) -> Option<Uri> {
-        let has_dots = id.split(|byte| matches!(byte, b'/' | b'\\')).any(|part| matches!(part, b"." | b".."));
+        let has_dots = id
+            .split(|byte| matches!(byte, b'/' | b'\\'))
+            .any(|part| matches!(part, b"." | b".."));
         if id.is_empty() || (has_dots && self.spec.has_id_in_path()) {
             return None;
         }

@@ -7,7 +7,9 @@ use std::task::{Context, Poll, Wake, Waker};
 use std::thread::{self, Thread};
 use std::time::Duration;
 
-use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication, TopicResult};
+use rdkafka::admin::{
+    AdminClient, AdminOptions, NewPartitions, NewTopic, TopicReplication, TopicResult,
+};
 use rdkafka::config::RDKafkaLogLevel;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
 use rdkafka::error::{KafkaError, RDKafkaErrorCode};
@@ -53,12 +55,21 @@ impl Brokers {
     pub(super) fn connect(topology: &Topology) -> Result<Self, AdminError> {
         let config = settings::admin(&topology.kafka, &topology.app);
         let client = settings::create(&config, Refusals::default(), &topology.kafka)?;
-        Ok(Self { client, listener: settings::create(&config, Refusals::default(), &topology.kafka)? })
+        Ok(Self {
+            client,
+            listener: settings::create(&config, Refusals::default(), &topology.kafka)?,
+        })
     }
 
     /// Whether any broker answers a question within `bound`; about this topic, since a cluster may have many.
-    pub(super) fn reach(&self, topic: Option<&TopicName>, bound: Duration) -> Result<(), AdminError> {
-        let asked = self.listener.fetch_metadata(topic.map(TopicName::as_str), bound);
+    pub(super) fn reach(
+        &self,
+        topic: Option<&TopicName>,
+        bound: Duration,
+    ) -> Result<(), AdminError> {
+        let asked = self
+            .listener
+            .fetch_metadata(topic.map(TopicName::as_str), bound);
         asked.map(drop).map_err(|error| self.unreachable(error))
     }
 
@@ -82,7 +93,9 @@ impl Brokers {
         loop {
             match self.look_once(topic)? {
                 Seen::Fully(found) => return Ok(found),
-                Seen::InTheMaking(_) if clock.left_of(ANSWER_WITHIN).is_some() => thread::sleep(PAUSE),
+                Seen::InTheMaking(_) if clock.left_of(ANSWER_WITHIN).is_some() => {
+                    thread::sleep(PAUSE)
+                }
                 Seen::InTheMaking(detail) => return Ok(Found::Hidden { detail }),
             }
         }
@@ -93,7 +106,11 @@ impl Brokers {
             .listener
             .fetch_metadata(Some(topic.as_str()), ANSWER_WITHIN)
             .map_err(|error| self.unreachable(error))?;
-        let Some(found) = metadata.topics().iter().find(|found| found.name() == topic.as_str()) else {
+        let Some(found) = metadata
+            .topics()
+            .iter()
+            .find(|found| found.name() == topic.as_str())
+        else {
             return Ok(Seen::Fully(Found::Missing));
         };
         match found.error().map(RDKafkaErrorCode::from) {
@@ -104,24 +121,47 @@ impl Brokers {
             Some(making @ RDKafkaErrorCode::LeaderNotAvailable) => {
                 return Ok(Seen::InTheMaking(making.to_string()));
             }
-            Some(other) => return Ok(Seen::Fully(Found::Hidden { detail: other.to_string() })),
+            Some(other) => {
+                return Ok(Seen::Fully(Found::Hidden {
+                    detail: other.to_string(),
+                }));
+            }
         }
         let partitions = found.partitions().len();
-        let replicas =
-            found.partitions().iter().map(|partition| partition.replicas().len()).min().unwrap_or(0);
+        let replicas = found
+            .partitions()
+            .iter()
+            .map(|partition| partition.replicas().len())
+            .min()
+            .unwrap_or(0);
         Ok(match self.describe(Resource::Topic(topic.as_str()))? {
-            Ok(config) => Seen::Fully(Found::Present { partitions, replicas, config }),
+            Ok(config) => Seen::Fully(Found::Present {
+                partitions,
+                replicas,
+                config,
+            }),
             // The broker that answered has not heard of it yet.
-            Err(making @ RDKafkaErrorCode::UnknownTopicOrPartition) => Seen::InTheMaking(making.to_string()),
-            Err(code) => Seen::Fully(Found::ConfigHidden { partitions, detail: code.to_string() }),
+            Err(making @ RDKafkaErrorCode::UnknownTopicOrPartition) => {
+                Seen::InTheMaking(making.to_string())
+            }
+            Err(code) => Seen::Fully(Found::ConfigHidden {
+                partitions,
+                detail: code.to_string(),
+            }),
         })
     }
 
     /// The names of all topics that we may see.
     pub(super) fn topics(&self) -> Result<BTreeSet<String>, AdminError> {
-        let metadata =
-            self.listener.fetch_metadata(None, ANSWER_WITHIN).map_err(|error| self.unreachable(error))?;
-        Ok(metadata.topics().iter().map(|topic| topic.name().to_owned()).collect())
+        let metadata = self
+            .listener
+            .fetch_metadata(None, ANSWER_WITHIN)
+            .map_err(|error| self.unreachable(error))?;
+        Ok(metadata
+            .topics()
+            .iter()
+            .map(|topic| topic.name().to_owned())
+            .collect())
     }
 
     /// How many records of a topic the group of a pipeline has not read, at most: markers of transactions count.
@@ -133,7 +173,8 @@ impl Brokers {
         partitions: usize,
     ) -> Result<u64, AdminError> {
         let config = settings::impatient_consumer(kafka, pipeline);
-        let group: Moored<BaseConsumer<Refusals>> = settings::create(&config, Refusals::default(), kafka)?;
+        let group: Moored<BaseConsumer<Refusals>> =
+            settings::create(&config, Refusals::default(), kafka)?;
         let unreachable = |error| self.unreachable(error);
         let mut list = TopicPartitionList::with_capacity(partitions);
         for partition in (0..).take(partitions) {
@@ -152,9 +193,14 @@ impl Brokers {
         let mut waiting = 0_u64;
         for element in committed.elements() {
             element.error().map_err(unreachable)?;
-            let (start, end) =
-                group.fetch_watermarks(topic, element.partition(), ANSWER_WITHIN).map_err(unreachable)?;
-            let from = if let Offset::Offset(offset) = element.offset() { offset.max(start) } else { start };
+            let (start, end) = group
+                .fetch_watermarks(topic, element.partition(), ANSWER_WITHIN)
+                .map_err(unreachable)?;
+            let from = if let Offset::Offset(offset) = element.offset() {
+                offset.max(start)
+            } else {
+                start
+            };
             waiting = waiting.saturating_add(u64::try_from(end.saturating_sub(from)).unwrap_or(0));
         }
         Ok(waiting)
@@ -165,29 +211,40 @@ impl Brokers {
         let partitions = i32::try_from(new.partitions).unwrap_or(i32::MAX);
         // -1: the broker's default.
         let replication = TopicReplication::Fixed(new.replication.map_or(-1, i32::from));
-        let order =
-            new.config.iter().fold(NewTopic::new(topic, partitions, replication), |order, (name, value)| {
-                order.set(name, value)
-            });
+        let order = new.config.iter().fold(
+            NewTopic::new(topic, partitions, replication),
+            |order, (name, value)| order.set(name, value),
+        );
         let answer = block_on(self.client.create_topics([&order], &options(trial)));
         self.judge(topic, answer, &[RDKafkaErrorCode::TopicAlreadyExists])
     }
 
     /// Gives a topic more partitions.
     pub(super) fn grow(&self, topic: &str, to: usize, trial: Trial) -> Result<(), AdminError> {
-        let answer =
-            block_on(self.client.create_partitions([&NewPartitions::new(topic, to)], &options(trial)));
+        let answer = block_on(
+            self.client
+                .create_partitions([&NewPartitions::new(topic, to)], &options(trial)),
+        );
         self.judge(topic, answer, &[])
     }
 
     /// Raises `max.message.bytes` of a topic, and leaves its other settings unchanged.
-    pub(super) fn raise(&self, Raise { topic, to, .. }: &Raise, trial: Trial) -> Result<(), AdminError> {
+    pub(super) fn raise(
+        &self,
+        Raise { topic, to, .. }: &Raise,
+        trial: Trial,
+    ) -> Result<(), AdminError> {
         let (value, validate_only) = (to.to_string(), trial == Trial::Yes);
-        let request = Request::Set { name: MAX_MESSAGE_BYTES, value: &value, validate_only };
+        let request = Request::Set {
+            name: MAX_MESSAGE_BYTES,
+            value: &value,
+            validate_only,
+        };
         let response = self.configs(Resource::Topic(topic), request)?;
-        response
-            .map(drop)
-            .map_err(|code| AdminError::Refused { topic: topic.clone(), detail: code.to_string() })
+        response.map(drop).map_err(|code| AdminError::Refused {
+            topic: topic.clone(),
+            detail: code.to_string(),
+        })
     }
 
     /// `offsets.retention.minutes` of a broker; `None` where it does not say or we may not ask. Whatever the question is
@@ -206,7 +263,9 @@ impl Brokers {
         let Ok(config) = self.describe(Resource::Broker(broker.id()))? else {
             return Ok(None);
         };
-        let minutes = config.get("offsets.retention.minutes").and_then(|value| value.parse::<u64>().ok());
+        let minutes = config
+            .get("offsets.retention.minutes")
+            .and_then(|value| value.parse::<u64>().ok());
         Ok(minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60))))
     }
 
@@ -216,7 +275,9 @@ impl Brokers {
         let Ok(config) = self.describe(Resource::Group(group))? else {
             return Ok(None);
         };
-        let millis = config.get("consumer.session.timeout.ms").and_then(|value| value.parse().ok());
+        let millis = config
+            .get("consumer.session.timeout.ms")
+            .and_then(|value| value.parse().ok());
         Ok(millis.map(Duration::from_millis))
     }
 
@@ -224,7 +285,11 @@ impl Brokers {
         self.configs(resource, Request::Describe)
     }
 
-    fn configs(&self, resource: Resource<'_>, request: Request<'_>) -> Result<Response, AdminError> {
+    fn configs(
+        &self,
+        resource: Resource<'_>,
+        request: Request<'_>,
+    ) -> Result<Response, AdminError> {
         configs::request(self.client.inner(), resource, request, ANSWER_WITHIN)
             .map_err(|error| self.unreachable(error))
     }
@@ -240,7 +305,10 @@ impl Brokers {
                 Ok(_) => {}
                 Err((_, code)) if fine.contains(&code) => {}
                 Err((_, code)) => {
-                    return Err(AdminError::Refused { topic: topic.to_owned(), detail: code.to_string() });
+                    return Err(AdminError::Refused {
+                        topic: topic.to_owned(),
+                        detail: code.to_string(),
+                    });
                 }
             }
         }
@@ -253,20 +321,31 @@ impl Brokers {
 }
 
 /// Why a question got no answer, by what the client that asked has heard.
-pub(in crate::kafka) fn unreachable(listener: &BaseConsumer<Refusals>, source: &KafkaError) -> AdminError {
+pub(in crate::kafka) fn unreachable(
+    listener: &BaseConsumer<Refusals>,
+    source: &KafkaError,
+) -> AdminError {
     // An error that waits there is handed to the context when it is taken.
     while listener.poll(Duration::from_millis(10)).is_some() {}
-    let Words { authentication, last } = listener.context().words();
+    let Words {
+        authentication,
+        last,
+    } = listener.context().words();
     match (authentication, last) {
         (Some(detail), _) => AdminError::Authentication { detail },
-        (None, Some(last)) => AdminError::Unreachable { detail: format!("{source}: {last}") },
-        (None, None) => AdminError::Unreachable { detail: source.to_string() },
+        (None, Some(last)) => AdminError::Unreachable {
+            detail: format!("{source}: {last}"),
+        },
+        (None, None) => AdminError::Unreachable {
+            detail: source.to_string(),
+        },
     }
 }
 
 fn options(trial: Trial) -> AdminOptions {
-    let options =
-        AdminOptions::new().request_timeout(Some(ANSWER_WITHIN)).operation_timeout(Some(ANSWER_WITHIN));
+    let options = AdminOptions::new()
+        .request_timeout(Some(ANSWER_WITHIN))
+        .operation_timeout(Some(ANSWER_WITHIN));
     match trial {
         Trial::Yes => options.validate_only(true),
         Trial::No => options,
@@ -308,7 +387,10 @@ struct Words {
 
 impl Refusals {
     fn words(&self) -> Words {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.0
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .clone()
     }
 }
 

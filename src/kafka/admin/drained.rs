@@ -28,7 +28,10 @@ impl Drained {
     }
 
     /// The same for one pipeline.
-    pub(in crate::kafka) fn tiers_among(pipeline: &Pipeline, topics: &BTreeSet<String>) -> Vec<Tier> {
+    pub(in crate::kafka) fn tiers_among(
+        pipeline: &Pipeline,
+        topics: &BTreeSet<String>,
+    ) -> Vec<Tier> {
         Self::default().of_pipeline(pipeline, topics)
     }
 
@@ -42,17 +45,34 @@ impl Drained {
     }
 
     fn of_pipeline(&mut self, pipeline: &Pipeline, topics: &BTreeSet<String>) -> Vec<Tier> {
-        let named = pipeline.retired.iter().filter(|tier| topics.contains(tier.topic.name.as_str()));
+        let named = pipeline
+            .retired
+            .iter()
+            .filter(|tier| topics.contains(tier.topic.name.as_str()));
         let mut tiers: Vec<Tier> = named.cloned().collect();
         for topic in topics {
-            let Some(delay) = pipeline.delay_of_tier_topic(topic) else { continue };
+            let Some(delay) = pipeline.delay_of_tier_topic(topic) else {
+                continue;
+            };
             let name = TopicName::new(topic);
-            match pipeline.tiers.iter().chain(&pipeline.retired).find(|tier| tier.delay == delay) {
+            match pipeline
+                .tiers
+                .iter()
+                .chain(&pipeline.retired)
+                .find(|tier| tier.delay == delay)
+            {
                 Some(tier) if tier.topic.name == name => {}
                 Some(tier) => self.shadowed.push((name, tier.topic.name.clone())),
                 None => {
-                    let topic = OwnTopic { name, cleanup: Cleanup::Delete(delay) };
-                    tiers.push(Tier { label: format!("retry.{}", in_words(delay)), delay, topic });
+                    let topic = OwnTopic {
+                        name,
+                        cleanup: Cleanup::Delete(delay),
+                    };
+                    tiers.push(Tier {
+                        label: format!("retry.{}", in_words(delay)),
+                        delay,
+                        topic,
+                    });
                 }
             }
         }
@@ -68,20 +88,38 @@ mod tests {
 
     fn drained(topics: &[&str]) -> Drained {
         let topology = fixture::topology("unused", fixture::pipeline("p"));
-        Drained::among(&topology, &topics.iter().map(|topic| (*topic).to_owned()).collect())
+        Drained::among(
+            &topology,
+            &topics.iter().map(|topic| (*topic).to_owned()).collect(),
+        )
     }
 
     #[test]
     fn a_topic_that_bears_the_name_of_a_tier_is_drained_where_the_ladder_lacks_it() {
-        let found = drained(&["t.p.retry.5s", "t.p.retry.2h", "t.p.retry.10m", "p.in", "t.p.dlq"]);
-        let labels: Vec<&str> = found.of("p").iter().map(|tier| tier.label.as_str()).collect();
+        let found = drained(&[
+            "t.p.retry.5s",
+            "t.p.retry.2h",
+            "t.p.retry.10m",
+            "p.in",
+            "t.p.dlq",
+        ]);
+        let labels: Vec<&str> = found
+            .of("p")
+            .iter()
+            .map(|tier| tier.label.as_str())
+            .collect();
         assert_eq!(labels, ["retry.10m", "retry.2h"]);
     }
 
     #[test]
     fn a_topic_with_another_spelling_or_of_another_pipeline_is_not() {
         assert_eq!(
-            drained(&["t.p.retry.60s", "t.p.retry.0s", "t.p.retry.x", "t.q.retry.10m"]),
+            drained(&[
+                "t.p.retry.60s",
+                "t.p.retry.0s",
+                "t.p.retry.x",
+                "t.q.retry.10m"
+            ]),
             Drained::default()
         );
     }
@@ -92,6 +130,9 @@ mod tests {
         topology.pipelines[0].tiers[0].topic.name = TopicName::new("governed");
         let found = Drained::among(&topology, &BTreeSet::from(["t.p.retry.5s".to_owned()]));
         assert!(found.of("p").is_empty());
-        assert_eq!(found.shadowed(), [(TopicName::new("t.p.retry.5s"), TopicName::new("governed"))]);
+        assert_eq!(
+            found.shadowed(),
+            [(TopicName::new("t.p.retry.5s"), TopicName::new("governed"))]
+        );
     }
 }

@@ -177,24 +177,38 @@ pub(crate) enum Verdict {
 
 impl Plan {
     /// Compares what is needed with what was found.
-    pub(super) fn of(topology: &Topology, drained: &Drained, found: &BTreeMap<TopicName, Found>) -> Self {
-        let mut plan = Self { steps: Vec::new(), raises: Vec::new(), warnings: Vec::new() };
+    pub(super) fn of(
+        topology: &Topology,
+        drained: &Drained,
+        found: &BTreeMap<TopicName, Found>,
+    ) -> Self {
+        let mut plan = Self {
+            steps: Vec::new(),
+            raises: Vec::new(),
+            warnings: Vec::new(),
+        };
         for wanted in wanted::topics(topology, drained) {
             let missing = Found::Missing;
             let here = found.get(&wanted.topic).unwrap_or(&missing);
             let change = match &wanted.kind {
                 Kind::Foreign => foreign(&wanted, here),
                 Kind::Drained(source) => drain(here, found.get(source).unwrap_or(&missing)),
-                Kind::Own { shape, cleanup, settings } => {
-                    let source = shape.source().map(|source| (source, found.get(source).unwrap_or(&missing)));
-                    plan.raises.extend(existing::raise(&wanted.topic, shape, source, here));
+                Kind::Own {
+                    shape,
+                    cleanup,
+                    settings,
+                } => {
+                    let source = shape
+                        .source()
+                        .map(|source| (source, found.get(source).unwrap_or(&missing)));
+                    plan.raises
+                        .extend(existing::raise(&wanted.topic, shape, source, here));
                     existing::own(shape, source, *cleanup, *settings, here)
                 }
             };
-            let is_guarded = topology
-                .pipelines
-                .iter()
-                .any(|pipeline| pipeline.name == wanted.pipeline && pipeline.policy.order.keeps_state());
+            let is_guarded = topology.pipelines.iter().any(|pipeline| {
+                pipeline.name == wanted.pipeline && pipeline.policy.order.keeps_state()
+            });
             let change = if let Change::Grow { from, to } = change
                 && is_guarded
             {
@@ -210,10 +224,13 @@ impl Plan {
                 change,
             });
         }
-        plan.warnings.extend(drained.shadowed().iter().map(|(topic, other)| Warning {
-            topic: topic.as_str().to_owned(),
-            text: format!("bears the name of a tier whose topic is `{other}`: nobody reads what is in it"),
-        }));
+        plan.warnings
+            .extend(drained.shadowed().iter().map(|(topic, other)| Warning {
+                topic: topic.as_str().to_owned(),
+                text: format!(
+                    "bears the name of a tier whose topic is `{other}`: nobody reads what is in it"
+                ),
+            }));
         plan
     }
 
@@ -229,8 +246,13 @@ impl Plan {
 
     /// The partitions of a topic that is as it must be.
     pub(crate) fn kept(&self, topic: &TopicName) -> Option<NonZeroU32> {
-        let step = self.steps.iter().find(|step| step.topic == topic.as_str())?;
-        let Change::Keep { partitions } = step.change else { return None };
+        let step = self
+            .steps
+            .iter()
+            .find(|step| step.topic == topic.as_str())?;
+        let Change::Keep { partitions } = step.change else {
+            return None;
+        };
         NonZeroU32::new(partitions.try_into().ok()?)
     }
 
@@ -250,7 +272,10 @@ impl Plan {
         for step in self.steps.iter_mut().filter(|step| step.topic == *topic) {
             step.change = Change::Refuse(vec![Problem {
                 text: format!("cannot raise `{MAX_MESSAGE_BYTES}` from {from} to {to}: {detail}"),
-                hint: Some("grant ALTER_CONFIGS on the topic, or have its owner raise the limit".to_owned()),
+                hint: Some(
+                    "grant ALTER_CONFIGS on the topic, or have its owner raise the limit"
+                        .to_owned(),
+                ),
             }]);
         }
     }
@@ -266,35 +291,54 @@ impl Plan {
 
     /// The topics that are not as they must be.
     pub(crate) fn open(&self) -> impl Iterator<Item = &Step> {
-        self.steps.iter().filter(|step| !matches!(step.change, Change::Keep { .. } | Change::Drain { .. }))
+        self.steps
+            .iter()
+            .filter(|step| !matches!(step.change, Change::Keep { .. } | Change::Drain { .. }))
     }
 
     /// Whether topics of redrive's own need further partitions, and nothing else is to be done.
     pub(super) fn only_grows(&self) -> bool {
-        self.open().all(|step| matches!(step.change, Change::Grow { .. } | Change::Hold { .. }))
+        self.open()
+            .all(|step| matches!(step.change, Change::Grow { .. } | Change::Hold { .. }))
     }
 
     /// What it comes to.
     pub(crate) fn verdict(&self) -> Verdict {
-        let least = if self.raises.is_empty() { Verdict::Nothing } else { Verdict::Changes };
-        self.open().fold(least, |so_far, step| match (&step.change, so_far) {
-            (Change::Refuse(_) | Change::Hold { .. }, _) | (_, Verdict::Refused) => Verdict::Refused,
-            (Change::Keep { .. } | Change::Drain { .. }, so_far) => so_far,
-            (Change::Create(_) | Change::Grow { .. }, Verdict::Nothing | Verdict::Changes) => {
-                Verdict::Changes
-            }
-        })
+        let least = if self.raises.is_empty() {
+            Verdict::Nothing
+        } else {
+            Verdict::Changes
+        };
+        self.open()
+            .fold(least, |so_far, step| match (&step.change, so_far) {
+                (Change::Refuse(_) | Change::Hold { .. }, _) | (_, Verdict::Refused) => {
+                    Verdict::Refused
+                }
+                (Change::Keep { .. } | Change::Drain { .. }, so_far) => so_far,
+                (Change::Create(_) | Change::Grow { .. }, Verdict::Nothing | Verdict::Changes) => {
+                    Verdict::Changes
+                }
+            })
     }
 
     pub(super) fn add_warning(&mut self, about: &str, text: String) {
-        self.warnings.push(Warning { topic: about.to_owned(), text });
+        self.warnings.push(Warning {
+            topic: about.to_owned(),
+            text,
+        });
     }
 
     fn warn(&mut self, wanted: &Wanted, here: &Found, change: &Change) {
-        if let (Kind::Own { cleanup: Cleanup::Compact, .. }, Found::Present { config, .. }) =
-            (&wanted.kind, here)
+        if let (
+            Kind::Own {
+                cleanup: Cleanup::Compact,
+                ..
+            },
+            Found::Present { config, .. },
+        ) = (&wanted.kind, here)
         {
-            existing::slow_compaction(config).for_each(|text| self.add_warning(wanted.topic.as_str(), text));
+            existing::slow_compaction(config)
+                .for_each(|text| self.add_warning(wanted.topic.as_str(), text));
         }
         if let (Kind::Foreign, Found::ConfigHidden { detail, .. }) = (&wanted.kind, here) {
             self.add_warning(wanted.topic.as_str(), unknown_limit(detail));
@@ -328,19 +372,40 @@ impl Plan {
 impl Step {
     /// One line, or one per problem.
     pub(crate) fn in_words(&self) -> String {
-        let Self { role, topic, change, .. } = self;
+        let Self {
+            role,
+            topic,
+            change,
+            ..
+        } = self;
         match change {
-            Change::Keep { partitions } => format!("keep {topic} ({role}): {partitions} partitions"),
-            Change::Drain { partitions, waiting } => {
-                format!("drain {topic} ({role}): {}", drained_in_words(*partitions, *waiting))
+            Change::Keep { partitions } => {
+                format!("keep {topic} ({role}): {partitions} partitions")
+            }
+            Change::Drain {
+                partitions,
+                waiting,
+            } => {
+                format!(
+                    "drain {topic} ({role}): {}",
+                    drained_in_words(*partitions, *waiting)
+                )
             }
             Change::Create(new) => format!("create {topic} ({role}): {}", new.in_words()),
-            Change::Grow { from, to } => format!("grow {topic} ({role}): from {from} to {to} partitions"),
+            Change::Grow { from, to } => {
+                format!("grow {topic} ({role}): from {from} to {to} partitions")
+            }
             Change::Hold { from, to } => {
-                format!("hold {topic} ({role}): {}; {HOLD_HINT}", held_in_words(*from, *to))
+                format!(
+                    "hold {topic} ({role}): {}; {HOLD_HINT}",
+                    held_in_words(*from, *to)
+                )
             }
             Change::Refuse(problems) => {
-                let list: Vec<_> = problems.iter().map(|problem| problem.text.as_str()).collect();
+                let list: Vec<_> = problems
+                    .iter()
+                    .map(|problem| problem.text.as_str())
+                    .collect();
                 format!("refuse {topic} ({role}): {}", list.join("; "))
             }
         }
@@ -385,20 +450,31 @@ pub(crate) fn drained_in_words(partitions: usize, waiting: Option<u64>) -> Strin
 
 /// The warning for a source or output whose settings the brokers do not return.
 pub(super) fn unknown_limit(detail: &str) -> String {
-    format!("cannot read `{MAX_MESSAGE_BYTES}` without the ACL DESCRIBE_CONFIGS on this topic: {detail}")
+    format!(
+        "cannot read `{MAX_MESSAGE_BYTES}` without the ACL DESCRIBE_CONFIGS on this topic: {detail}"
+    )
 }
 
 fn drain(here: &Found, source: &Found) -> Change {
     match here {
         Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. } => {
             if *partitions < source.partitions() {
-                Change::Grow { from: *partitions, to: source.partitions() }
+                Change::Grow {
+                    from: *partitions,
+                    to: source.partitions(),
+                }
             } else {
-                Change::Drain { partitions: *partitions, waiting: None }
+                Change::Drain {
+                    partitions: *partitions,
+                    waiting: None,
+                }
             }
         }
         // It was there when the brokers listed it.
-        Found::Missing => Change::Drain { partitions: 0, waiting: Some(0) },
+        Found::Missing => Change::Drain {
+            partitions: 0,
+            waiting: Some(0),
+        },
         Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
     }
 }
@@ -406,11 +482,15 @@ fn drain(here: &Found, source: &Found) -> Change {
 fn foreign(wanted: &Wanted, here: &Found) -> Change {
     match here {
         Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. } => {
-            Change::Keep { partitions: *partitions }
+            Change::Keep {
+                partitions: *partitions,
+            }
         }
         Found::Missing => Change::Refuse(vec![Problem {
             text: format!("the {} topic does not exist", wanted.role),
-            hint: Some("redrive makes only topics of its own; create it, or correct its name".to_owned()),
+            hint: Some(
+                "redrive makes only topics of its own; create it, or correct its name".to_owned(),
+            ),
         }]),
         Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
     }
@@ -418,7 +498,9 @@ fn foreign(wanted: &Wanted, here: &Found) -> Change {
 
 fn hidden(detail: &str) -> Problem {
     Problem {
-        text: format!("cannot be described without the ACLs DESCRIBE and DESCRIBE_CONFIGS: {detail}"),
+        text: format!(
+            "cannot be described without the ACLs DESCRIBE and DESCRIBE_CONFIGS: {detail}"
+        ),
         hint: Some("grant both on the topic".to_owned()),
     }
 }

@@ -13,10 +13,21 @@ fn verify(topology: &Topology) -> Result<Verified, VerifyError> {
 
 /// A pipeline whose source and output are there, and nothing else.
 fn fresh(broker: &Kafka) -> Topology {
-    let topology = fixture::topology(broker.bootstrap(), fixture::pipeline(&broker.name("topics")));
+    let topology = fixture::topology(
+        broker.bootstrap(),
+        fixture::pipeline(&broker.name("topics")),
+    );
     let pipeline = &topology.pipelines[0];
-    broker.create(pipeline.source.as_str(), 4, &[("max.message.bytes", "500000")]);
-    broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[("max.message.bytes", "300000")]);
+    broker.create(
+        pipeline.source.as_str(),
+        4,
+        &[("max.message.bytes", "500000")],
+    );
+    broker.create(
+        pipeline.output.as_ref().unwrap().as_str(),
+        2,
+        &[("max.message.bytes", "300000")],
+    );
     topology
 }
 
@@ -36,9 +47,20 @@ fn what_plan_lists_apply_does_and_then_nothing_is_left() {
     let second = plan(&topology).unwrap();
     assert_eq!(second.verdict(), Verdict::Nothing, "{:?}", steps(&second));
     let (own, shared) = second.steps()[2..].split_last_chunk::<3>().unwrap();
-    assert!(own.iter().all(|step| step.change == Change::Keep { partitions: 4 }));
-    assert!(shared.iter().all(|step| step.change == Change::Keep { partitions: 1 }));
-    assert_eq!(second.warnings().len(), second.steps().len(), "one node has one replica of everything");
+    assert!(
+        own.iter()
+            .all(|step| step.change == Change::Keep { partitions: 4 })
+    );
+    assert!(
+        shared
+            .iter()
+            .all(|step| step.change == Change::Keep { partitions: 1 })
+    );
+    assert_eq!(
+        second.warnings().len(),
+        second.steps().len(),
+        "one node has one replica of everything"
+    );
 }
 
 #[test]
@@ -48,17 +70,26 @@ fn a_verified_topology_says_what_the_workers_need() {
     let name = &topology.pipelines[0].name;
     let refused = verify(&topology).unwrap_err().to_string();
     assert!(
-        refused.contains(&format!("t.{name}.dlq")) && refused.contains("hint: redrive topics apply"),
+        refused.contains(&format!("t.{name}.dlq"))
+            && refused.contains("hint: redrive topics apply"),
         "{refused}"
     );
 
     apply(&topology, &plan(&topology).unwrap()).unwrap();
 
     let verified = verify(&topology).unwrap();
-    assert_eq!(verified.offsets_retention, Some(Duration::from_secs(7 * 24 * 3600)));
+    assert_eq!(
+        verified.offsets_retention,
+        Some(Duration::from_secs(7 * 24 * 3600))
+    );
     assert_eq!(
         verified.pipelines[name],
-        VerifiedPipeline { output_bytes: Some(300_000), partitions: 4, batch_bytes: 300_000, session: None }
+        VerifiedPipeline {
+            output_bytes: Some(300_000),
+            partitions: 4,
+            batch_bytes: 300_000,
+            session: None
+        }
     );
 }
 
@@ -71,13 +102,25 @@ fn a_transaction_must_not_outlive_the_session_that_the_brokers_have() {
     let session = Duration::from_secs(6);
     topology.pipelines[0].policy.flow.transaction_timeout = session / 2;
     apply(&topology, &plan(&topology).unwrap()).unwrap();
-    assert_eq!(verify(&topology).unwrap().pipelines[&name].session, Some(session));
+    assert_eq!(
+        verify(&topology).unwrap().pipelines[&name].session,
+        Some(session)
+    );
 
     topology.pipelines[0].policy.flow.transaction_timeout = session;
 
-    assert!(plan(&topology).unwrap().warnings().iter().any(|warning| warning.topic == format!("t.{name}")));
+    assert!(
+        plan(&topology)
+            .unwrap()
+            .warnings()
+            .iter()
+            .any(|warning| warning.topic == format!("t.{name}"))
+    );
     let refused = verify(&topology).unwrap_err().to_string();
-    assert!(refused.contains(&format!("group `t.{name}`")) && refused.contains("`6s`"), "{refused}");
+    assert!(
+        refused.contains(&format!("group `t.{name}`")) && refused.contains("`6s`"),
+        "{refused}"
+    );
 }
 
 #[test]
@@ -86,14 +129,25 @@ fn topics_follow_a_source_that_grew() {
     let topology = fresh(broker);
     apply(&topology, &plan(&topology).unwrap()).unwrap();
     let brokers = Brokers::connect(&topology).unwrap();
-    brokers.grow(topology.pipelines[0].source.as_str(), 6, brokers::Trial::No).unwrap();
+    brokers
+        .grow(topology.pipelines[0].source.as_str(), 6, brokers::Trial::No)
+        .unwrap();
 
     let grown = until_changed(&topology);
-    assert!(grown.open().all(|step| step.change == Change::Grow { from: 4, to: 6 }), "{:?}", steps(&grown));
+    assert!(
+        grown
+            .open()
+            .all(|step| step.change == Change::Grow { from: 4, to: 6 }),
+        "{:?}",
+        steps(&grown)
+    );
     assert_eq!(grown.open().count(), 7);
     apply(&topology, &grown).unwrap();
 
-    assert_eq!(verify(&topology).unwrap().pipelines[&topology.pipelines[0].name].partitions, 6);
+    assert_eq!(
+        verify(&topology).unwrap().pipelines[&topology.pipelines[0].name].partitions,
+        6
+    );
 }
 
 /// A broker may show the old metadata for some ms.
@@ -113,7 +167,11 @@ fn a_topic_that_somebody_else_made_wrong_is_refused_and_nothing_is_touched() {
     let broker = Kafka::shared();
     let topology = fresh(broker);
     let tier = topology.pipelines[0].tiers[0].topic.name.as_str();
-    broker.create(tier, 4, &[("cleanup.policy", "compact"), ("retention.ms", "1000")]);
+    broker.create(
+        tier,
+        4,
+        &[("cleanup.policy", "compact"), ("retention.ms", "1000")],
+    );
 
     let refused = plan(&topology).unwrap();
     assert_eq!(refused.verdict(), Verdict::Refused);
@@ -136,11 +194,18 @@ fn what_the_broker_would_refuse_is_refused_by_the_plan() {
     let refused = plan(&topology).unwrap();
 
     assert_eq!(refused.verdict(), Verdict::Refused);
-    assert!(refused.open().all(|step| matches!(step.change, Change::Refuse(_))));
+    assert!(
+        refused
+            .open()
+            .all(|step| matches!(step.change, Change::Refuse(_)))
+    );
 }
 
 #[test]
 fn brokers_that_are_away_are_named_as_such() {
     let topology = fixture::topology("127.0.0.1:1", fixture::pipeline("p"));
-    assert!(matches!(plan(&topology), Err(AdminError::Unreachable { .. })));
+    assert!(matches!(
+        plan(&topology),
+        Err(AdminError::Unreachable { .. })
+    ));
 }

@@ -78,10 +78,19 @@ pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<Wanted> {
             topic: topic.name.clone(),
             pipeline: String::new(),
             role: role.to_owned(),
-            kind: Kind::Own { shape, cleanup: topic.cleanup, settings: settings? },
+            kind: Kind::Own {
+                shape,
+                cleanup: topic.cleanup,
+                settings: settings?,
+            },
         })
     });
-    topology.pipelines.iter().flat_map(|pipeline| of_pipeline(pipeline, drained)).chain(shared).collect()
+    topology
+        .pipelines
+        .iter()
+        .flat_map(|pipeline| of_pipeline(pipeline, drained))
+        .chain(shared)
+        .collect()
 }
 
 /// The topics that a pipeline writes.
@@ -110,19 +119,33 @@ fn of_pipeline(pipeline: &Pipeline, drained: &Drained) -> Vec<Wanted> {
         wanted(&topic.name, role, kind)
     };
     let mut all = vec![wanted(&pipeline.source, "source", Kind::Foreign)];
-    all.extend(pipeline.output.iter().map(|topic| wanted(topic, "output", Kind::Foreign)));
     all.extend(
-        pipeline.outputs.iter().map(|(name, topic)| wanted(topic, &format!("output {name}"), Kind::Foreign)),
+        pipeline
+            .output
+            .iter()
+            .map(|topic| wanted(topic, "output", Kind::Foreign)),
+    );
+    all.extend(
+        pipeline
+            .outputs
+            .iter()
+            .map(|(name, topic)| wanted(topic, &format!("output {name}"), Kind::Foreign)),
     );
     let stale = pipeline.policy.order.stale_output();
     all.extend(stale.map(|topic| wanted(topic, "stale-output", Kind::Foreign)));
-    all.extend(pipeline.tiers.iter().map(|tier| own(&tier.topic, &tier.label, Shape::AsSource)));
     all.extend(
-        drained
-            .of(&pipeline.name)
+        pipeline
+            .tiers
             .iter()
-            .map(|tier| wanted(&tier.topic.name, &tier.label, Kind::Drained(pipeline.source.clone()))),
+            .map(|tier| own(&tier.topic, &tier.label, Shape::AsSource)),
     );
+    all.extend(drained.of(&pipeline.name).iter().map(|tier| {
+        wanted(
+            &tier.topic.name,
+            &tier.label,
+            Kind::Drained(pipeline.source.clone()),
+        )
+    }));
     all.push(own(&pipeline.dead_letter, "dlq", Shape::AsSource));
     all.push(own(&pipeline.state, "state", Shape::AsSource));
     all.push(own(&pipeline.control, "control", Shape::Small));

@@ -47,15 +47,20 @@ impl Gauge {
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);
         wanted.sort_by_key(kind);
         for alike in wanted.chunk_by(|one, next| kind(one) == kind(next)) {
-            let Some((first, left)) = alike.first().zip(clock.left_of(WITHIN)) else { break };
-            let passing =
-                (tasks > MANY).then(|| client(&self.kafka, &self.pipeline, first.isolation).ok()).flatten();
+            let Some((first, left)) = alike.first().zip(clock.left_of(WITHIN)) else {
+                break;
+            };
+            let passing = (tasks > MANY)
+                .then(|| client(&self.kafka, &self.pipeline, first.isolation).ok())
+                .flatten();
             let client = passing.as_ref().unwrap_or(match first.isolation {
                 Isolation::Committed => &self.stable,
                 Isolation::Uncommitted => &self.impatient,
             });
             let topic = self.pipeline.lane_topic(first.id.lane).as_str();
-            if let Err(error) = self.fetch(client, topic, alike, left / 2, &mut found).and(client.unassign())
+            if let Err(error) = self
+                .fetch(client, topic, alike, left / 2, &mut found)
+                .and(client.unassign())
             {
                 tracing::debug!(topic, %error, "the time of a record is not known yet");
             }
@@ -74,9 +79,16 @@ impl Gauge {
         found: &mut BTreeMap<Peek, Peeked>,
     ) -> KafkaResult<()> {
         let listed = |peeks: &[Peek]| {
-            self.listed(peeks.iter().map(|peek| (peek.id, ClientOffset::Offset(peek.from.0))))
+            self.listed(
+                peeks
+                    .iter()
+                    .map(|peek| (peek.id, ClientOffset::Offset(peek.from.0))),
+            )
         };
-        let mut open: BTreeMap<i32, Peek> = wanted.iter().map(|peek| (peek.id.partition.0, *peek)).collect();
+        let mut open: BTreeMap<i32, Peek> = wanted
+            .iter()
+            .map(|peek| (peek.id.partition.0, *peek))
+            .collect();
         let clock = Stopwatch::start();
         client.incremental_assign(&listed(wanted)?)?;
         // By itself the client may look for the leaders only a second later.
@@ -84,13 +96,15 @@ impl Gauge {
         while let Some(left) = clock.left_of(within).filter(|_| !open.is_empty()) {
             let (partition, peeked) = match client.poll(left) {
                 Some(Ok(record)) if record.topic() == topic => {
-                    let stamp = Timestamp::from_millis(record.timestamp().to_millis().unwrap_or_default());
+                    let stamp =
+                        Timestamp::from_millis(record.timestamp().to_millis().unwrap_or_default());
                     (record.partition(), Some((Offset(record.offset()), stamp)))
                 }
                 Some(Err(KafkaError::PartitionEOF(partition))) => (partition, None),
                 Some(Err(
                     error @ KafkaError::MessageConsumption(
-                        RDKafkaErrorCode::AutoOffsetReset | RDKafkaErrorCode::TopicAuthorizationFailed,
+                        RDKafkaErrorCode::AutoOffsetReset
+                        | RDKafkaErrorCode::TopicAuthorizationFailed,
                     ),
                 )) => return Err(error),
                 Some(_) | None => continue,

@@ -6,7 +6,10 @@ use crate::core::position::{Lane, Partition, TierIndex};
 use crate::kafka::broker::{self, PATIENCE};
 use crate::kafka::fixture;
 
-const TIER: LaneId = LaneId { partition: Partition(0), lane: Lane::Tier(TierIndex(0)) };
+const TIER: LaneId = LaneId {
+    partition: Partition(0),
+    lane: Lane::Tier(TierIndex(0)),
+};
 
 struct Nobody;
 
@@ -36,7 +39,11 @@ fn take(lanes: &mut Lanes, mut offsets: Range<i64>) -> bool {
         was_busy |= is_busy(lanes);
         while !offsets.is_empty() {
             let Fetch::Records(records) = lanes.fetch(TIER, 1) else {
-                assert_eq!(lanes.passed(&[TIER]).unwrap(), [], "there is nothing but records");
+                assert_eq!(
+                    lanes.passed(&[TIER]).unwrap(),
+                    [],
+                    "there is nothing but records"
+                );
                 return false;
             };
             assert_eq!(Some(records[0].offset.0), offsets.next());
@@ -52,10 +59,22 @@ fn a_lane_gives_each_record_once_however_often_it_changes_its_consumer() {
     let (topic, value) = (broker.topic("lanes", 1), [0; 1024]);
     broker.produce(&topic, None, &vec![(None, Some(value.as_slice())); 20_000]);
     let pipeline = Arc::new(fixture::pipeline(&topic));
-    let mut lanes = Lanes::new(&fixture::kafka(broker.bootstrap()), &pipeline, 1, Arc::new(Nobody)).unwrap();
+    let mut lanes = Lanes::new(
+        &fixture::kafka(broker.bootstrap()),
+        &pipeline,
+        1,
+        Arc::new(Nobody),
+    )
+    .unwrap();
     // The second time as a task that was lost and comes back.
     for _ in 0..2 {
-        lanes.begin(vec![Begin { id: TIER, topic: TopicName::new(&topic), offset: Offset(0) }]).unwrap();
+        lanes
+            .begin(vec![Begin {
+                id: TIER,
+                topic: TopicName::new(&topic),
+                offset: Offset(0),
+            }])
+            .unwrap();
         assert!(take(&mut lanes, 0..9_000));
         serve_until(&mut lanes, |lanes| !is_busy(lanes));
         assert!(take(&mut lanes, 9_000..18_000));

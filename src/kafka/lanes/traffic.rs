@@ -52,7 +52,9 @@ impl Traffic {
     /// The lanes that are calm from now on.
     pub(super) fn end_period(&mut self) -> Vec<LaneId> {
         let taken = std::mem::take(&mut self.taken);
-        self.busy.extract_if(.., |id| taken.get(id) < Some(&CALM_BELOW)).collect()
+        self.busy
+            .extract_if(.., |id| taken.get(id) < Some(&CALM_BELOW))
+            .collect()
     }
 
     /// These lanes are ended.
@@ -69,7 +71,10 @@ mod tests {
     use crate::core::position::{Lane, Partition, TierIndex};
 
     const fn lane(partition: i32) -> LaneId {
-        LaneId { partition: Partition(partition), lane: Lane::Tier(TierIndex(0)) }
+        LaneId {
+            partition: Partition(partition),
+            lane: Lane::Tier(TierIndex(0)),
+        }
     }
 
     #[test]
@@ -92,7 +97,12 @@ mod tests {
     fn large_records_make_lanes_busy_as_far_as_there_is_room() {
         let mut traffic = Traffic::default();
         (0..100).for_each(|partition| traffic.took(lane(partition), 1, 1 << 20));
-        assert_eq!((0..100).filter(|partition| traffic.ran_dry(lane(*partition))).count(), MOST_BUSY);
+        assert_eq!(
+            (0..100)
+                .filter(|partition| traffic.ran_dry(lane(*partition)))
+                .count(),
+            MOST_BUSY
+        );
         traffic.forget(|id| id == lane(0));
         assert!(traffic.ran_dry(lane(99)));
         assert_eq!(traffic.next_starved(), Some(lane(1)));

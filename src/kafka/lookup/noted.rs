@@ -75,9 +75,14 @@ impl Entries {
     /// Why no task can go by them, and what to do.
     pub(super) fn unusable(&self) -> Option<String> {
         if self.gate.is_closed {
-            return Some(format!("a growth is not finished; unless it still runs, {HOLD_HINT}"));
+            return Some(format!(
+                "a growth is not finished; unless it still runs, {HOLD_HINT}"
+            ));
         }
-        let mut positions = self.positions.values().filter_map(|position| position.as_ref().err());
+        let mut positions = self
+            .positions
+            .values()
+            .filter_map(|position| position.as_ref().err());
         // Without its position a lane would begin somewhere without a word, and without its version a key with anything.
         if let Some(bad) = positions.next().or(self.keys.unreadable()) {
             return Some(format!(
@@ -96,13 +101,20 @@ impl Entries {
         let (key, value) = (found.key(), found.payload());
         self.gate.take(key, value);
         self.withdrawn.take(key, value);
-        let entry =
-            self.keys.take(Offset(found.offset()), key, value, || Converter::default().record(found).headers);
+        let entry = self.keys.take(Offset(found.offset()), key, value, || {
+            Converter::default().record(found).headers
+        });
         match entry {
-            Ok(Some(StateEntry::Position { lane, position: Some(position) })) => {
+            Ok(Some(StateEntry::Position {
+                lane,
+                position: Some(position),
+            })) => {
                 self.positions.insert(lane, Ok(position));
             }
-            Ok(Some(StateEntry::Position { lane, position: None })) => drop(self.positions.remove(&lane)),
+            Ok(Some(StateEntry::Position {
+                lane,
+                position: None,
+            })) => drop(self.positions.remove(&lane)),
             Ok(Some(StateEntry::Pause(pause))) => self.pause = pause,
             Ok(_) => {}
             Err(BadStateEntry::Key) => tracing::debug!("a key of the state topic is not redrive's"),
@@ -117,7 +129,9 @@ impl Entries {
     /// What they say, those that cannot be read left out.
     pub(super) fn into_state(self, order: &OrderPolicy) -> State {
         let positions = self.positions.into_iter();
-        let positions = positions.filter_map(|(lane, position)| Some((lane, position.ok()?))).collect();
+        let positions = positions
+            .filter_map(|(lane, position)| Some((lane, position.ok()?)))
+            .collect();
         State {
             positions,
             keys: order.keeps_state().then_some(self.keys),

@@ -7,7 +7,9 @@ use rdkafka::error::KafkaError;
 use rdkafka::{Offset as ClientOffset, TopicPartitionList};
 
 use crate::core::event::{LaneStart, Restored};
-use crate::core::position::{CommitMark, Epoch, Founding, Going, Lane, LaneMark, Offset, Partition, TopicId};
+use crate::core::position::{
+    CommitMark, Epoch, Founding, Going, Lane, LaneMark, Offset, Partition, TopicId,
+};
 use crate::core::state::{LanePosition, Standing};
 use crate::fail_point::fail_point;
 use crate::kafka::admin::plan::HOLD_HINT;
@@ -42,7 +44,9 @@ impl Asker {
                 tracing::debug!(%partition, detail, "not known yet, asking again");
                 Ok(Tried::NotYet(detail))
             }
-            Err(NotRead::Unusable(detail)) => Ok(Tried::Stuck(Found::Unusable { partition, detail })),
+            Err(NotRead::Unusable(detail)) => {
+                Ok(Tried::Stuck(Found::Unusable { partition, detail }))
+            }
             Err(NotRead::Never(ClientError::Call { source, .. })) => Ok(not_yet(&source)),
             Err(NotRead::Never(error)) => Err(error),
         }
@@ -50,7 +54,11 @@ impl Asker {
 
     fn restored(&self, partition: Partition, epoch: Epoch) -> Result<Tried, NotRead> {
         let state_topic = self.pipeline.state.name.as_str();
-        if let Some(detail) = self.states.borrow().goes_on(state_topic, (partition, epoch)) {
+        if let Some(detail) = self
+            .states
+            .borrow()
+            .goes_on(state_topic, (partition, epoch))
+        {
             return Err(NotRead::Yet(detail));
         }
         fail_point!(BeforeCommitted);
@@ -65,22 +73,31 @@ impl Asker {
         let (topics, short) = self.topics_for(partition, &lanes)?;
         if let Some(detail) = short {
             if self.pipeline.policy.order.keeps_state() {
-                return Err(NotRead::Unusable(format!("the source has grown, and {detail}; {HOLD_HINT}")));
+                return Err(NotRead::Unusable(format!(
+                    "the source has grown, and {detail}; {HOLD_HINT}"
+                )));
             }
             return Ok(Tried::Stuck(Found::TooFewPartitions { partition, detail }));
         }
-        let State { positions: notes, mut keys, gate, pause, withdrawn } =
-            if self.pipeline.policy.order.keeps_state()
-                || mark.is_none_or(|mark| {
-                    mark.paused || mark.withdraws || matches!(mark.going, Going::Holding(_))
-                })
-                || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
-            {
-                let clients = (&self.kafka, &self.pipeline);
-                self.states.borrow_mut().ask(clients, self.hasher, (partition, epoch))?
-            } else {
-                State::default()
-            };
+        let State {
+            positions: notes,
+            mut keys,
+            gate,
+            pause,
+            withdrawn,
+        } = if self.pipeline.policy.order.keeps_state()
+            || mark.is_none_or(|mark| {
+                mark.paused || mark.withdraws || matches!(mark.going, Going::Holding(_))
+            })
+            || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
+        {
+            let clients = (&self.kafka, &self.pipeline);
+            self.states
+                .borrow_mut()
+                .ask(clients, self.hasher, (partition, epoch))?
+        } else {
+            State::default()
+        };
         if let Some(keys) = keys.as_mut().filter(|keys| !keys.blockers.is_empty()) {
             keys.has_unread_tier = self.has_unread_tier(&notes)?;
         }
@@ -91,15 +108,18 @@ impl Asker {
         };
         let policy = &self.pipeline.policy;
         // A group whose offsets a tool has set is founded on nothing: it has the partitions that it was given offsets for.
-        let is_given = founding == Founding::default() && committed.stood.contains_key(&Lane::Source);
-        let is_new = mark.is_none() && notes.is_empty() && !founding.includes(partition) && !is_given;
+        let is_given =
+            founding == Founding::default() && committed.stood.contains_key(&Lane::Source);
+        let is_new =
+            mark.is_none() && notes.is_empty() && !founding.includes(partition) && !is_given;
         if is_new && policy.order.keeps_state() && !gate.is_placed {
             return Err(NotRead::Unusable(format!(
                 "partition `{partition}` is new, and other tasks have its keys; {HOLD_HINT}"
             )));
         }
-        if let Some((lane, _)) =
-            topics.iter().find(|(lane, topic)| **topic == Topic::Missing && policy.needs(**lane))
+        if let Some((lane, _)) = topics
+            .iter()
+            .find(|(lane, topic)| **topic == Topic::Missing && policy.needs(**lane))
         {
             let topic = self.pipeline.lane_topic(*lane);
             return Err(NotRead::Yet(format!("there is no topic `{topic}`")));
@@ -127,12 +147,15 @@ impl Asker {
             let log = self.log(topic, partition)?;
             task.ends.push(log.end);
             let at = LaneId { partition, lane };
-            let note = notes.get(&self.pipeline.policy.word(lane)).filter(|note| note.topic == *topic);
+            let note = notes
+                .get(&self.pipeline.policy.word(lane))
+                .filter(|note| note.topic == *topic);
             let Some(stood) = committed.stood.remove(&lane).or_else(|| note.map(stood_by)) else {
                 let start = match lane {
-                    Lane::Source => {
-                        self.resolver(founding).resolve(partition, log).map_err(NotRead::Never)?
-                    }
+                    Lane::Source => self
+                        .resolver(founding)
+                        .resolve(partition, log)
+                        .map_err(NotRead::Never)?,
                     Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => log.start,
                 };
                 losses.extend(loss(at, start, log));
@@ -145,7 +168,11 @@ impl Asker {
                 continue;
             }
             if stood.offset > log.end {
-                return Ok(Tried::Stuck(Found::BehindEnd { id: at, next: stood.offset, end: log.end }));
+                return Ok(Tried::Stuck(Found::BehindEnd {
+                    id: at,
+                    next: stood.offset,
+                    end: log.end,
+                }));
             }
             let lost = loss(at, stood.offset, log);
             let from = stood.offset.max(log.start);
@@ -158,10 +185,19 @@ impl Asker {
             });
             losses.extend(lost);
         }
-        let counts = losses.iter().map(|loss| loss.to.since(loss.from)).chain(remade.iter().map(|_| 0));
+        let counts = losses
+            .iter()
+            .map(|loss| loss.to.since(loss.from))
+            .chain(remade.iter().map(|_| 0));
         task.deleted = counts.reduce(u64::saturating_add);
         self.watched.borrow_mut().begin(topics);
-        Ok(Tried::Answered(Found::Task { partition, epoch, found: Box::new(task), losses, remade }))
+        Ok(Tried::Answered(Found::Task {
+            partition,
+            epoch,
+            found: Box::new(task),
+            losses,
+            remade,
+        }))
     }
 
     /// The stable committed offsets of all lanes of a task. Fails while a transaction holds one.
@@ -172,12 +208,19 @@ impl Asker {
             list.add_partition(self.pipeline.lane_topic(*lane).as_str(), partition.0);
         }
         let list = self.consumer.committed_offsets(list, TRY)?;
-        let mut committed = Committed { mark: None, stood: BTreeMap::new() };
+        let mut committed = Committed {
+            mark: None,
+            stood: BTreeMap::new(),
+        };
         for lane in lanes {
             let found = list.find_partition(self.pipeline.lane_topic(lane).as_str(), partition.0);
-            let Some(found) = found else { return Err(KafkaError::NoMessageReceived) };
+            let Some(found) = found else {
+                return Err(KafkaError::NoMessageReceived);
+            };
             found.error()?;
-            let ClientOffset::Offset(offset) = found.offset() else { continue };
+            let ClientOffset::Offset(offset) = found.offset() else {
+                continue;
+            };
             // A mark that is not ours, such as that of a tool that moved the offset, is none.
             let id = match lane {
                 Lane::Source => {
@@ -188,7 +231,14 @@ impl Asker {
                     found.metadata().parse().ok().map(|LaneMark(id)| id)
                 }
             };
-            committed.stood.insert(lane, Stood { offset: Offset(offset), known: Known::Committed, id });
+            committed.stood.insert(
+                lane,
+                Stood {
+                    offset: Offset(offset),
+                    known: Known::Committed,
+                    id,
+                },
+            );
         }
         Ok(committed)
     }
@@ -200,10 +250,18 @@ struct Committed {
 }
 
 fn stood_by(note: &LanePosition) -> Stood {
-    Stood { offset: note.offset, known: Known::Noted(note.standing), id: note.id }
+    Stood {
+        offset: note.offset,
+        known: Known::Noted(note.standing),
+        id: note.id,
+    }
 }
 
 /// What is missing between where a lane stood and the beginning of its log.
 fn loss(id: LaneId, from: Offset, log: LogRange) -> Option<Loss> {
-    (from < log.start).then_some(Loss { id, from, to: log.start })
+    (from < log.start).then_some(Loss {
+        id,
+        from,
+        to: log.start,
+    })
 }

@@ -95,10 +95,18 @@ impl States {
     ) -> Result<State, NotRead> {
         let order = (hasher, pipeline.policy.order.clone());
         let topic = pipeline.state.name.as_str();
-        if self.readings.get(&partition).is_none_or(|reading| reading.epoch != epoch) {
+        if self
+            .readings
+            .get(&partition)
+            .is_none_or(|reading| reading.epoch != epoch)
+        {
             self.forget(partition, topic);
-            let end = self.clients(kafka, pipeline)?.impatient.end(topic, partition)?;
-            self.readings.insert(partition, Reading::new(epoch, end, order));
+            let end = self
+                .clients(kafka, pipeline)?
+                .impatient
+                .end(topic, partition)?;
+            self.readings
+                .insert(partition, Reading::new(epoch, end, order));
         }
         let Some(reading) = self.readings.get(&partition) else {
             return Err(NotRead::Yet(String::new()));
@@ -119,24 +127,41 @@ impl States {
     }
 
     /// Why a task that has asked before still waits, where it does for nothing but its state.
-    pub(super) fn goes_on(&self, topic: &str, (partition, epoch): (Partition, Epoch)) -> Option<String> {
-        let reading = self.readings.get(&partition).filter(|reading| reading.epoch == epoch)?;
+    pub(super) fn goes_on(
+        &self,
+        topic: &str,
+        (partition, epoch): (Partition, Epoch),
+    ) -> Option<String> {
+        let reading = self
+            .readings
+            .get(&partition)
+            .filter(|reading| reading.epoch == epoch)?;
         (reading.stage == Stage::Reads).then(|| reading.goes_on(topic, partition))
     }
 
     /// Whether anything is being read now.
     pub(super) fn is_reading(&self) -> bool {
-        self.readings.values().any(|reading| reading.stage == Stage::Reads)
+        self.readings
+            .values()
+            .any(|reading| reading.stage == Stage::Reads)
     }
 
     /// Reads on until a partition has come to its end and nothing more is there at once, for one try at most.
     pub(super) fn read_on(&mut self, topic: &str) {
         let clock = Stopwatch::start();
-        let mut open = self.readings.values().filter(|reading| reading.stage == Stage::Reads).count();
+        let mut open = self
+            .readings
+            .values()
+            .filter(|reading| reading.stage == Stage::Reads)
+            .count();
         let mut ended = 0_usize;
-        let Some(Clients { reader, .. }) = &self.clients else { return };
+        let Some(Clients { reader, .. }) = &self.clients else {
+            return;
+        };
         while open > 0 {
-            let Some(left) = clock.left_of(TRY) else { return };
+            let Some(left) = clock.left_of(TRY) else {
+                return;
+            };
             match reader.0.poll(if ended > 0 { Duration::ZERO } else { left }) {
                 Some(Ok(found)) => {
                     let reading = self.readings.get_mut(&Partition(found.partition()));
@@ -175,7 +200,11 @@ impl States {
             let due = reading.stage == Stage::Reads && reading.told.left_of(every).is_none();
             due.then(|| {
                 reading.told = Stopwatch::start();
-                Progress { partition: *partition, next: reading.next, end: reading.end }
+                Progress {
+                    partition: *partition,
+                    next: reading.next,
+                    end: reading.end,
+                }
             })
         };
         self.readings.iter_mut().filter_map(due).collect()
@@ -184,7 +213,14 @@ impl States {
     /// Reads a partition no further.
     pub(super) fn forget(&mut self, partition: Partition, topic: &str) {
         let forgotten = self.readings.remove(&partition);
-        if let (Some(Reading { stage: Stage::Reads, .. }), Some(clients)) = (forgotten, &self.clients) {
+        if let (
+            Some(Reading {
+                stage: Stage::Reads,
+                ..
+            }),
+            Some(clients),
+        ) = (forgotten, &self.clients)
+        {
             clients.reader.leave(topic, partition);
         }
         self.rest();
@@ -203,7 +239,11 @@ impl States {
             None => {
                 let impatient = Client::new(&settings::impatient_consumer(kafka, pipeline), kafka)?;
                 let reader = Client::new(&settings::state_consumer(kafka, pipeline), kafka)?;
-                Clients { impatient, reader, begun: BTreeSet::new() }
+                Clients {
+                    impatient,
+                    reader,
+                    begun: BTreeSet::new(),
+                }
             }
         };
         Ok(self.clients.insert(clients))
@@ -227,7 +267,9 @@ impl States {
                 // The topic may have been made anew since: its end is asked for again.
                 self.readings.remove(&partition);
             }
-            return Err(NotRead::Yet(format!("a transaction that writes `{topic}/{partition}` is open")));
+            return Err(NotRead::Yet(format!(
+                "a transaction that writes `{topic}/{partition}` is open"
+            )));
         }
         let Some(clients) = &mut self.clients else {
             return Err(NotRead::Yet(String::new()));
@@ -253,12 +295,20 @@ impl States {
 
     /// Gives away what is read.
     fn take(&mut self, pipeline: &Pipeline, partition: Partition) -> Result<State, NotRead> {
-        let Some(Reading { entries, order: (_, order), .. }) = self.readings.remove(&partition) else {
+        let Some(Reading {
+            entries,
+            order: (_, order),
+            ..
+        }) = self.readings.remove(&partition)
+        else {
             return Err(NotRead::Yet(String::new()));
         };
         self.rest();
         match entries.unusable() {
-            Some(why) => Err(NotRead::Unusable(format!("`{}/{partition}`: {why}", pipeline.state.name))),
+            Some(why) => Err(NotRead::Unusable(format!(
+                "`{}/{partition}`: {why}",
+                pipeline.state.name
+            ))),
             None => Ok(entries.into_state(&order)),
         }
     }
@@ -268,14 +318,22 @@ impl States {
         if !std::mem::replace(&mut self.saw_corruption, true) {
             return self.begin_anew();
         }
-        for reading in self.readings.values_mut().filter(|reading| reading.stage == Stage::Reads) {
+        for reading in self
+            .readings
+            .values_mut()
+            .filter(|reading| reading.stage == Stage::Reads)
+        {
             reading.stage = Stage::Corrupt;
         }
     }
 
     /// Forgets what was read of partitions that are not read to their ends.
     fn begin_anew(&mut self) {
-        for reading in self.readings.values_mut().filter(|reading| reading.stage == Stage::Reads) {
+        for reading in self
+            .readings
+            .values_mut()
+            .filter(|reading| reading.stage == Stage::Reads)
+        {
             reading.stage = Stage::Waits;
             reading.next = Offset(0);
             reading.entries = Entries::new(&reading.order);
@@ -305,7 +363,11 @@ impl Reading {
 
 impl Client {
     pub(in crate::kafka) fn new(config: &ClientConfig, kafka: &Kafka) -> Result<Self, ClientError> {
-        Ok(Self(settings::create(config, Context::new("lookup"), kafka)?))
+        Ok(Self(settings::create(
+            config,
+            Context::new("lookup"),
+            kafka,
+        )?))
     }
 
     /// Serves its logs; it is given no records.

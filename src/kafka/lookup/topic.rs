@@ -41,7 +41,10 @@ enum Presence {
 
 impl Watched {
     pub(super) fn new() -> Self {
-        Self { seen: BTreeMap::new(), looked: Stopwatch::start() }
+        Self {
+            seen: BTreeMap::new(),
+            looked: Stopwatch::start(),
+        }
     }
 
     /// How long until the next look.
@@ -52,7 +55,10 @@ impl Watched {
     /// A task begins with these: whatever differs from them later, it must be told.
     pub(super) fn begin(&mut self, topics: BTreeMap<Lane, Topic>) {
         for (lane, topic) in topics {
-            let seen = self.seen.entry(lane).or_insert(Seen { topic, presence: Presence::There });
+            let seen = self.seen.entry(lane).or_insert(Seen {
+                topic,
+                presence: Presence::There,
+            });
             if topic == Topic::Missing && seen.presence == Presence::There {
                 // Not told yet; a task that begins without it must begin anew when it is there, be it the same as before.
                 seen.topic = topic;
@@ -66,23 +72,54 @@ impl Watched {
         for (lane, topic) in topics {
             let known = self.seen.get(&lane).copied();
             let (seen, change) = match (known, topic) {
-                (None, Topic::Missing) => {
-                    (Seen { topic, presence: Presence::Vanished }, Some(Found::Vanished { lane }))
-                }
-                (None, Topic::There { .. }) => (Seen { topic, presence: Presence::There }, None),
-                (Some(Seen { topic: old, presence: Presence::There }), Topic::Missing) => {
-                    let seen = Seen { topic: old, presence: Presence::Vanished };
+                (None, Topic::Missing) => (
+                    Seen {
+                        topic,
+                        presence: Presence::Vanished,
+                    },
+                    Some(Found::Vanished { lane }),
+                ),
+                (None, Topic::There { .. }) => (
+                    Seen {
+                        topic,
+                        presence: Presence::There,
+                    },
+                    None,
+                ),
+                (
+                    Some(Seen {
+                        topic: old,
+                        presence: Presence::There,
+                    }),
+                    Topic::Missing,
+                ) => {
+                    let seen = Seen {
+                        topic: old,
+                        presence: Presence::Vanished,
+                    };
                     (seen, Some(Found::Vanished { lane }))
                 }
                 (Some(seen), Topic::Missing) => (seen, None),
-                (Some(Seen { topic: old, presence }), Topic::There { .. }) => {
+                (
+                    Some(Seen {
+                        topic: old,
+                        presence,
+                    }),
+                    Topic::There { .. },
+                ) => {
                     if presence == Presence::Vanished {
                         changes.push(Found::Back { lane });
                     }
                     let begun_without = old == Topic::Missing && presence == Presence::There;
                     let remade = old != Topic::Missing && old.id() != topic.id() || begun_without;
                     let change = remade.then_some(Found::Remade { lane });
-                    (Seen { topic, presence: Presence::There }, change)
+                    (
+                        Seen {
+                            topic,
+                            presence: Presence::There,
+                        },
+                        change,
+                    )
                 }
             };
             self.seen.insert(lane, seen);
@@ -105,7 +142,11 @@ impl Asker {
                 if let Some(&Topic::There { partitions, .. }) = topics.get(&Lane::Source) {
                     answer(Found::Source { partitions });
                 }
-                self.watched.borrow_mut().changes(topics).into_iter().for_each(answer);
+                self.watched
+                    .borrow_mut()
+                    .changes(topics)
+                    .into_iter()
+                    .for_each(answer);
             }
             Err(error) => tracing::debug!(%error, "the topics are not known, looking again"),
         }
@@ -118,13 +159,22 @@ impl Asker {
         lanes: &[Lane],
     ) -> Result<(BTreeMap<Lane, Topic>, Option<String>), KafkaError> {
         let pipeline = &self.pipeline;
-        let written = [&pipeline.dead_letter, &pipeline.state, &pipeline.cases].map(|topic| &topic.name);
-        let names: Vec<&TopicName> =
-            lanes.iter().map(|lane| pipeline.lane_topic(*lane)).chain(written).collect();
+        let written =
+            [&pipeline.dead_letter, &pipeline.state, &pipeline.cases].map(|topic| &topic.name);
+        let names: Vec<&TopicName> = lanes
+            .iter()
+            .map(|lane| pipeline.lane_topic(*lane))
+            .chain(written)
+            .collect();
         let topics = raw::topics(&self.consumer, &names, TRY)?;
-        let own = names.iter().zip(&topics).filter(|(name, _)| **name != &pipeline.source);
+        let own = names
+            .iter()
+            .zip(&topics)
+            .filter(|(name, _)| **name != &pipeline.source);
         let short: Vec<String> = own
-            .filter_map(|(name, topic)| Some(format!("`{name}` has {}", topic.too_few_for(partition)?)))
+            .filter_map(|(name, topic)| {
+                Some(format!("`{name}` has {}", topic.too_few_for(partition)?))
+            })
             .collect();
         let topics = lanes.iter().copied().zip(topics).collect();
         Ok((topics, (!short.is_empty()).then(|| short.join(", "))))
@@ -133,15 +183,25 @@ impl Asker {
     /// Whether a topic is there that an earlier owner of a task has read, and this worker does not.
     pub(super) fn has_unread_tier(&self, notes: &Positions) -> Result<bool, KafkaError> {
         let policy = &self.pipeline.policy;
-        let is_unread = |topic: &&TopicName| policy.lanes().all(|lane| policy.topic(lane) != *topic);
-        let unread: Vec<&TopicName> = notes.values().map(|note| &note.topic).filter(is_unread).collect();
+        let is_unread =
+            |topic: &&TopicName| policy.lanes().all(|lane| policy.topic(lane) != *topic);
+        let unread: Vec<&TopicName> = notes
+            .values()
+            .map(|note| &note.topic)
+            .filter(is_unread)
+            .collect();
         Ok(!unread.is_empty()
-            && raw::topics(&self.consumer, &unread, TRY)?.iter().any(|topic| *topic != Topic::Missing))
+            && raw::topics(&self.consumer, &unread, TRY)?
+                .iter()
+                .any(|topic| *topic != Topic::Missing))
     }
 
     /// The topics of lanes as they are now.
     pub(super) fn topics_of(&self, lanes: &[Lane]) -> Result<BTreeMap<Lane, Topic>, KafkaError> {
-        let names: Vec<&TopicName> = lanes.iter().map(|lane| self.pipeline.lane_topic(*lane)).collect();
+        let names: Vec<&TopicName> = lanes
+            .iter()
+            .map(|lane| self.pipeline.lane_topic(*lane))
+            .collect();
         let topics = raw::topics(&self.consumer, &names, TRY)?;
         Ok(lanes.iter().copied().zip(topics).collect())
     }
@@ -156,17 +216,32 @@ mod tests {
         let changes = watched.changes(BTreeMap::from([(Lane::Source, topic)]));
         let word = |found: &Found| {
             let known = [
-                (matches!(found, Found::Vanished { lane: Lane::Source }), "vanished"),
+                (
+                    matches!(found, Found::Vanished { lane: Lane::Source }),
+                    "vanished",
+                ),
                 (matches!(found, Found::Back { lane: Lane::Source }), "back"),
-                (matches!(found, Found::Remade { lane: Lane::Source }), "remade"),
+                (
+                    matches!(found, Found::Remade { lane: Lane::Source }),
+                    "remade",
+                ),
             ];
-            known.iter().find(|(is, _)| *is).map_or("other", |(_, word)| *word)
+            known
+                .iter()
+                .find(|(is, _)| *is)
+                .map_or("other", |(_, word)| *word)
         };
         changes.iter().map(word).collect()
     }
 
-    const OLD: Topic = Topic::There { id: Some(TopicId([1; 16])), partitions: 1 };
-    const NEW: Topic = Topic::There { id: Some(TopicId([2; 16])), partitions: 1 };
+    const OLD: Topic = Topic::There {
+        id: Some(TopicId([1; 16])),
+        partitions: 1,
+    };
+    const NEW: Topic = Topic::There {
+        id: Some(TopicId([2; 16])),
+        partitions: 1,
+    };
 
     #[test]
     fn a_topic_that_vanishes_comes_back_or_is_made_anew_is_told_once() {
@@ -182,7 +257,8 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_there_again_before_it_was_missed_is_new_for_the_task_that_began_without_it() {
+    fn a_topic_that_is_there_again_before_it_was_missed_is_new_for_the_task_that_began_without_it()
+    {
         let mut watched = Watched::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
         watched.begin(BTreeMap::from([(Lane::Source, Topic::Missing)]));

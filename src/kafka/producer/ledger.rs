@@ -59,8 +59,12 @@ impl Ledger {
     /// The records that were refused as they are with this code, in the order of the transaction.
     pub(super) fn refused(&self, code: RDKafkaErrorCode) -> Vec<usize> {
         let told = self.lock();
-        let mut places: Vec<usize> =
-            told.refused.iter().filter(|failure| failure.code == code).map(|failure| failure.index).collect();
+        let mut places: Vec<usize> = told
+            .refused
+            .iter()
+            .filter(|failure| failure.code == code)
+            .map(|failure| failure.index)
+            .collect();
         places.sort_unstable();
         places
     }
@@ -73,7 +77,11 @@ impl Ledger {
     pub(super) fn take_stored(&self) -> Vec<(usize, Offset)> {
         let stored = std::mem::take(&mut self.lock().stored);
         // A batch that the broker knew already may be acknowledged at -1, and the client counts on from there.
-        if stored.iter().all(|(_, offset)| offset.0 >= 0) { stored } else { Vec::new() }
+        if stored.iter().all(|(_, offset)| offset.0 >= 0) {
+            stored
+        } else {
+            Vec::new()
+        }
     }
 
     pub(super) fn authentication_failure(&self) -> Option<String> {
@@ -87,7 +95,10 @@ impl Ledger {
 }
 
 /// When several records fail, the one that says most: its own fault, then its topic's, then whatever fell with it.
-#[expect(clippy::wildcard_enum_match_arm, reason = "the client's list of errors is open")]
+#[expect(
+    clippy::wildcard_enum_match_arm,
+    reason = "the client's list of errors is open"
+)]
 fn weight(code: RDKafkaErrorCode) -> u8 {
     match code {
         _ if flaw_of(code).is_some() => 3,
@@ -119,7 +130,9 @@ pub(in crate::kafka) fn flaw_of(code: RDKafkaErrorCode) -> Option<Flaw> {
 /// run out of time, and the client's errors name no topic at all: who is to blame stands only there
 /// (`rd_kafka_txn_handle_AddPartitionsToTxn`).
 fn refused_topic<'text>(facility: &str, text: &'text str) -> Option<&'text str> {
-    let (_, told) = text.split_once("Failed to add partition \"").filter(|_| facility == "ADDPARTS")?;
+    let (_, told) = text
+        .split_once("Failed to add partition \"")
+        .filter(|_| facility == "ADDPARTS")?;
     let (topic, why) = told.split_once('"')?;
     let innocent = "Operation not attempted";
     (!why.contains(innocent)).then_some(topic)
@@ -169,7 +182,8 @@ impl ProducerContext for Ledger {
 
     fn delivery(&self, result: &DeliveryResult<'_>, index: usize) {
         if let Ok(record) = result
-            && (record.offset() < 0 || record.key().is_some_and(is_held_key) && record.payload_len() > 0)
+            && (record.offset() < 0
+                || record.key().is_some_and(is_held_key) && record.payload_len() > 0)
         {
             self.lock().stored.push((index, Offset(record.offset())));
         }
@@ -179,7 +193,10 @@ impl ProducerContext for Ledger {
             if flaw_of(code).is_some() {
                 told.refused.push(DeliveryFailure { index, code });
             }
-            if told.failure.is_none_or(|known| weight(code) > weight(known.code)) {
+            if told
+                .failure
+                .is_none_or(|known| weight(code) > weight(known.code))
+            {
                 told.failure = Some(DeliveryFailure { index, code });
             }
         }
@@ -214,6 +231,9 @@ mod tests {
         );
         assert_eq!(ledger.not_added(), ["tier.5s"]);
         ledger.reset();
-        assert!(ledger.not_added().is_empty(), "the next transaction has done nothing yet");
+        assert!(
+            ledger.not_added().is_empty(),
+            "the next transaction has done nothing yet"
+        );
     }
 }

@@ -37,14 +37,19 @@ impl TopicState {
         match partition {
             None => partitions.iter().find_map(PartitionState::leaderless),
             Some(wanted) => match partitions.iter().find(|state| state.partition == wanted) {
-                None => Some(format!("partition `{wanted}` is missing, the topic has {count}")),
+                None => Some(format!(
+                    "partition `{wanted}` is missing, the topic has {count}"
+                )),
                 Some(state) => state.leaderless(),
             },
         }
     }
 
     /// As [`Self::obstacle`], for a record that the brokers left unanswered: then too few replicas are one, too.
-    pub(in crate::kafka) fn obstacle_after_timeout(&self, partition: Option<Partition>) -> Option<String> {
+    pub(in crate::kafka) fn obstacle_after_timeout(
+        &self,
+        partition: Option<Partition>,
+    ) -> Option<String> {
         self.obstacle(partition).or_else(|| {
             let Self::Known(partitions) = self else {
                 return None;
@@ -83,7 +88,9 @@ pub(super) fn state<C: ClientContext>(
         return Ok(TopicState::Refused("the brokers do not know it".to_owned()));
     };
     if let Some(error) = found.error() {
-        return Ok(TopicState::Refused(RDKafkaErrorCode::from(error).to_string()));
+        return Ok(TopicState::Refused(
+            RDKafkaErrorCode::from(error).to_string(),
+        ));
     }
     let partitions = found
         .partitions()

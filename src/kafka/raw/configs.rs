@@ -44,19 +44,35 @@ pub(in crate::kafka) fn request<C: ClientContext>(
     within: Duration,
 ) -> KafkaResult<Response> {
     let (kind, name) = match resource {
-        Resource::Topic(name) => (c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC, CString::new(name)?),
-        Resource::Group(name) => (c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_GROUP, CString::new(name)?),
-        Resource::Broker(id) => {
-            (c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_BROKER, CString::new(id.to_string())?)
-        }
+        Resource::Topic(name) => (
+            c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC,
+            CString::new(name)?,
+        ),
+        Resource::Group(name) => (
+            c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_GROUP,
+            CString::new(name)?,
+        ),
+        Resource::Broker(id) => (
+            c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_BROKER,
+            CString::new(id.to_string())?,
+        ),
     };
     let change = match request {
         Request::Describe => None,
-        Request::Set { name, value, validate_only } => {
-            Some((CString::new(name)?, CString::new(value)?, c_int::from(validate_only)))
-        }
+        Request::Set {
+            name,
+            value,
+            validate_only,
+        } => Some((
+            CString::new(name)?,
+            CString::new(value)?,
+            c_int::from(validate_only),
+        )),
     };
-    let (client, millis) = (client.native_ptr(), c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX));
+    let (client, millis) = (
+        client.native_ptr(),
+        c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX),
+    );
     // SAFETY: the client is borrowed and copies the strings. Every object that is created here is destroyed here, once, after
     // its last use. The response is read while its event lives.
     unsafe {
@@ -65,7 +81,8 @@ pub(in crate::kafka) fn request<C: ClientContext>(
             return Err(KafkaError::AdminOp(RDKafkaErrorCode::InvalidArgument));
         }
         let queue = c::rd_kafka_queue_new(client);
-        let options = c::rd_kafka_AdminOptions_new(client, c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_ANY);
+        let options =
+            c::rd_kafka_AdminOptions_new(client, c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_ANY);
         // A timeout that is out of range leaves the client's default.
         let _ = c::rd_kafka_AdminOptions_set_request_timeout(options, millis, ptr::null_mut(), 0);
         if let Some((name, value, validate_only)) = &change {
@@ -78,7 +95,12 @@ pub(in crate::kafka) fn request<C: ClientContext>(
                 value.as_ptr(),
             );
             c::rd_kafka_error_destroy(error);
-            let _ = c::rd_kafka_AdminOptions_set_validate_only(options, *validate_only, ptr::null_mut(), 0);
+            let _ = c::rd_kafka_AdminOptions_set_validate_only(
+                options,
+                *validate_only,
+                ptr::null_mut(),
+                0,
+            );
             c::rd_kafka_IncrementalAlterConfigs(client, &raw mut resource, 1, options, queue);
         } else {
             c::rd_kafka_DescribeConfigs(client, &raw mut resource, 1, options, queue);
@@ -121,12 +143,17 @@ unsafe fn response(event: *mut c::rd_kafka_event_t) -> Result<Response, RDKafkaE
             return Ok(Err(error.into()));
         }
         let entries = c::rd_kafka_ConfigResource_configs(*resources, &raw mut count);
-        let entries = if entries.is_null() { &[] } else { slice::from_raw_parts(entries, count) };
+        let entries = if entries.is_null() {
+            &[]
+        } else {
+            slice::from_raw_parts(entries, count)
+        };
         let text = |text: *const c_char| {
             (!text.is_null()).then(|| CStr::from_ptr(text).to_string_lossy().into_owned())
         };
         let setting = |entry: &*const _| {
-            text(c::rd_kafka_ConfigEntry_name(*entry)).zip(text(c::rd_kafka_ConfigEntry_value(*entry)))
+            text(c::rd_kafka_ConfigEntry_name(*entry))
+                .zip(text(c::rd_kafka_ConfigEntry_value(*entry)))
         };
         Ok(Ok(entries.iter().filter_map(setting).collect()))
     }

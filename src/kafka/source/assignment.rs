@@ -40,32 +40,45 @@ pub(super) struct AssignmentCheck {
 
 impl AssignmentCheck {
     /// Starts to check that the members own at least `partitions` partitions.
-    pub(super) fn start(kafka: &Kafka, pipeline: &Pipeline, partitions: usize) -> Result<Self, ClientError> {
+    pub(super) fn start(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        partitions: usize,
+    ) -> Result<Self, ClientError> {
         let client = Client::new(&settings::admin(kafka, &pipeline.group), kafka)?;
         let (group, flow) = (pipeline.group.clone(), &pipeline.policy.flow);
         // Partitions are also unassigned while a live member completes a revocation.
         let revocation = flow.drain.max(flow.revoke) + flow.transaction_timeout;
         let incomplete = Arc::new(AtomicBool::new(false));
         let found = Arc::clone(&incomplete);
-        let thread = SideThread::start(format!("{}-assignment", pipeline.name), move |dropped, _| {
-            let (mut described, mut unassigned_since) = (Stopwatch::start(), None);
-            while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
-                match assigned(&client, &group) {
-                    Some(count) if count >= partitions => return,
-                    Some(_) => {
-                        described = Stopwatch::start();
-                        if unassigned_since.get_or_insert(described).elapsed() > revocation {
-                            unassigned_since = None;
-                            found.store(true, Ordering::Relaxed);
+        let thread = SideThread::start(
+            format!("{}-assignment", pipeline.name),
+            move |dropped, _| {
+                let (mut described, mut unassigned_since) = (Stopwatch::start(), None);
+                while dropped.recv_timeout(INTERVAL) == Err(RecvTimeoutError::Timeout) {
+                    match assigned(&client, &group) {
+                        Some(count) if count >= partitions => return,
+                        Some(_) => {
+                            described = Stopwatch::start();
+                            if unassigned_since.get_or_insert(described).elapsed() > revocation {
+                                unassigned_since = None;
+                                found.store(true, Ordering::Relaxed);
+                            }
                         }
+                        None if described.elapsed() > GIVE_UP_AFTER => return,
+                        None => unassigned_since = None,
                     }
-                    None if described.elapsed() > GIVE_UP_AFTER => return,
-                    None => unassigned_since = None,
                 }
-            }
-        });
-        let thread = thread.map_err(|source| ClientError::Thread { client: "assignment", source })?;
-        Ok(Self { incomplete, _thread: thread })
+            },
+        );
+        let thread = thread.map_err(|source| ClientError::Thread {
+            client: "assignment",
+            source,
+        })?;
+        Ok(Self {
+            incomplete,
+            _thread: thread,
+        })
     }
 
     /// Whether partitions were found without an owner since the last call.
@@ -79,8 +92,15 @@ fn assigned(Client(client): &Client, group: &str) -> Option<usize> {
     // Serves the client's logs.
     let _ = client.poll(Duration::ZERO);
     let groups = client.fetch_group_list(Some(group), INTERVAL).ok()?;
-    let group = groups.groups().first().filter(|group| group.state() == "Stable")?;
-    group.members().iter().map(|member| member.assignment().map_or(Some(0), partition_count)).sum()
+    let group = groups
+        .groups()
+        .first()
+        .filter(|group| group.state() == "Stable")?;
+    group
+        .members()
+        .iter()
+        .map(|member| member.assignment().map_or(Some(0), partition_count))
+        .sum()
 }
 
 /// Reads a `ConsumerProtocolAssignment`: a version, then topics, each with a name and its partitions.

@@ -19,7 +19,10 @@ impl Wake for Bell {
 
 fn member(kafka: &Kafka, pipeline: &Pipeline) -> (Source, Receiver<()>) {
     let (bell, rung) = channel();
-    (Source::subscribe(kafka, pipeline, "t.p.0.0", 4, Arc::new(Bell(bell))).unwrap(), rung)
+    (
+        Source::subscribe(kafka, pipeline, "t.p.0.0", 4, Arc::new(Bell(bell))).unwrap(),
+        rung,
+    )
 }
 
 /// Serves both until the first has such a change.
@@ -53,12 +56,18 @@ fn a_member_of_the_protocol_consumer_that_owes_an_answer_can_be_dropped() {
 
 fn owes(protocol: Protocol) {
     let broker = broker::Kafka::shared();
-    let kafka = Kafka { protocol, ..fixture::kafka(broker.bootstrap()) };
+    let kafka = Kafka {
+        protocol,
+        ..fixture::kafka(broker.bootstrap())
+    };
     let pipeline = fixture::pipeline(&broker.name("owes"));
     broker.create(pipeline.source.as_str(), 4, &[]);
     let mut first = member(&kafka, &pipeline);
-    let assigned = |change: &GroupChange| matches!(change, GroupChange::Assigned(all) if !all.is_empty());
-    let GroupChange::Assigned(partitions) = serve_until(&mut first, None, assigned) else { unreachable!() };
+    let assigned =
+        |change: &GroupChange| matches!(change, GroupChange::Assigned(all) if !all.is_empty());
+    let GroupChange::Assigned(partitions) = serve_until(&mut first, None, assigned) else {
+        unreachable!()
+    };
     for partition in partitions {
         first.0.begin(partition, Offset(0)).unwrap();
     }

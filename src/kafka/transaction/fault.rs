@@ -43,7 +43,9 @@ impl From<Trouble> for Fault {
     fn from(trouble: Trouble) -> Self {
         match trouble {
             Trouble::Again(detail) => Self::Abort(AbortCause::Passing { detail }, Wear::Worn),
-            Trouble::Abort { detail, .. } => Self::Abort(AbortCause::Passing { detail }, Wear::Sound),
+            Trouble::Abort { detail, .. } => {
+                Self::Abort(AbortCause::Passing { detail }, Wear::Sound)
+            }
             Trouble::Fenced(detail) => Self::Fenced(detail),
             Trouble::Broken(detail) => Self::Broken(detail),
         }

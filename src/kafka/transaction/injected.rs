@@ -85,7 +85,13 @@ impl Rig {
         drop(cluster);
         let epochs = Arc::new(Epochs::default());
         epochs.set(TASK, EPOCH);
-        Self { bootstrap, pipeline, epochs, outsider, metrics: Metrics::new("t") }
+        Self {
+            bootstrap,
+            pipeline,
+            epochs,
+            outsider,
+            metrics: Metrics::new("t"),
+        }
     }
 
     fn cluster(&self) -> MockCluster<'_, DefaultConsumerContext> {
@@ -115,7 +121,10 @@ impl Rig {
                 let _ = sender.send(answer);
             },
         )?;
-        Ok(Running { transactor, answers })
+        Ok(Running {
+            transactor,
+            answers,
+        })
     }
 
     fn inject(&self, request: RDKafkaApiKey, error: RDKafkaRespErr, times: usize) {
@@ -136,7 +145,8 @@ impl Rig {
         let after = i32::try_from(after.as_millis()).unwrap();
         // SAFETY: the brokers live as long as the client that owns them; one error and its delay follow, as announced.
         let pushed = unsafe {
-            let cluster = bindings::rd_kafka_handle_mock_cluster(self.outsider.client().native_ptr());
+            let cluster =
+                bindings::rd_kafka_handle_mock_cluster(self.outsider.client().native_ptr());
             bindings::rd_kafka_mock_broker_push_request_error_rtts(
                 cluster,
                 BROKER,
@@ -154,25 +164,39 @@ impl Rig {
         let mut count = 0;
         // SAFETY: as above; `count` outlives the call.
         let asked = unsafe {
-            let cluster = bindings::rd_kafka_handle_mock_cluster(self.outsider.client().native_ptr());
-            bindings::rd_kafka_mock_broker_error_stack_cnt(cluster, BROKER, request.into(), &raw mut count)
+            let cluster =
+                bindings::rd_kafka_handle_mock_cluster(self.outsider.client().native_ptr());
+            bindings::rd_kafka_mock_broker_error_stack_cnt(
+                cluster,
+                BROKER,
+                request.into(),
+                &raw mut count,
+            )
         };
         assert_eq!(asked, RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR);
         count
     }
 
     fn transact(&self, running: &Running, number: u64, values: &[&[u8]]) -> Answer {
-        let group =
-            GroupMetadata { snapshot: self.outsider.group_metadata().unwrap(), generation: Generation(1) };
-        running.transactor.transact(Box::new(transaction(number, values)), group);
+        let group = GroupMetadata {
+            snapshot: self.outsider.group_metadata().unwrap(),
+            generation: Generation(1),
+        };
+        running
+            .transactor
+            .transact(Box::new(transaction(number, values)), group);
         running.answers.recv_timeout(PATIENCE).unwrap()
     }
 
     /// How many producers were made anew, for any cause.
     fn remade(&self) -> u64 {
         let told = self.metrics.text();
-        let counts = told.lines().filter(|line| line.starts_with("redrive_producer_reinits_total"));
-        counts.map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap()).sum()
+        let counts = told
+            .lines()
+            .filter(|line| line.starts_with("redrive_producer_reinits_total"));
+        counts
+            .map(|line| line.rsplit(' ').next().unwrap().parse::<u64>().unwrap())
+            .sum()
     }
 }
 
@@ -190,7 +214,13 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         custody: Default::default(),
     };
     let offsets = vec![(Lane::Source, offset), (Lane::Tier(TierIndex(0)), offset)];
-    let tasks = vec![TaskCommit { partition: TASK, epoch: EPOCH, offsets, mark, topics: Vec::new() }];
+    let tasks = vec![TaskCommit {
+        partition: TASK,
+        epoch: EPOCH,
+        offsets,
+        mark,
+        topics: Vec::new(),
+    }];
     let write = |value: &&[u8]| Write {
         target: TIER,
         partition: TASK,
@@ -200,12 +230,24 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         headers: Default::default(),
     };
     let writes: Vec<Write> = values.iter().map(write).collect();
-    Transaction { id: TransactionId(number), tasks, records: writes.len(), writes, probe: None }
+    Transaction {
+        id: TransactionId(number),
+        tasks,
+        records: writes.len(),
+        writes,
+        probe: None,
+    }
 }
 
 /// How a row of the table ended.
 fn ending(rig: &Rig, row: &Row) -> Ends {
-    let Row { request, error, times, occasion, .. } = *row;
+    let Row {
+        request,
+        error,
+        times,
+        occasion,
+        ..
+    } = *row;
     if occasion == Occasion::Start {
         rig.inject(request, error, times);
     }
@@ -223,7 +265,11 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
             rig.epochs.set(TASK, EPOCH.next());
         }
         Occasion::Remake => {
-            rig.inject(RDKafkaApiKey::Produce, RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_TXN_STATE, 1);
+            rig.inject(
+                RDKafkaApiKey::Produce,
+                RDKafkaRespErr::RD_KAFKA_RESP_ERR_INVALID_TXN_STATE,
+                1,
+            );
             rig.inject(request, error, times);
         }
     }
@@ -231,7 +277,10 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
     let ends = match (answer, occasion) {
         (Answer::Transacted { .. }, Occasion::Remake) if times == FOR_EVER => {
             let answer = rig.transact(&running, 1, written);
-            assert!(matches!(answer, Answer::Fatal { .. }), "{row:?}: {answer:?}");
+            assert!(
+                matches!(answer, Answer::Fatal { .. }),
+                "{row:?}: {answer:?}"
+            );
             return Ends::Fatal;
         }
         (Answer::Transacted { result, .. }, _) => ends(rig, &running, result, request),
@@ -243,7 +292,11 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
     // Both producers are to work.
     for number in 2..=3 {
         let answer = rig.transact(&running, number, written);
-        let Answer::Transacted { result: TransactionResult::Committed, .. } = answer else {
+        let Answer::Transacted {
+            result: TransactionResult::Committed,
+            ..
+        } = answer
+        else {
             panic!("{row:?}: transaction {number} after it: {answer:?}");
         };
     }
@@ -260,11 +313,24 @@ fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafk
         (TransactionResult::Aborted(AbortCause::Passing { .. }), 1) => Ends::PassingAndRemade,
         (TransactionResult::Aborted(AbortCause::Unwritable { target, .. }), made) => {
             assert_eq!(target, TIER);
-            if made == 0 { Ends::Unwritable } else { Ends::UnwritableAndRemade }
+            if made == 0 {
+                Ends::Unwritable
+            } else {
+                Ends::UnwritableAndRemade
+            }
         }
-        (TransactionResult::Aborted(AbortCause::Refused { target, partition, .. }), made) => {
+        (
+            TransactionResult::Aborted(AbortCause::Refused {
+                target, partition, ..
+            }),
+            made,
+        ) => {
             assert_eq!((target, partition), (TIER, TASK));
-            if made == 0 { Ends::Refused } else { Ends::RefusedAndRemade }
+            if made == 0 {
+                Ends::Refused
+            } else {
+                Ends::RefusedAndRemade
+            }
         }
         // Whoever was fenced takes its identity back only for the next transaction.
         (TransactionResult::Fenced { .. }, 0) => Ends::Fenced,
@@ -290,7 +356,10 @@ fn every_injected_error_ends_in_its_branch_of_the_recipe() {
                 while let Some(row) = { open.lock().unwrap().pop() } {
                     let found = ending(&Rig::new(), &row);
                     if found != row.ends {
-                        wrong.lock().unwrap().push(format!("{row:?}, but it is {found:?}"));
+                        wrong
+                            .lock()
+                            .unwrap()
+                            .push(format!("{row:?}, but it is {found:?}"));
                     }
                 }
             });
@@ -304,12 +373,18 @@ fn every_injected_error_ends_in_its_branch_of_the_recipe() {
 fn no_error_is_missing_from_the_table() {
     let rows = rows();
     for (kind, requests, errors) in LISTED {
-        for (request, error) in
-            requests.iter().flat_map(|request| errors.iter().map(move |error| (request, error)))
+        for (request, error) in requests
+            .iter()
+            .flat_map(|request| errors.iter().map(move |error| (request, error)))
         {
-            let found = rows.iter().filter(|row| row.request == *request && row.error == *error);
+            let found = rows
+                .iter()
+                .filter(|row| row.request == *request && row.error == *error);
             let fits = found.filter(|row| row.ends.is_of(kind)).count();
-            assert!(fits > 0, "no row says that {request:?} answered by {error:?} is {kind:?}");
+            assert!(
+                fits > 0,
+                "no row says that {request:?} answered by {error:?} is {kind:?}"
+            );
         }
     }
 }

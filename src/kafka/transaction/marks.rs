@@ -33,7 +33,9 @@ pub(super) enum MarksError {
 
 impl Marks {
     pub(super) fn new(settings: &TransactorSettings) -> Result<Self, SettingsError> {
-        let TransactorSettings { kafka, pipeline, .. } = settings;
+        let TransactorSettings {
+            kafka, pipeline, ..
+        } = settings;
         let config = settings::lane_consumer(kafka, pipeline);
         Ok(Self {
             consumer: settings::create(&config, DefaultConsumerContext, kafka)?,

@@ -47,7 +47,10 @@ impl Work {
         let Some(producer) = self.slots.producer(slot) else {
             return Ok(passing("the producer is gone".to_owned()));
         };
-        if let Some(cause) = transaction.probe.and_then(|target| self.probe(producer, target, transaction)) {
+        if let Some(cause) = transaction
+            .probe
+            .and_then(|target| self.probe(producer, target, transaction))
+        {
             return Ok(TransactionResult::Aborted(cause));
         }
         fail_point!(BeforeBegin);
@@ -55,7 +58,10 @@ impl Work {
             Ok(()) => {
                 let offsets = producer.take_stored();
                 if !offsets.is_empty() {
-                    answer(Answer::Stored { transaction: transaction.id, offsets });
+                    answer(Answer::Stored {
+                        transaction: transaction.id,
+                        offsets,
+                    });
                 }
                 Ok(self.commit(slot))
             }
@@ -125,9 +131,17 @@ impl Work {
     }
 
     /// Waits until nothing is in flight and looks at what became of it.
-    fn settle(&self, producer: &Producer, transaction: &Transaction, bound: Duration) -> Result<(), Fault> {
+    fn settle(
+        &self,
+        producer: &Producer,
+        transaction: &Transaction,
+        bound: Duration,
+    ) -> Result<(), Fault> {
         if let Err(left) = producer.wait_for_deliveries(bound) {
-            return Err(Fault::Broken(format!("`{}` records without a delivery report", left.0)));
+            return Err(Fault::Broken(format!(
+                "`{}` records without a delivery report",
+                left.0
+            )));
         }
         let Some(failure) = producer.delivery_failure() else {
             return Ok(());
@@ -148,12 +162,17 @@ impl Work {
                         Some((target, format!(": {obstacle}")))
                     })
                     .unwrap_or((write.target, String::new()));
-                AbortCause::Unwritable { target, detail: format!("{doom}{obstacle}") }
+                AbortCause::Unwritable {
+                    target,
+                    detail: format!("{doom}{obstacle}"),
+                }
             }
             (Some(write), Some(_) | None) => {
                 self.cause(producer, transaction, (failure.index, write), failure.code)
             }
-            (None, Some(_) | None) => AbortCause::Passing { detail: failure.code.to_string() },
+            (None, Some(_) | None) => AbortCause::Passing {
+                detail: failure.code.to_string(),
+            },
         };
         Err(Fault::Abort(cause, Wear::Worn))
     }
@@ -172,27 +191,40 @@ impl Work {
                 let mut places = producer.refused(code);
                 // One topic at a time: what another refused as well it refuses again.
                 places.retain(|place| {
-                    transaction.writes.get(*place).is_some_and(|write| write.target == target)
+                    transaction
+                        .writes
+                        .get(*place)
+                        .is_some_and(|write| write.target == target)
                 });
                 if !places.contains(&place) {
                     // The client's own refusal, which has no delivery report.
                     places = vec![place];
                 }
                 let suspects = suspects(places, flaw, transaction, self.settings.batch_bytes);
-                AbortCause::Refused { target, partition: write.partition, flaw, suspects, detail }
+                AbortCause::Refused {
+                    target,
+                    partition: write.partition,
+                    flaw,
+                    suspects,
+                    detail,
+                }
             }
             Blame::Topic => AbortCause::Unwritable { target, detail },
             Blame::Unanswered => {
-                let state =
-                    self.topic(target).ok().and_then(|topic| producer.topic_state(topic.as_str(), LOOK).ok());
+                let state = self
+                    .topic(target)
+                    .ok()
+                    .and_then(|topic| producer.topic_state(topic.as_str(), LOOK).ok());
                 let found = state.and_then(|state| {
                     let own = state.obstacle_after_timeout(explicit_partition(write));
-                    own.map(|own| (target, own)).or_else(|| self.obstacle(producer, transaction))
+                    own.map(|own| (target, own))
+                        .or_else(|| self.obstacle(producer, transaction))
                 });
                 match found {
-                    Some((target, obstacle)) => {
-                        AbortCause::Unwritable { target, detail: format!("{detail}: {obstacle}") }
-                    }
+                    Some((target, obstacle)) => AbortCause::Unwritable {
+                        target,
+                        detail: format!("{detail}: {obstacle}"),
+                    },
                     None => AbortCause::Passing { detail },
                 }
             }
@@ -205,7 +237,8 @@ impl Work {
         let refused = producer.not_added();
         let mut targets = transaction.writes.iter().map(|write| write.target);
         targets.find(|target| {
-            self.topic(*target).is_ok_and(|topic| refused.iter().any(|told| told == topic.as_str()))
+            self.topic(*target)
+                .is_ok_and(|topic| refused.iter().any(|told| told == topic.as_str()))
         })
     }
 
@@ -228,7 +261,12 @@ impl Work {
     }
 
     /// Whether what was wrong with a target still is; without an answer it is tried.
-    fn probe(&self, producer: &Producer, target: Target, transaction: &Transaction) -> Option<AbortCause> {
+    fn probe(
+        &self,
+        producer: &Producer,
+        target: Target,
+        transaction: &Transaction,
+    ) -> Option<AbortCause> {
         let topic = self.topic(target).ok()?;
         let state = producer.topic_state(topic.as_str(), LOOK).ok()?;
         transaction
@@ -247,12 +285,16 @@ impl Work {
                 let mut element = list.add_partition(topic.as_str(), task.partition.0);
                 element
                     .set_offset(ClientOffset::Offset(offset.0))
-                    .map_err(|error| Fault::Broken(format!("offset `{offset}` of `{topic}`: {error}")))?;
+                    .map_err(|error| {
+                        Fault::Broken(format!("offset `{offset}` of `{topic}`: {error}"))
+                    })?;
                 let id = task.topics.get(lane.index()).copied().flatten();
                 match lane {
                     Lane::Source => element.set_metadata(task.mark.to_string()),
                     Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => {
-                        element.set_metadata(id.map(|id| LaneMark(id).to_string()).unwrap_or_default());
+                        element.set_metadata(
+                            id.map(|id| LaneMark(id).to_string()).unwrap_or_default(),
+                        );
                     }
                 }
             }
@@ -267,7 +309,9 @@ impl Work {
         let clock = Stopwatch::start();
         fail_point!(BeforeCommit);
         let trouble = loop {
-            let Some(producer) = self.slots.producer(slot) else { break None };
+            let Some(producer) = self.slots.producer(slot) else {
+                break None;
+            };
             match producer.commit(CALL) {
                 Ok(()) => {
                     fail_point!(AfterCommit);
@@ -296,7 +340,14 @@ impl Work {
     ) -> TransactionResult {
         let fenced = |detail| {
             let worn = (RemakeCause::Fenced, detail);
-            (TransactionResult::Fenced { slot, after: clock.elapsed(), generation }, Some(worn))
+            (
+                TransactionResult::Fenced {
+                    slot,
+                    after: clock.elapsed(),
+                    generation,
+                },
+                Some(worn),
+            )
         };
         let (result, worn) = match fault {
             Fault::Abort(cause, wear) => match (self.abort(slot), wear) {
@@ -307,9 +358,16 @@ impl Work {
                 }
                 (Err(Trouble::Fenced(detail)), _) => fenced(detail),
                 (
-                    Err(Trouble::Again(detail) | Trouble::Abort { detail, .. } | Trouble::Broken(detail)),
+                    Err(
+                        Trouble::Again(detail)
+                        | Trouble::Abort { detail, .. }
+                        | Trouble::Broken(detail),
+                    ),
                     _,
-                ) => (TransactionResult::Aborted(cause), Some((RemakeCause::Error, detail))),
+                ) => (
+                    TransactionResult::Aborted(cause),
+                    Some((RemakeCause::Error, detail)),
+                ),
             },
             Fault::Fenced(detail) => fenced(detail),
             Fault::Broken(detail) => (passing(detail.clone()), Some((RemakeCause::Error, detail))),
@@ -338,9 +396,9 @@ impl Work {
                 Ok(()) => {
                     fail_point!(AfterAbort);
                     // What was dropped is reported, too; none of it may be counted for the next transaction.
-                    return producer
-                        .wait_for_deliveries(REPORT)
-                        .map_err(|left| Trouble::Broken(format!("`{}` records without a report", left.0)));
+                    return producer.wait_for_deliveries(REPORT).map_err(|left| {
+                        Trouble::Broken(format!("`{}` records without a report", left.0))
+                    });
                 }
                 Err(Trouble::Again(_)) if self.may_wait(clock, bound) => {}
                 Err(trouble) => return Err(trouble),
@@ -358,11 +416,17 @@ impl Work {
         let pipeline = &self.settings.pipeline;
         let topic = match target {
             Target::Output => pipeline.policy.outputs.main.as_ref(),
-            Target::Named(place) => {
-                pipeline.policy.outputs.named.get(usize::from(place)).map(|(_, topic)| topic)
-            }
+            Target::Named(place) => pipeline
+                .policy
+                .outputs
+                .named
+                .get(usize::from(place))
+                .map(|(_, topic)| topic),
             Target::StaleOutput => pipeline.policy.order.stale_output(),
-            Target::Tier(tier) => pipeline.tiers.get(tier.index()).map(|tier| &tier.topic.name),
+            Target::Tier(tier) => pipeline
+                .tiers
+                .get(tier.index())
+                .map(|tier| &tier.topic.name),
             Target::Replay => Some(&pipeline.replay.name),
             Target::DeadLetter => Some(&pipeline.dead_letter.name),
             Target::State => Some(&pipeline.state.name),
@@ -386,21 +450,37 @@ fn explicit_partition(write: &Write) -> Option<Partition> {
 }
 
 /// Which of the records that met an error are to blame for it.
-fn suspects(places: Vec<usize>, flaw: Flaw, transaction: &Transaction, batch_bytes: usize) -> Suspects {
+fn suspects(
+    places: Vec<usize>,
+    flaw: Flaw,
+    transaction: &Transaction,
+    batch_bytes: usize,
+) -> Suspects {
     // The client puts a record that is larger than a batch into one of its own (`rd_kafka_msgset_writer_write_msgq`).
-    let is_alone =
-        |place: &usize| transaction.writes.get(*place).is_some_and(|write| bytes_of(write) > batch_bytes);
+    let is_alone = |place: &usize| {
+        transaction
+            .writes
+            .get(*place)
+            .is_some_and(|write| bytes_of(write) > batch_bytes)
+    };
     let alone: Vec<usize> = match flaw {
         Flaw::TooLarge => places.iter().copied().filter(is_alone).collect(),
         Flaw::Invalid => Vec::new(),
     };
-    if alone.is_empty() { Suspects::OneOf(places) } else { Suspects::Each(alone) }
+    if alone.is_empty() {
+        Suspects::OneOf(places)
+    } else {
+        Suspects::Each(alone)
+    }
 }
 
 /// What a record takes on the way, at least.
 fn bytes_of(write: &Write) -> usize {
     let size = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
-    let headers = write.headers.iter().map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
+    let headers = write
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.map_or(0, <[u8]>::len));
     size(&write.key) + size(&write.value) + headers.sum::<usize>()
 }
 

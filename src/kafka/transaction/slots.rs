@@ -66,7 +66,13 @@ impl Slots {
         let first = Place::Living(make(&settings, &telemetry, Slot::First, waits)?);
         fail_point!(BetweenSlots);
         let second = Place::Living(make(&settings, &telemetry, Slot::Second, waits)?);
-        Ok(Self { settings, telemetry, first, second, turn: Slot::First })
+        Ok(Self {
+            settings,
+            telemetry,
+            first,
+            second,
+            turn: Slot::First,
+        })
     }
 
     /// Whose turn it is, changing it.
@@ -108,19 +114,23 @@ impl Slots {
                 Some(_) if !ending.has_begun() => Patience::TryAgain,
                 Some(_) | None => Patience::GiveUp,
             };
-            let made =
-                make(&self.settings, &self.telemetry, slot, &mut waits).map_err(|error| match error {
+            let made = make(&self.settings, &self.telemetry, slot, &mut waits).map_err(
+                |error| match error {
                     TransactorError::Unreachable { .. } | TransactorError::Thread { .. } => {
                         HealError::Again(error.to_string())
                     }
                     TransactorError::Settings(_)
                     | TransactorError::Authentication { .. }
                     | TransactorError::Refused { .. } => HealError::Never(error.to_string()),
-                })?;
+                },
+            )?;
             fail_point!(AfterRemake);
             match std::mem::replace(self.place(slot), Place::Living(made)) {
                 Place::Empty { cause, detail } => {
-                    self.telemetry.emit(ProducerRemade { cause, detail: &detail });
+                    self.telemetry.emit(ProducerRemade {
+                        cause,
+                        detail: &detail,
+                    });
                 }
                 Place::Living(_) => {}
             }
@@ -143,7 +153,13 @@ fn make(
     slot: Slot,
     waits: &mut dyn FnMut(&str) -> Patience,
 ) -> Result<Producer, TransactorError> {
-    let TransactorSettings { kafka, pipeline, transactional_id, batch_bytes, .. } = settings;
+    let TransactorSettings {
+        kafka,
+        pipeline,
+        transactional_id,
+        batch_bytes,
+        ..
+    } = settings;
     let (number, client) = match slot {
         Slot::First => (0, "producer-0"),
         Slot::Second => (1, "producer-1"),
@@ -155,7 +171,11 @@ fn make(
     let mut producer = Producer::make(&config, kafka)?;
     loop {
         let detail = match producer.initialise(TRY) {
-            Ok(()) => return Ok(producer.with_topic_compression(kafka, pipeline).sampled(telemetry, client)),
+            Ok(()) => {
+                return Ok(producer
+                    .with_topic_compression(kafka, pipeline)
+                    .sampled(telemetry, client));
+            }
             Err(InitError::Authentication(detail)) => {
                 return Err(TransactorError::Authentication { detail });
             }
@@ -172,7 +192,11 @@ fn make(
             Patience::TryAgain => {}
             Patience::GiveUp => {
                 let seconds = clock.elapsed().as_secs();
-                return Err(TransactorError::Unreachable { id, seconds, detail });
+                return Err(TransactorError::Unreachable {
+                    id,
+                    seconds,
+                    detail,
+                });
             }
         }
     }

@@ -12,7 +12,8 @@ use crate::core::event::{
     Generation, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
 use crate::core::position::{
-    CommitMark, Epoch, Founding, Going, Lane, Offset, Partition, Sequence, TierIndex, TopicName, WriterId,
+    CommitMark, Epoch, Founding, Going, Lane, Offset, Partition, Sequence, TierIndex, TopicName,
+    WriterId,
 };
 use crate::core::record::{Header, HeaderName};
 use crate::kafka::broker::{self, PATIENCE};
@@ -56,8 +57,15 @@ impl Rig {
         Self::of(broker, Protocol::Classic, change)
     }
 
-    fn of(broker: &'static broker::Kafka, protocol: Protocol, change: impl FnOnce(&mut Pipeline)) -> Self {
-        let kafka = Kafka { protocol, ..fixture::kafka(broker.bootstrap()) };
+    fn of(
+        broker: &'static broker::Kafka,
+        protocol: Protocol,
+        change: impl FnOnce(&mut Pipeline),
+    ) -> Self {
+        let kafka = Kafka {
+            protocol,
+            ..fixture::kafka(broker.bootstrap())
+        };
         let mut pipeline = fixture::pipeline(&broker.name("tx"));
         change(&mut pipeline);
         let pipeline = Arc::new(pipeline);
@@ -71,15 +79,28 @@ impl Rig {
         epochs.set(TASK, EPOCH);
         let metrics = Metrics::new("t");
         let (transactor, answers) = start(&kafka, &pipeline, &epochs, &metrics);
-        Self { broker, kafka, pipeline, epochs, member, metrics, transactor, answers }
+        Self {
+            broker,
+            kafka,
+            pipeline,
+            epochs,
+            member,
+            metrics,
+            transactor,
+            answers,
+        }
     }
 
     fn group(&self) -> GroupMetadata {
-        GroupMetadata { snapshot: self.member.group_metadata().unwrap(), generation: Generation(1) }
+        GroupMetadata {
+            snapshot: self.member.group_metadata().unwrap(),
+            generation: Generation(1),
+        }
     }
 
     fn transact(&self, transaction: Transaction) -> TransactionResult {
-        self.transactor.transact(Box::new(transaction), self.group());
+        self.transactor
+            .transact(Box::new(transaction), self.group());
         result(&self.answers)
     }
 
@@ -91,7 +112,9 @@ impl Rig {
     fn topic(&self, target: Target) -> &str {
         match target {
             Target::Output => self.pipeline.output.as_ref().unwrap().as_str(),
-            Target::Named(place) => self.pipeline.policy.outputs.named[usize::from(place)].1.as_str(),
+            Target::Named(place) => self.pipeline.policy.outputs.named[usize::from(place)]
+                .1
+                .as_str(),
             Target::StaleOutput => self.pipeline.policy.order.stale_output().unwrap().as_str(),
             Target::Tier(tier) => self.pipeline.tiers[tier.index()].topic.name.as_str(),
             Target::DeadLetter => self.pipeline.dead_letter.name.as_str(),
@@ -109,7 +132,10 @@ impl Rig {
 }
 
 fn texts(found: Vec<broker::Found>) -> Vec<String> {
-    found.into_iter().map(|found| String::from_utf8(found.value.unwrap_or_default()).unwrap()).collect()
+    found
+        .into_iter()
+        .map(|found| String::from_utf8(found.value.unwrap_or_default()).unwrap())
+        .collect()
 }
 
 /// A member of the pipeline's group that owns all partitions.
@@ -160,13 +186,17 @@ fn settings_of(kafka: &Kafka, pipeline: &Arc<Pipeline>) -> TransactorSettings {
 
 fn result(answers: &Receiver<Answer>) -> TransactionResult {
     let answer = answers.recv_timeout(PATIENCE).unwrap();
-    let Answer::Transacted { result, .. } = answer else { panic!("{answer:?}") };
+    let Answer::Transacted { result, .. } = answer else {
+        panic!("{answer:?}")
+    };
     result
 }
 
 fn marks(answers: &Receiver<Answer>) -> Vec<(Partition, Option<CommitMark>)> {
     let answer = answers.recv_timeout(PATIENCE).unwrap();
-    let Answer::ReadBack { marks, .. } = answer else { panic!("{answer:?}") };
+    let Answer::ReadBack { marks, .. } = answer else {
+        panic!("{answer:?}")
+    };
     marks
 }
 
@@ -176,11 +206,20 @@ fn transaction(number: u64, writes: Vec<Write>) -> Transaction {
     let tasks = vec![TaskCommit {
         partition: TASK,
         epoch: EPOCH,
-        offsets: vec![(Lane::Source, offset), (Lane::Tier(TierIndex(0)), offset.next())],
+        offsets: vec![
+            (Lane::Source, offset),
+            (Lane::Tier(TierIndex(0)), offset.next()),
+        ],
         mark: mark(number),
         topics: Vec::new(),
     }];
-    Transaction { id: TransactionId(number), tasks, records: writes.len(), writes, probe: None }
+    Transaction {
+        id: TransactionId(number),
+        tasks,
+        records: writes.len(),
+        writes,
+        probe: None,
+    }
 }
 
 fn mark(number: u64) -> CommitMark {
@@ -204,7 +243,10 @@ fn write(target: Target, value: impl Into<Bytes>) -> Write {
         timestamp: None,
         key: Some(Bytes::from_static(b"key")),
         value: Some(value.into()),
-        headers: vec![Header { name: HeaderName::from_static("h"), value: Some(Bytes::from_static(b"v")) }]
-            .into(),
+        headers: vec![Header {
+            name: HeaderName::from_static("h"),
+            value: Some(Bytes::from_static(b"v")),
+        }]
+        .into(),
     }
 }

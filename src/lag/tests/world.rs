@@ -34,8 +34,12 @@ impl Log {
     }
 
     fn first(&self, from: usize) -> Option<(Offset, Timestamp)> {
-        let (place, (stamp, _)) =
-            self.entries.iter().enumerate().skip(from).find(|(_, (_, is_record))| *is_record)?;
+        let (place, (stamp, _)) = self
+            .entries
+            .iter()
+            .enumerate()
+            .skip(from)
+            .find(|(_, (_, is_record))| *is_record)?;
         Some((offset(place), *stamp))
     }
 }
@@ -63,9 +67,16 @@ pub(super) struct World {
 
 impl World {
     pub(super) fn new() -> Self {
-        let pipeline = Topology::compile(TOPOLOGY, "f", &Process).unwrap().pipelines.remove(0);
+        let pipeline = Topology::compile(TOPOLOGY, "f", &Process)
+            .unwrap()
+            .pipelines
+            .remove(0);
         Self {
-            logs: pipeline.policy.lanes().map(|lane| (lane, Log::default())).collect(),
+            logs: pipeline
+                .policy
+                .lanes()
+                .map(|lane| (lane, Log::default()))
+                .collect(),
             pipeline,
             time: Duration::ZERO,
             mark: "1 seq=1 by=1 of=2".parse().unwrap(),
@@ -96,7 +107,11 @@ impl World {
     }
 
     fn lane(&self, word: &str) -> Lane {
-        self.pipeline.policy.lanes().find(|lane| self.pipeline.lane_label(*lane) == word).unwrap()
+        self.pipeline
+            .policy
+            .lanes()
+            .find(|lane| self.pipeline.lane_label(*lane) == word)
+            .unwrap()
     }
 
     fn log(&mut self, word: &str) -> &mut Log {
@@ -119,7 +134,9 @@ impl World {
                 ["arrive", rate] => self.arrive = count(rate),
                 ["handle", rate] => self.handle = count(rate),
                 ["write", lane, records, age] => {
-                    self.log(lane).entries.extend(vec![(ago(age), true); count(records)])
+                    self.log(lane)
+                        .entries
+                        .extend(vec![(ago(age), true); count(records)])
                 }
                 ["open", lane] => self.log(lane).open = Some(self.log(lane).entries.len()),
                 ["end", lane] => {
@@ -130,12 +147,16 @@ impl World {
                 ["drop", lane] => drop(self.logs.remove(&self.lane(lane))),
                 ["retention", "never"] => self.retention = Retention::Never,
                 ["retention", "size"] => self.retention = Retention::Size,
-                ["retention", seconds] => self.retention = Retention::Age(now.wall.since(ago(seconds))),
+                ["retention", seconds] => {
+                    self.retention = Retention::Age(now.wall.since(ago(seconds)))
+                }
                 ["hold", records] => self.mark.going = Going::Holding(count(records)),
                 ["ack"] => self.mark.lost = None,
                 ["pause", task] => {
-                    self.task(task).pause =
-                        Some(PauseNews { by: Some("ada".to_owned()), ..PauseNews::default() })
+                    self.task(task).pause = Some(PauseNews {
+                        by: Some("ada".to_owned()),
+                        ..PauseNews::default()
+                    })
                 }
                 ["block", by] => self.task("0").blocked = vec![by.to_owned()],
                 ["ask", ref words @ ..] => self.task("0").asks = Some(words.join(" ")),
@@ -144,17 +165,22 @@ impl World {
                 ["restore"] => self.task("0").restoring = true,
                 ["revoke"] => drop(self.worker.tasks.remove(&1)),
                 ["go-on"] => {
-                    self.worker = Bulletin { writer: self.worker.writer + 1, ..Self::new().worker };
+                    self.worker = Bulletin {
+                        writer: self.worker.writer + 1,
+                        ..Self::new().worker
+                    };
                     self.switches.clear();
                 }
                 ["stop"] => {
                     self.board.hear(b"pay/0/0", None, now.mono);
                     self.play("killed");
                 }
-                ["look-anew"] => self.board.note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
+                ["look-anew"] => self
+                    .board
+                    .note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
                 [
-                    switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited" | "unfetched"
-                    | "transactional" | "grown" | "leaderless" | "ahead"),
+                    switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited"
+                    | "unfetched" | "transactional" | "grown" | "leaderless" | "ahead"),
                 ] => drop(self.switches.insert(switch.to_owned())),
                 _ => panic!("`{step}` is no step"),
             }
@@ -164,14 +190,24 @@ impl World {
     fn second(&mut self) {
         self.time += EVERY;
         let now = self.now();
-        let written = &[(now.wall, true), (now.wall, false)][..=usize::from(self.is("transactional"))];
-        self.logs.entry(Lane::Source).and_modify(|log| log.entries.extend(written.repeat(self.arrive)));
+        let written =
+            &[(now.wall, true), (now.wall, false)][..=usize::from(self.is("transactional"))];
+        self.logs
+            .entry(Lane::Source)
+            .and_modify(|log| log.entries.extend(written.repeat(self.arrive)));
         if !self.is("killed") {
             let before = self.worker.clone();
-            self.work(now.wall.plus(Duration::from_secs(if self.is("ahead") { 600 } else { 0 })));
+            self.work(
+                now.wall
+                    .plus(Duration::from_secs(if self.is("ahead") { 600 } else { 0 })),
+            );
             self.worker.follow(&before, EVERY);
             if !self.is("mute") && !self.is("deaf") {
-                self.board.hear(b"pay/0/0", Some(&serde_json::to_vec(&self.worker).unwrap()), now.mono);
+                self.board.hear(
+                    b"pay/0/0",
+                    Some(&serde_json::to_vec(&self.worker).unwrap()),
+                    now.mono,
+                );
             }
         }
         if self.time.as_secs().is_multiple_of(2) {
@@ -180,26 +216,39 @@ impl World {
     }
 
     fn work(&mut self, now: Timestamp) {
-        (self.worker.at, self.worker.saw_growth) = (now.as_millis(), self.board.saw_growth("pay/0/0"));
-        let works = self.worker.works_on(&self.worker.tasks[&0]) && !self.worker.tasks[&0].restoring;
-        let (succeeds, queued, fetches) =
-            (!self.is("failing"), self.is("limited"), works && !self.is("unfetched"));
+        (self.worker.at, self.worker.saw_growth) =
+            (now.as_millis(), self.board.saw_growth("pay/0/0"));
+        let works =
+            self.worker.works_on(&self.worker.tasks[&0]) && !self.worker.tasks[&0].restoring;
+        let (succeeds, queued, fetches) = (
+            !self.is("failing"),
+            self.is("limited"),
+            works && !self.is("unfetched"),
+        );
         let task = self.worker.tasks.get_mut(&0).unwrap();
         task.heads.clear();
         for (lane, log) in self.logs.iter_mut().filter(|_| fetches) {
             if log.committed < log.start {
-                self.mark.lost =
-                    Some(Lost::after(self.mark.lost, offset(log.start).since(offset(log.committed)), now));
+                self.mark.lost = Some(Lost::after(
+                    self.mark.lost,
+                    offset(log.start).since(offset(log.committed)),
+                    now,
+                ));
                 log.committed = log.start;
             }
             for left in (0..=self.handle).rev() {
-                let Some((at, stamp)) = log.first(log.committed).filter(|(at, _)| *at < offset(log.stable()))
+                let Some((at, stamp)) = log
+                    .first(log.committed)
+                    .filter(|(at, _)| *at < offset(log.stable()))
                 else {
                     log.committed = log.stable();
                     break;
                 };
-                let due =
-                    self.pipeline.policy.lane_delay(*lane).map_or(stamp.min(now), |delay| stamp.plus(delay));
+                let due = self
+                    .pipeline
+                    .policy
+                    .lane_delay(*lane)
+                    .map_or(stamp.min(now), |delay| stamp.plus(delay));
                 if left == 0 || due > now {
                     let head = HeadNews {
                         offset: at.0,
@@ -208,34 +257,58 @@ impl World {
                         queued,
                         stood: 0,
                     };
-                    task.heads.insert(self.pipeline.lane_label(*lane).to_owned(), head);
+                    task.heads
+                        .insert(self.pipeline.lane_label(*lane).to_owned(), head);
                     break;
                 }
                 (log.committed, self.mark.sequence) =
                     (at.next().0.try_into().unwrap(), self.mark.sequence.next());
                 task.progress.completed += u64::from(succeeds);
                 if *lane == Lane::Source {
-                    (task.progress.offset, task.progress.taken) = (at.next().0, task.progress.taken + 1);
+                    (task.progress.offset, task.progress.taken) =
+                        (at.next().0, task.progress.taken + 1);
                 }
             }
         }
     }
 
     fn reading(&self, now: Timestamp) -> Reading {
-        let mut reading = Reading { marks: [(Partition(0), self.mark)].into(), ..Reading::default() };
+        let mut reading = Reading {
+            marks: [(Partition(0), self.mark)].into(),
+            ..Reading::default()
+        };
         for (&lane, log) in &self.logs {
-            let partitions = if self.is("grown") && lane != Lane::Source { 1 } else { 2 };
+            let partitions = if self.is("grown") && lane != Lane::Source {
+                1
+            } else {
+                2
+            };
             reading.partitions.insert(lane, partitions);
             reading.retention.insert(lane, self.retention);
             let led = if self.is("leaderless") { 1 } else { partitions };
             for (partition, log) in (0..).map(Partition).zip([log, &Log::default()]).take(led) {
-                let waits = |delay| log.entries.iter().position(|(stamp, _)| stamp.plus(delay) >= now);
+                let waits = |delay| {
+                    log.entries
+                        .iter()
+                        .position(|(stamp, _)| stamp.plus(delay) >= now)
+                };
                 let [start, committed, stable, high] =
                     [log.start, log.committed, log.stable(), log.entries.len()].map(offset);
-                let first_waiting = self.pipeline.policy.lane_delay(lane).and_then(waits).map(offset);
+                let first_waiting = self
+                    .pipeline
+                    .policy
+                    .lane_delay(lane)
+                    .and_then(waits)
+                    .map(offset);
                 reading.offsets.insert(
                     LaneId { partition, lane },
-                    Offsets { start, committed: Some(committed), first_waiting, stable, high },
+                    Offsets {
+                        start,
+                        committed: Some(committed),
+                        first_waiting,
+                        stable,
+                        high,
+                    },
                 );
             }
         }
@@ -243,14 +316,32 @@ impl World {
     }
 
     fn refresh(&mut self, now: Now) {
-        let reading = &if self.is("outage") { Reading::default() } else { self.reading(now.wall) };
-        let trouble = ["outage", "deaf"].into_iter().find(|switch| self.is(switch)).map(str::to_owned);
+        let reading = &if self.is("outage") {
+            Reading::default()
+        } else {
+            self.reading(now.wall)
+        };
+        let trouble = ["outage", "deaf"]
+            .into_iter()
+            .find(|switch| self.is(switch))
+            .map(str::to_owned);
         let live = self.board.live("pay", now.mono);
-        let sample = Sample { pipeline: &self.pipeline, now, reading, crew: Crew::of(&live), trouble };
+        let sample = Sample {
+            pipeline: &self.pipeline,
+            now,
+            reading,
+            crew: Crew::of(&live),
+            trouble,
+        };
         let fetch = |peek: Peek| {
             self.peeks += 1;
-            (peek, self.logs[&peek.id.lane].first(peek.from.0.try_into().unwrap()))
+            (
+                peek,
+                self.logs[&peek.id.lane].first(peek.from.0.try_into().unwrap()),
+            )
         };
-        self.lag = self.tracker.assess(&sample, |wanted| wanted.into_iter().map(fetch).collect());
+        self.lag = self
+            .tracker
+            .assess(&sample, |wanted| wanted.into_iter().map(fetch).collect());
     }
 }

@@ -35,7 +35,10 @@ pub(super) enum Stop {
 
 impl BlockedTasks {
     pub(super) const fn new(health: WorkerHealth) -> Self {
-        Self { tasks: BTreeMap::new(), health }
+        Self {
+            tasks: BTreeMap::new(),
+            health,
+        }
     }
 
     pub(super) fn block(&mut self, stop: Stop, by: BlockedBy, partitions: &[Partition]) {
@@ -44,9 +47,13 @@ impl BlockedTasks {
     }
 
     pub(super) fn unblock(&mut self, stop: Stop, partitions: &[Partition]) {
-        if matches!(stop, Stop::Positions | Stop::Partitions | Stop::State | Stop::Schemas | Stop::Corrupt(_))
-        {
-            partitions.iter().for_each(|partition| self.health.asks_nothing(*partition));
+        if matches!(
+            stop,
+            Stop::Positions | Stop::Partitions | Stop::State | Stop::Schemas | Stop::Corrupt(_)
+        ) {
+            partitions
+                .iter()
+                .for_each(|partition| self.health.asks_nothing(*partition));
         }
         for ((_, stopped), blocked) in &mut self.tasks {
             if *stopped == stop {
@@ -55,7 +62,10 @@ impl BlockedTasks {
         }
         let before: BTreeSet<BlockedBy> = self.tasks.keys().map(|(by, _)| *by).collect();
         self.tasks.retain(|_, blocked| !blocked.is_empty());
-        before.into_iter().filter(|by| !self.has(*by)).for_each(|by| self.health.unblocked(by));
+        before
+            .into_iter()
+            .filter(|by| !self.has(*by))
+            .for_each(|by| self.health.unblocked(by));
     }
 
     /// Whether any task is blocked by this.
@@ -65,7 +75,10 @@ impl BlockedTasks {
 
     /// What blocks a task.
     pub(super) fn causes(&self, task: Partition) -> impl Iterator<Item = BlockedBy> {
-        self.tasks.iter().filter(move |(_, tasks)| tasks.contains(&task)).map(|((by, _), _)| *by)
+        self.tasks
+            .iter()
+            .filter(move |(_, tasks)| tasks.contains(&task))
+            .map(|((by, _), _)| *by)
     }
 
     pub(super) fn tasks(&self, by: BlockedBy, stop: Stop) -> BTreeSet<Partition> {

@@ -24,8 +24,17 @@ impl Worker {
                 self.epochs.set(partition, epoch);
                 self.lookup.restore(partition, epoch);
             }
-            Action::Open { partition, epoch, lanes } => self.open(partition, epoch, &lanes)?,
-            Action::Fetch { partition, epoch, lane, most } => {
+            Action::Open {
+                partition,
+                epoch,
+                lanes,
+            } => self.open(partition, epoch, &lanes)?,
+            Action::Fetch {
+                partition,
+                epoch,
+                lane,
+                most,
+            } => {
                 if self.epochs.is_current(partition, epoch) {
                     let id = LaneId { partition, lane };
                     self.reading.demands.add(id, Demand { epoch, most });
@@ -33,24 +42,49 @@ impl Worker {
                     self.met(id, met);
                 }
             }
-            Action::FindEnd { partition, epoch, lane } => {
+            Action::FindEnd {
+                partition,
+                epoch,
+                lane,
+            } => {
                 if self.epochs.is_current(partition, epoch) {
                     self.lookup.find_end(LaneId { partition, lane }, epoch);
                 }
             }
-            Action::Recall { partition, epoch, offsets } => {
+            Action::Recall {
+                partition,
+                epoch,
+                offsets,
+            } => {
                 if let Some(recaller) = &self.recaller {
                     recaller.recall(partition, epoch, offsets);
                 }
             }
-            Action::ReadCases { partition, epoch } => self.archivist.read(Wanted::Cases(partition, epoch)),
-            Action::Seek { partition, epoch, lane, offset } => {
-                self.archivist.read(Wanted::Record(DeliveryId { partition, epoch, lane, offset }))
+            Action::ReadCases { partition, epoch } => {
+                self.archivist.read(Wanted::Cases(partition, epoch))
             }
-            Action::BeginAnew { partition, epoch, missing } => {
+            Action::Seek {
+                partition,
+                epoch,
+                lane,
+                offset,
+            } => self.archivist.read(Wanted::Record(DeliveryId {
+                partition,
+                epoch,
+                lane,
+                offset,
+            })),
+            Action::BeginAnew {
+                partition,
+                epoch,
+                missing,
+            } => {
                 if self.epochs.is_current(partition, epoch) {
                     self.account.held_missing(partition, missing);
-                    self.misplaced.insert(LaneId { partition, lane: Lane::Held });
+                    self.misplaced.insert(LaneId {
+                        partition,
+                        lane: Lane::Held,
+                    });
                 }
             }
             Action::Sweep(sweep) => {
@@ -59,20 +93,30 @@ impl Worker {
                 }
             }
             Action::Handle(delivery) => {
-                if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
+                if self
+                    .epochs
+                    .is_current(delivery.id.partition, delivery.id.epoch)
+                {
                     self.handle(delivery);
                 }
             }
             Action::Verify(delivery) => {
-                if self.epochs.is_current(delivery.id.partition, delivery.id.epoch) {
+                if self
+                    .epochs
+                    .is_current(delivery.id.partition, delivery.id.epoch)
+                {
                     self.verify(delivery);
                 }
             }
             Action::Transact(transaction) => self.transact(transaction),
-            Action::ReadBack { transaction, partitions } => {
-                self.transactor.read_back(transaction, partitions)
-            }
-            Action::GiveBack { partition, epoch: _ } => self.give_back(partition)?,
+            Action::ReadBack {
+                transaction,
+                partitions,
+            } => self.transactor.read_back(transaction, partitions),
+            Action::GiveBack {
+                partition,
+                epoch: _,
+            } => self.give_back(partition)?,
             Action::Report(report) => self.account.reported(report),
             Action::Stop(reason) => return Ok(Step::Stop(reason)),
         }
@@ -81,7 +125,9 @@ impl Worker {
 
     fn handle(&mut self, mut delivery: Delivery) {
         match self.reading.decoder.prepare(&mut delivery) {
-            Ok(epilogue) => self.outcomes.extend(self.deliveries.begin(delivery, epilogue)),
+            Ok(epilogue) => self
+                .outcomes
+                .extend(self.deliveries.begin(delivery, epilogue)),
             Err(failure) => self.outcomes.push((delivery.id, Outcome::Failed(failure))),
         }
     }
@@ -106,7 +152,8 @@ impl Worker {
     ) -> Result<(), WorkerError> {
         if self.epochs.is_current(partition, epoch) {
             fail_point!(BeforeOpen);
-            self.reading.open(&self.settings.transactor.pipeline, partition, lanes)?;
+            self.reading
+                .open(&self.settings.transactor.pipeline, partition, lanes)?;
             fail_point!(AfterOpen);
             self.account.opened(partition);
         }

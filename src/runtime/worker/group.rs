@@ -30,13 +30,23 @@ impl Worker {
         if self.reading.source.rebalance_if_incomplete()? {
             self.account.telemetry().emit(PartitionsUnassigned);
         }
-        for sample in self.reading.tiers.take_samples().chain(self.reading.source.take_sample()) {
+        for sample in self
+            .reading
+            .tiers
+            .take_samples()
+            .chain(self.reading.source.take_sample())
+        {
             self.account.telemetry().emit(sample);
         }
         if let Some(taken) = self.reading.source.take_name_taken() {
             self.account.name_taken(&taken);
         }
-        for detail in [self.reading.source.take_refusals(), self.reading.tiers.take_refusals()].concat() {
+        for detail in [
+            self.reading.source.take_refusals(),
+            self.reading.tiers.take_refusals(),
+        ]
+        .concat()
+        {
             self.account.access_refused(&detail);
         }
         // Letting a partition go answers whatever the group asks at that moment: not before that is due.
@@ -47,8 +57,13 @@ impl Worker {
         }
         self.look_for_brokers();
         self.account.awaits_schemas(self.reading.decoder.hindered());
-        let corrupt = self.reading.source.corrupt().chain(self.reading.tiers.corrupt());
-        self.account.corrupt_batches(corrupt.map(|(id, batch)| (id, batch.to_string())).collect());
+        let corrupt = self
+            .reading
+            .source
+            .corrupt()
+            .chain(self.reading.tiers.corrupt());
+        self.account
+            .corrupt_batches(corrupt.map(|(id, batch)| (id, batch.to_string())).collect());
         Ok(())
     }
 
@@ -65,17 +80,25 @@ impl Worker {
             self.met(lane, met);
         }
         for (LaneId { partition, lane }, epoch, next) in self.reading.passed(&idle)? {
-            self.due.push_back(Event::Passed { partition, epoch, lane, next });
+            self.due.push_back(Event::Passed {
+                partition,
+                epoch,
+                lane,
+                next,
+            });
         }
         Ok(())
     }
 
     /// The client tells when it has lost all brokers, but not when one is back: that is asked for.
     fn look_for_brokers(&mut self) {
-        let outage = [self.reading.source.take_outage(), self.reading.tiers.take_outage()]
-            .into_iter()
-            .flatten()
-            .next();
+        let outage = [
+            self.reading.source.take_outage(),
+            self.reading.tiers.take_outage(),
+        ]
+        .into_iter()
+        .flatten()
+        .next();
         if let (Some(detail), Reach::Found) = (outage, self.reach) {
             self.reach = Reach::Lost;
             self.account.broker_lost(&detail);
@@ -94,7 +117,10 @@ impl Worker {
                 fail_point!(Revoked);
                 self.account.revoked(&partitions);
                 let all: BTreeSet<_> = partitions.iter().copied().collect();
-                self.revoked = Some(Revoked { open: all.clone(), all });
+                self.revoked = Some(Revoked {
+                    open: all.clone(),
+                    all,
+                });
                 self.due.push_back(Event::Revoked(partitions));
                 self.answer_if_given()?;
             }
@@ -104,9 +130,13 @@ impl Worker {
                 for partition in &partitions {
                     self.close(*partition)?;
                 }
-                self.reading.source.answer(&partitions.iter().copied().collect())?;
+                self.reading
+                    .source
+                    .answer(&partitions.iter().copied().collect())?;
                 if let Some(revoked) = self.revoked.as_mut() {
-                    revoked.open.retain(|partition| !partitions.contains(partition));
+                    revoked
+                        .open
+                        .retain(|partition| !partitions.contains(partition));
                 }
                 self.answer_if_given()?;
                 self.due.push_back(Event::Lost(partitions));
@@ -132,7 +162,10 @@ impl Worker {
         self.close(partition)?;
         self.reading.source.answer(&BTreeSet::from([partition]))?;
         self.account.taken_anew(partition);
-        self.due.extend([Event::Lost(vec![partition]), Event::Assigned(vec![partition])]);
+        self.due.extend([
+            Event::Lost(vec![partition]),
+            Event::Assigned(vec![partition]),
+        ]);
         Ok(())
     }
 

@@ -34,6 +34,10 @@ impl Worker {
     /// Has all tasks begin anew where this lane is.
     pub(super) fn misplace(&mut self, lane: Lane) {
         let tasks: Vec<_> = self.processor.tasks().collect();
-        self.misplaced.extend(tasks.into_iter().map(|partition| LaneId { partition, lane }));
+        self.misplaced.extend(
+            tasks
+                .into_iter()
+                .map(|partition| LaneId { partition, lane }),
+        );
     }
 }

@@ -83,13 +83,18 @@ impl Worker {
         let (settled, telemetry) = (settings.transactor.clone(), account.telemetry());
         let mut starting = Starting::begin(&mut account, clock, ending);
         let mut waits = |detail: &str| starting.goes_on(detail);
-        let transactor =
-            Transactor::start(settled, Arc::clone(&epochs), telemetry, &mut waits, move |answer| {
+        let transactor = Transactor::start(
+            settled,
+            Arc::clone(&epochs),
+            telemetry,
+            &mut waits,
+            move |answer| {
                 // Owned by the transactor's thread and dropped with it: this worker would wait for ever for one that is gone.
                 let _ = &abort;
                 // A worker that is gone waits for no answer.
                 let _ = answers.send(Note::Transactor(answer));
-            })?;
+            },
+        )?;
         starting.over();
         let looked = || {
             let (answers, abort) = (notes.clone(), AbortOnPanic);
@@ -109,7 +114,12 @@ impl Worker {
         let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), looked());
         let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
         let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), looked());
-        let sweeper = pipeline.policy.order.forget_after.map(sweeper).transpose()?;
+        let sweeper = pipeline
+            .policy
+            .order
+            .forget_after
+            .map(sweeper)
+            .transpose()?;
         let told = notes.clone();
         // A worker that is gone waits for no schema.
         codec.watch(move || drop(told.send(Note::Schemas)));
@@ -130,7 +140,14 @@ impl Worker {
             processor: Processor::with_options(policy, options, settings.writer, settings.seed),
             due: VecDeque::new(),
             outcomes: Vec::new(),
-            deliveries: Deliveries::new(handler, tracer, runtime, notes, account.telemetry(), clock),
+            deliveries: Deliveries::new(
+                handler,
+                tracer,
+                runtime,
+                notes,
+                account.telemetry(),
+                clock,
+            ),
             seat: Seat::new(settings.writer),
             lookup,
             archivist,

@@ -31,15 +31,28 @@ pub(super) enum Ended {
 
 impl Default for Watch {
     fn default() -> Self {
-        Self { at: None, told: Told::No }
+        Self {
+            at: None,
+            told: Told::No,
+        }
     }
 }
 
 impl Worker {
     /// The transactor is given a transaction.
     pub(super) fn begun(&mut self, since: Monotonic) {
-        let timeout = self.settings.transactor.pipeline.policy.flow.transaction_timeout;
-        self.note_transaction(Some(Transacting { since, heard: since, timeout }));
+        let timeout = self
+            .settings
+            .transactor
+            .pipeline
+            .policy
+            .flow
+            .transaction_timeout;
+        self.note_transaction(Some(Transacting {
+            since,
+            heard: since,
+            timeout,
+        }));
     }
 
     /// It says that it is still at it.
@@ -59,7 +72,9 @@ impl Worker {
 
     /// Tells once of a transaction that takes long.
     pub(super) fn watch_transaction(&mut self) {
-        let (Some(transacting), Told::No) = (self.watch.at, self.watch.told) else { return };
+        let (Some(transacting), Told::No) = (self.watch.at, self.watch.told) else {
+            return;
+        };
         let age = self.clock.mono().since(transacting.since);
         if age > transacting.late_after() {
             self.watch.told = Told::Yes;

@@ -27,17 +27,24 @@ impl Happening for Entry {
                     detail = failures.detail,
                     hint = cause::hint(&kind.reason, kind.status),
                     "{}",
-                    if from_handler { "handler call failed" } else { "record could not be processed" }
+                    if from_handler {
+                        "handler call failed"
+                    } else {
+                        "record could not be processed"
+                    }
                 );
             }
             Self::Summary { tally, period } => {
                 let mut kinds: Vec<_> = tally.kinds.iter().collect();
                 kinds.sort_by_key(|(_, failures)| Reverse(failures.count));
                 let causes = kinds.iter().map(|(kind, failures)| {
-                    let cause = cause::describe(kind.class.as_str(), &kind.reason.to_string(), kind.status);
+                    let cause =
+                        cause::describe(kind.class.as_str(), &kind.reason.to_string(), kind.status);
                     format!("{cause}: {}", failures.count)
                 });
-                let Some((kind, most_frequent)) = kinds.first() else { return };
+                let Some((kind, most_frequent)) = kinds.first() else {
+                    return;
+                };
                 warn!(
                     pipeline = t.pipeline,
                     worker = t.worker,
@@ -45,7 +52,9 @@ impl Happening for Entry {
                     succeeded = tally.succeeded,
                     period = lasting(period),
                     causes = causes.collect::<Vec<_>>().join(", "),
-                    url = t.handler_url().filter(|_| cause::is_from_handler(&kind.reason)),
+                    url = t
+                        .handler_url()
+                        .filter(|_| cause::is_from_handler(&kind.reason)),
                     detail = most_frequent.detail,
                     "failure summary"
                 );
@@ -73,9 +82,15 @@ impl Happening for LimitsSampled {
     fn tell(self, t: &Telemetry) {
         let (families, worker) = (t.metrics.families(), t.worker.to_string());
         let labels = [t.pipeline.as_str(), &worker];
-        families.breaker_configured.with_label_values(&labels).set(i64::from(self.has_breaker));
+        families
+            .breaker_configured
+            .with_label_values(&labels)
+            .set(i64::from(self.has_breaker));
         if let Some(limit) = self.concurrency {
-            families.concurrency.with_label_values(&labels).set(i64::try_from(limit).unwrap_or(i64::MAX));
+            families
+                .concurrency
+                .with_label_values(&labels)
+                .set(i64::try_from(limit).unwrap_or(i64::MAX));
         }
     }
 }

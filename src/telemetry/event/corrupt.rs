@@ -22,9 +22,16 @@ pub(crate) struct CorruptBatch<'a> {
 
 impl Happening for CorruptBatch<'_> {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, lane, by, detail, now } = self;
+        let Self {
+            partition,
+            lane,
+            by,
+            detail,
+            now,
+        } = self;
         t.pass(now);
-        let (pipeline, worker, part, lane) = (&t.pipeline, t.worker, Part::of(lane), t.lane_label(lane));
+        let (pipeline, worker, part, lane) =
+            (&t.pipeline, t.worker, Part::of(lane), t.lane_label(lane));
         if let Some(detail) = detail {
             t.blocked_clock().block(part, by, &[partition]);
             error!(pipeline, worker, %partition, lane, detail, "corrupt record batch; the partition is not read further");

@@ -38,12 +38,19 @@ pub struct ExecutionEnded<'a> {
 
 impl Happening for ExecutionEnded<'_> {
     fn tell(self, t: &Telemetry) {
-        t.series.executions.of(self.outcome).observe(self.took.as_secs_f64());
+        t.series
+            .executions
+            .of(self.outcome)
+            .observe(self.took.as_secs_f64());
         let Outcome::Failed(failure) = self.outcome else {
             return;
         };
         let envelope = &self.delivery.envelope;
-        let scrubbed = |text| t.mask.secrets(envelope.value.as_deref(), &envelope.foreign).scrub_cut(text);
+        let scrubbed = |text| {
+            t.mask
+                .secrets(envelope.value.as_deref(), &envelope.foreign)
+                .scrub_cut(text)
+        };
         let context = || TraceContext::of(&self.delivery.envelope.foreign);
         debug!(
             pipeline = t.pipeline,

@@ -24,7 +24,10 @@ impl Happening for LaneVanished {
         t.pass(self.now);
         let (pipeline, worker, lane) = (&t.pipeline, t.worker, t.lane_label(self.lane));
         let Some(by) = self.blocks else {
-            info!(pipeline, worker, lane, "the topic of a lane is gone; everything else goes on without it");
+            info!(
+                pipeline,
+                worker, lane, "the topic of a lane is gone; everything else goes on without it"
+            );
             return;
         };
         t.blocked_clock().block_whole(by);
@@ -76,7 +79,11 @@ pub struct LaneRemade {
 
 impl Happening for LaneRemade {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, lane, left } = self;
+        let Self {
+            partition,
+            lane,
+            left,
+        } = self;
         error!(
             pipeline = t.pipeline,
             worker = t.worker,

@@ -25,9 +25,14 @@ pub struct TooFewPartitions<'a> {
 
 impl Happening for TooFewPartitions<'_> {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, detail, now } = self;
+        let Self {
+            partition,
+            detail,
+            now,
+        } = self;
         t.pass(now);
-        t.blocked_clock().block(Part::Records, BlockedBy::Partitions, &[partition]);
+        t.blocked_clock()
+            .block(Part::Records, BlockedBy::Partitions, &[partition]);
         error!(
             pipeline = t.pipeline,
             worker = t.worker,
@@ -52,7 +57,8 @@ pub struct PartitionsFollowed {
 impl Happening for PartitionsFollowed {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
-        t.blocked_clock().unblock(Part::Records, BlockedBy::Partitions, &[self.partition]);
+        t.blocked_clock()
+            .unblock(Part::Records, BlockedBy::Partitions, &[self.partition]);
         let (pipeline, worker, partition) = (&t.pipeline, t.worker, self.partition);
         info!(pipeline, worker, %partition, "redrive's own topics have as many partitions as the source: the task goes on");
     }

@@ -19,7 +19,11 @@ pub struct Probed {
 impl Probed {
     /// Counts it.
     pub fn tell(self, metrics: &Metrics) {
-        metrics.families().ready.with_label_values::<&str>(&[]).set(i64::from(self.ready));
+        metrics
+            .families()
+            .ready
+            .with_label_values::<&str>(&[])
+            .set(i64::from(self.ready));
     }
 }
 
@@ -33,7 +37,11 @@ pub(crate) struct TopicWarning<'a> {
 impl TopicWarning<'_> {
     /// Logs it.
     pub(crate) fn tell(self) {
-        warn!(topic = self.topic, detail = self.detail, "a topic's configuration needs attention");
+        warn!(
+            topic = self.topic,
+            detail = self.detail,
+            "a topic's configuration needs attention"
+        );
     }
 }
 
@@ -66,7 +74,11 @@ impl Operated<'_> {
                 hint = "name `http.admin-listen`",
                 "this process serves no operations on dead letters: the usual address cannot be had"
             ),
-            Self::Interrupted { pipeline, replay, detail } => warn!(
+            Self::Interrupted {
+                pipeline,
+                replay,
+                detail,
+            } => warn!(
                 pipeline,
                 replay,
                 detail,
@@ -93,11 +105,11 @@ impl Happening for Published<'_> {
         match self {
             Self::Skew(millis) => {
                 let seconds = std::time::Duration::from_millis(millis.unsigned_abs()).as_secs_f64();
-                t.metrics.families().skew.with_label_values::<&str>(&[]).set(if millis < 0 {
-                    -seconds
-                } else {
-                    seconds
-                });
+                t.metrics
+                    .families()
+                    .skew
+                    .with_label_values::<&str>(&[])
+                    .set(if millis < 0 { -seconds } else { seconds });
             }
             Self::Failing(detail) => warn!(
                 pipeline = t.pipeline,
@@ -106,7 +118,11 @@ impl Happening for Published<'_> {
                 hint = "redrive topics plan",
                 "bulletins are not written: no record waits for them, but other processes do not see this worker"
             ),
-            Self::Again => info!(pipeline = t.pipeline, worker = t.worker, "bulletins are written again"),
+            Self::Again => info!(
+                pipeline = t.pipeline,
+                worker = t.worker,
+                "bulletins are written again"
+            ),
         }
     }
 }

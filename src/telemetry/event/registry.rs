@@ -22,9 +22,14 @@ pub struct SchemasAwaited<'a> {
 
 impl Happening for SchemasAwaited<'_> {
     fn tell(self, t: &Telemetry) {
-        let Self { partitions, detail, now } = self;
+        let Self {
+            partitions,
+            detail,
+            now,
+        } = self;
         t.pass(now);
-        t.blocked_clock().block(Part::Records, BlockedBy::Registry, partitions);
+        t.blocked_clock()
+            .block(Part::Records, BlockedBy::Registry, partitions);
         let (pipeline, worker, partitions) = (&t.pipeline, t.worker, super::Partitions(partitions));
         warn!(pipeline, worker, %partitions, detail, "tasks wait for the schema registry, which is asked again");
     }
@@ -42,8 +47,10 @@ pub struct SchemasSettled<'a> {
 impl Happening for SchemasSettled<'_> {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
-        t.blocked_clock().unblock(Part::Records, BlockedBy::Registry, self.partitions);
-        let (pipeline, worker, partitions) = (&t.pipeline, t.worker, super::Partitions(self.partitions));
+        t.blocked_clock()
+            .unblock(Part::Records, BlockedBy::Registry, self.partitions);
+        let (pipeline, worker, partitions) =
+            (&t.pipeline, t.worker, super::Partitions(self.partitions));
         info!(pipeline, worker, %partitions, "tasks no longer wait for the schema registry");
     }
 }

@@ -29,7 +29,12 @@ pub struct Reported<'a> {
 impl Happening for Reported<'_> {
     fn tell(self, t: &Telemetry) {
         match self.report {
-            Report::Blocked { part, partitions, target, detail } => {
+            Report::Blocked {
+                part,
+                partitions,
+                target,
+                detail,
+            } => {
                 t.pass(self.now);
                 t.blocked_clock().block(*part, (*target).into(), partitions);
                 let what = match part {
@@ -49,9 +54,14 @@ impl Happening for Reported<'_> {
                     "{what}"
                 );
             }
-            Report::Unblocked { part, partitions, target } => {
+            Report::Unblocked {
+                part,
+                partitions,
+                target,
+            } => {
                 t.pass(self.now);
-                t.blocked_clock().unblock(*part, (*target).into(), partitions);
+                t.blocked_clock()
+                    .unblock(*part, (*target).into(), partitions);
                 let what = match part {
                     Part::Records => "tasks go on",
                     Part::Requests => "requests are answered again",
@@ -66,7 +76,8 @@ impl Happening for Reported<'_> {
             }
             Report::Stale { partition, ranges } => {
                 t.pass(self.now);
-                t.blocked_clock().block(Part::Records, BlockedBy::PositionsStale, &[*partition]);
+                t.blocked_clock()
+                    .block(Part::Records, BlockedBy::PositionsStale, &[*partition]);
                 error!(
                     pipeline = t.pipeline,
                     worker = t.worker,
@@ -78,11 +89,16 @@ impl Happening for Reported<'_> {
             }
             Report::RepeatsAccepted { partition } => {
                 t.pass(self.now);
-                t.blocked_clock().unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
+                t.blocked_clock()
+                    .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: the task goes on");
             }
             Report::CopiesGone { partition, origins } => {
-                let first: Vec<String> = origins.iter().take(NAMED).map(ToString::to_string).collect();
+                let first: Vec<String> = origins
+                    .iter()
+                    .take(NAMED)
+                    .map(ToString::to_string)
+                    .collect();
                 error!(
                     pipeline = t.pipeline,
                     worker = t.worker,
@@ -94,7 +110,11 @@ impl Happening for Reported<'_> {
                 );
             }
             Report::HeldLost { partition, count } => {
-                t.count_lost(Lane::Held, *partition, u64::try_from(*count).unwrap_or(u64::MAX));
+                t.count_lost(
+                    Lane::Held,
+                    *partition,
+                    u64::try_from(*count).unwrap_or(u64::MAX),
+                );
                 error!(
                     pipeline = t.pipeline,
                     worker = t.worker,
@@ -106,8 +126,11 @@ impl Happening for Reported<'_> {
             }
             Report::Full { partition } => {
                 t.pass(self.now);
-                t.blocked_clock().block(Part::Records, BlockedBy::Held, &[*partition]);
-                if t.blocked_clock().may_repeat(*partition, Repeated::Full, self.now) {
+                t.blocked_clock()
+                    .block(Part::Records, BlockedBy::Held, &[*partition]);
+                if t.blocked_clock()
+                    .may_repeat(*partition, Repeated::Full, self.now)
+                {
                     warn!(
                         pipeline = t.pipeline,
                         worker = t.worker,
@@ -119,15 +142,23 @@ impl Happening for Reported<'_> {
             }
             Report::Room { partition } => {
                 t.pass(self.now);
-                t.blocked_clock().unblock(Part::Records, BlockedBy::Held, &[*partition]);
+                t.blocked_clock()
+                    .unblock(Part::Records, BlockedBy::Held, &[*partition]);
             }
             Report::Forgotten { partition, keys } => {
                 let count = u64::try_from(*keys).unwrap_or(u64::MAX);
-                t.metrics.families().forgotten.with_label_values(&[&t.pipeline]).inc_by(count);
+                t.metrics
+                    .families()
+                    .forgotten
+                    .with_label_values(&[&t.pipeline])
+                    .inc_by(count);
                 debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
             }
             Report::Breaker(state) => breaker(t, *state),
-            Report::Pause { partition, pause: Some(pause) } => warn!(
+            Report::Pause {
+                partition,
+                pause: Some(pause),
+            } => warn!(
                 pipeline = t.pipeline,
                 worker = t.worker,
                 %partition,
@@ -136,17 +167,27 @@ impl Happening for Reported<'_> {
                 hint = format!("redrive resume {}", t.pipeline),
                 "the task is paused by an operator"
             ),
-            Report::Pause { partition, pause: None } => {
+            Report::Pause {
+                partition,
+                pause: None,
+            } => {
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "the task is resumed");
             }
-            Report::Trial { partition, starts, charge } => trial(t, *partition, *starts, *charge),
+            Report::Trial {
+                partition,
+                starts,
+                charge,
+            } => trial(t, *partition, *starts, *charge),
             Report::TrialOver { partition } => {
                 info!(pipeline = t.pipeline, worker = t.worker, %partition, "no suspect is left: the task goes on");
             }
             Report::Answered { partition, reply } => answered(t, *partition, reply),
-            Report::Replayed(result, count) => {
-                t.metrics.families().replays.with_label_values(&[&t.pipeline, result.as_str()]).inc_by(*count)
-            }
+            Report::Replayed(result, count) => t
+                .metrics
+                .families()
+                .replays
+                .with_label_values(&[&t.pipeline, result.as_str()])
+                .inc_by(*count),
             Report::Settled(fates) => {
                 for fate in fates {
                     settled(t, fate, self.now);
@@ -154,9 +195,19 @@ impl Happening for Reported<'_> {
             }
             Report::Broken(breach) => {
                 let id = breach.id.to_string();
-                t.metrics.families().breaches.with_label_values(&[&t.pipeline, &id]).inc();
+                t.metrics
+                    .families()
+                    .breaches
+                    .with_label_values(&[&t.pipeline, &id])
+                    .inc();
                 let detail = breach.detail.as_str();
-                error!(pipeline = t.pipeline, worker = t.worker, id, detail, "an invariant is broken");
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    id,
+                    detail,
+                    "an invariant is broken"
+                );
             }
         }
     }
@@ -178,12 +229,22 @@ fn target_word(t: &Telemetry, target: Target) -> &str {
 
 fn breaker(t: &Telemetry, state: BreakerState) {
     let BreakerState::Open(trip) = state else {
-        return info!(pipeline = t.pipeline, worker = t.worker, "the breaker is {}", state.as_str());
+        return info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            "the breaker is {}",
+            state.as_str()
+        );
     };
     let hint = match trip {
-        Trip::Failing => "look at what the handler calls; the first probe that succeeds closes it".to_owned(),
+        Trip::Failing => {
+            "look at what the handler calls; the first probe that succeeds closes it".to_owned()
+        }
         Trip::Flood => {
-            format!("the dead letters say why; put that right, then `redrive resume {}`", t.pipeline)
+            format!(
+                "the dead letters say why; put that right, then `redrive resume {}`",
+                t.pipeline
+            )
         }
         Trip::NoToken => "make the file of `handler.http.token` readable".to_owned(),
     };
@@ -198,10 +259,14 @@ fn breaker(t: &Telemetry, state: BreakerState) {
 
 fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<Charge>) {
     let (offset, what) = match charge {
-        None => (None, "its records are handled one at a time, to find one that ends the process"),
-        Some(Charge::Accused(offset)) => {
-            (Some(offset.0), "the process died with this source record alone, which is tried once more")
-        }
+        None => (
+            None,
+            "its records are handled one at a time, to find one that ends the process",
+        ),
+        Some(Charge::Accused(offset)) => (
+            Some(offset.0),
+            "the process died with this source record alone, which is tried once more",
+        ),
         Some(Charge::Lethal(offset)) => (
             Some(offset.0),
             "the process died twice with this source record alone: it is a dead letter `lethal`",
@@ -211,7 +276,12 @@ fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<Charge
 }
 
 fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
-    let Reply { head, place, answer, .. } = reply;
+    let Reply {
+        head,
+        place,
+        answer,
+        ..
+    } = reply;
     info!(
         pipeline = t.pipeline,
         worker = t.worker,
@@ -262,9 +332,14 @@ fn settled(t: &Telemetry, fate: &Fate, now: Monotonic) {
 fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
     let reason = t.metrics.reason_label(&verdict.reason);
     let labels = [t.pipeline.as_str(), verdict.class.as_str(), reason.as_str()];
-    t.metrics.families().dead_letters.with_label_values(&labels).inc_by(fate.count);
+    t.metrics
+        .families()
+        .dead_letters
+        .with_label_values(&labels)
+        .inc_by(fate.count);
     if verdict.reason == Reason::VersionGap
-        && t.blocked_clock().may_repeat(fate.partition, Repeated::Gap, now)
+        && t.blocked_clock()
+            .may_repeat(fate.partition, Repeated::Gap, now)
     {
         warn!(
             pipeline = t.pipeline,

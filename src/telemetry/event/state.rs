@@ -61,9 +61,14 @@ pub struct StateUnusable<'a> {
 
 impl Happening for StateUnusable<'_> {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, detail, now } = self;
+        let Self {
+            partition,
+            detail,
+            now,
+        } = self;
         t.pass(now);
-        t.blocked_clock().block(Part::Records, BlockedBy::StateUnusable, &[partition]);
+        t.blocked_clock()
+            .block(Part::Records, BlockedBy::StateUnusable, &[partition]);
         error!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a task waits: it cannot go by its state");
     }
 }
@@ -80,6 +85,7 @@ pub struct StateUsable {
 impl Happening for StateUsable {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
-        t.blocked_clock().unblock(Part::Records, BlockedBy::StateUnusable, &[self.partition]);
+        t.blocked_clock()
+            .unblock(Part::Records, BlockedBy::StateUnusable, &[self.partition]);
     }
 }

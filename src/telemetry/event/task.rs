@@ -44,7 +44,11 @@ pub struct RebalanceSeen<'a> {
 
 impl Happening for RebalanceSeen<'_> {
     fn tell(self, t: &Telemetry) {
-        t.metrics.families().rebalances.with_label_values(&[&t.pipeline, self.kind.as_str()]).inc();
+        t.metrics
+            .families()
+            .rebalances
+            .with_label_values(&[&t.pipeline, self.kind.as_str()])
+            .inc();
         let (kind, partitions) = (self.kind.as_str(), Partitions(self.partitions));
         match self.kind {
             Rebalance::Assigned | Rebalance::Revoked => {
@@ -91,7 +95,11 @@ pub struct TaskRestores {
 
 impl Happening for TaskRestores {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, next, end } = self;
+        let Self {
+            partition,
+            next,
+            end,
+        } = self;
         info!(pipeline = t.pipeline, worker = t.worker, %partition, %next, %end, "the state of a task is being read");
     }
 }
@@ -210,7 +218,8 @@ pub struct RecordsFetched {
 impl Happening for RecordsFetched {
     fn tell(self, t: &Telemetry) {
         if let Some(lane) = t.lane(self.lane) {
-            lane.bytes.inc_by(u64::try_from(self.bytes).unwrap_or(u64::MAX));
+            lane.bytes
+                .inc_by(u64::try_from(self.bytes).unwrap_or(u64::MAX));
         }
     }
 }
@@ -230,7 +239,12 @@ pub struct RecordsLost {
 
 impl Happening for RecordsLost {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, lane, from, to } = self;
+        let Self {
+            partition,
+            lane,
+            from,
+            to,
+        } = self;
         let count = u64::try_from(to.0.saturating_sub(from.0)).unwrap_or(0);
         t.count_lost(lane, partition, count);
         error!(
@@ -260,7 +274,12 @@ pub struct LaneBehindEnd {
 
 impl Happening for LaneBehindEnd {
     fn tell(self, t: &Telemetry) {
-        let Self { partition, lane, next, end } = self;
+        let Self {
+            partition,
+            lane,
+            next,
+            end,
+        } = self;
         error!(
             pipeline = t.pipeline,
             worker = t.worker,

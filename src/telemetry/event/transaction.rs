@@ -27,8 +27,16 @@ impl Happening for TransactionEnded<'_> {
         match self.result {
             TransactionResult::Committed => {
                 series.committed.inc();
-                series.records.observe(f64::from(u32::try_from(records).unwrap_or(u32::MAX)));
-                debug!(pipeline = t.pipeline, worker = t.worker, records, ?took, "transaction committed");
+                series
+                    .records
+                    .observe(f64::from(u32::try_from(records).unwrap_or(u32::MAX)));
+                debug!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    records,
+                    ?took,
+                    "transaction committed"
+                );
             }
             TransactionResult::Aborted(cause) => {
                 series.aborted.inc();
@@ -42,9 +50,19 @@ impl Happening for TransactionEnded<'_> {
                     "transaction aborted"
                 );
             }
-            TransactionResult::Fenced { after, slot: _, generation: _ } => {
+            TransactionResult::Fenced {
+                after,
+                slot: _,
+                generation: _,
+            } => {
                 series.fenced.inc();
-                warn!(pipeline = t.pipeline, worker = t.worker, records, ?after, "transaction fenced");
+                warn!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    records,
+                    ?after,
+                    "transaction fenced"
+                );
             }
             TransactionResult::Unknown => {
                 series.unknown.inc();
@@ -116,7 +134,17 @@ pub struct ProducerRemade<'a> {
 impl Happening for ProducerRemade<'_> {
     fn tell(self, t: &Telemetry) {
         let cause = self.cause.as_str();
-        t.metrics.families().producer_reinits.with_label_values(&[&t.pipeline, cause]).inc();
-        warn!(pipeline = t.pipeline, worker = t.worker, cause, detail = self.detail, "producer made anew");
+        t.metrics
+            .families()
+            .producer_reinits
+            .with_label_values(&[&t.pipeline, cause])
+            .inc();
+        warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            cause,
+            detail = self.detail,
+            "producer made anew"
+        );
     }
 }

@@ -20,7 +20,12 @@ pub struct WorkerStarted<'a> {
 impl Happening for WorkerStarted<'_> {
     fn tell(self, t: &Telemetry) {
         let ids = self.transactional_ids.join(", ");
-        info!(pipeline = t.pipeline, worker = t.worker, transactional_ids = ids, "worker started");
+        info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            transactional_ids = ids,
+            "worker started"
+        );
     }
 }
 
@@ -35,7 +40,11 @@ impl Happening for WorkerStopped<'_> {
     fn tell(self, t: &Telemetry) {
         match self.reason {
             StopReason::Drained => {
-                info!(pipeline = t.pipeline, worker = t.worker, "worker drained and stopped")
+                info!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    "worker drained and stopped"
+                )
             }
             StopReason::CutOff { records } => warn!(
                 pipeline = t.pipeline,
@@ -129,7 +138,11 @@ impl Happening for MemberNameGiven {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock().unblock_whole(BlockedBy::MemberName);
-        info!(pipeline = t.pipeline, worker = t.worker, "the group has taken the member in");
+        info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            "the group has taken the member in"
+        );
     }
 }
 
@@ -166,7 +179,11 @@ impl Happening for BrokerFound {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock().unblock_whole(BlockedBy::Broker);
-        info!(pipeline = t.pipeline, worker = t.worker, "a broker answers again");
+        info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            "a broker answers again"
+        );
     }
 }
 

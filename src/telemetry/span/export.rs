@@ -47,24 +47,51 @@ impl Export {
     ) -> Self {
         let [exported, failed, dropped] = ["exported", "failed", "dropped"]
             .map(|result| metrics.families().spans.with_label_values(&[result]));
-        let tally = Arc::new(Tally { waiting: 0.into(), failing: false.into(), exported, failed, dropped });
-        let counted =
-            Counted { exporter, tally: Arc::clone(&tally), now, warned_at: Mutex::default(), told: 0.into() };
+        let tally = Arc::new(Tally {
+            waiting: 0.into(),
+            failing: false.into(),
+            exported,
+            failed,
+            dropped,
+        });
+        let counted = Counted {
+            exporter,
+            tally: Arc::clone(&tally),
+            now,
+            warned_at: Mutex::default(),
+            told: 0.into(),
+        };
         let config = BatchConfigBuilder::default().with_max_queue_size(ROOM);
-        let config = config.with_max_export_batch_size(BATCH).with_scheduled_delay(DELAY).build();
+        let config = config
+            .with_max_export_batch_size(BATCH)
+            .with_scheduled_delay(DELAY)
+            .build();
         let batches = BatchSpanProcessor::new(counted, config);
-        Self { queue: Arc::new(Queue { batches, tally }), spec: spec.clone(), now }
+        Self {
+            queue: Arc::new(Queue { batches, tally }),
+            spec: spec.clone(),
+            now,
+        }
     }
 
     /// For a worker of this pipeline.
     pub(crate) fn tracer(&self, pipeline: &Arc<Pipeline>) -> Arc<Tracer> {
-        Arc::new(Tracer::new(Arc::clone(&self.queue), &self.spec, Arc::clone(pipeline), self.now))
+        Arc::new(Tracer::new(
+            Arc::clone(&self.queue),
+            &self.spec,
+            Arc::clone(pipeline),
+            self.now,
+        ))
     }
 }
 
 impl Drop for Export {
     fn drop(&mut self) {
-        let patience = if self.queue.tally.failing.load(Relaxed) { Duration::ZERO } else { LAST_CALL };
+        let patience = if self.queue.tally.failing.load(Relaxed) {
+            Duration::ZERO
+        } else {
+            LAST_CALL
+        };
         // What is not sent by then ends with the process.
         let _ = self.queue.batches.shutdown_with_timeout(patience);
     }
@@ -83,8 +110,9 @@ impl Queue {
         match self
             .tally
             .waiting
-            .fetch_update(Relaxed, Relaxed, |waiting| (waiting < ROOM).then_some(waiting + 1))
-        {
+            .fetch_update(Relaxed, Relaxed, |waiting| {
+                (waiting < ROOM).then_some(waiting + 1)
+            }) {
             Ok(_) => self.batches.on_end(span()),
             Err(_) => self.tally.dropped.inc(),
         }
@@ -119,7 +147,11 @@ impl<E: SpanExporter> SpanExporter for Counted<E> {
         let result = self.exporter.export(batch).await;
         tally.waiting.fetch_sub(count, Relaxed);
         tally.failing.store(result.is_err(), Relaxed);
-        let counter = if result.is_ok() { &tally.exported } else { &tally.failed };
+        let counter = if result.is_ok() {
+            &tally.exported
+        } else {
+            &tally.failed
+        };
         counter.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
         self.warn_of_loss(&result);
         result
@@ -128,23 +160,34 @@ impl<E: SpanExporter> SpanExporter for Counted<E> {
 
 impl<E> Counted<E> {
     fn warn_of_loss(&self, result: &OTelSdkResult) {
-        let (now, lost) = ((self.now)(), self.tally.failed.get() + self.tally.dropped.get());
-        let mut warned_at = self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
-        let lately = warned_at.is_some_and(|at| now.duration_since(at).is_ok_and(|since| since < QUIET));
+        let (now, lost) = (
+            (self.now)(),
+            self.tally.failed.get() + self.tally.dropped.get(),
+        );
+        let mut warned_at = self
+            .warned_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let lately =
+            warned_at.is_some_and(|at| now.duration_since(at).is_ok_and(|since| since < QUIET));
         if lately || lost == self.told.load(Relaxed) {
             return;
         }
         *warned_at = Some(now);
         let spans = lost - self.told.swap(lost, Relaxed);
         let (detail, hint) = match result {
-            Ok(()) => {
-                ("the collector was away or too slow".to_owned(), "if this goes on, lower `tracing.sample`")
-            }
+            Ok(()) => (
+                "the collector was away or too slow".to_owned(),
+                "if this goes on, lower `tracing.sample`",
+            ),
             Err(error) => (
                 error.to_string(),
                 "does `tracing.endpoint` take OTLP over HTTP (port 4318) with these `headers`?",
             ),
         };
-        warn!(spans, detail, hint, "spans are lost; records are not affected");
+        warn!(
+            spans,
+            detail, hint, "spans are lost; records are not affected"
+        );
     }
 }

@@ -36,19 +36,36 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
         include_str!("../../../topology/minimal.toml")
     );
     let mut topology = Topology::compile(&text, "f", &Process).unwrap();
-    let (metrics, now) = (Metrics::new("shop"), || UNIX_EPOCH + Duration::from_secs(1_700_000_000));
+    let (metrics, now) = (Metrics::new("shop"), || {
+        UNIX_EPOCH + Duration::from_secs(1_700_000_000)
+    });
     let export = Export::start(Handing(sender), &topology.tracing.unwrap(), &metrics, now);
-    Rig { tracer: export.tracer(&Arc::new(topology.pipelines.remove(0))), metrics, spans, export }
+    Rig {
+        tracer: export.tracer(&Arc::new(topology.pipelines.remove(0))),
+        metrics,
+        spans,
+        export,
+    }
 }
 
 /// Of a record whose context has these flags, or that has none.
 fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
     let (partition, offset, mut foreign) = (Partition(0), Offset(offset), Vec::new());
     if let Some(flags) = flags {
-        TraceContext { trace_id: 7, span_id: 8, flags, state: None }.put(&mut foreign);
+        TraceContext {
+            trace_id: 7,
+            span_id: 8,
+            flags,
+            state: None,
+        }
+        .put(&mut foreign);
     }
     let envelope = Arc::new(Envelope {
-        origin: Origin { topic: TopicName::new("in"), partition, offset },
+        origin: Origin {
+            topic: TopicName::new("in"),
+            partition,
+            offset,
+        },
         origin_timestamp: Timestamp::from_millis(0),
         identity: Identity::default(),
         life: Life::default(),
@@ -60,8 +77,21 @@ fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
         schema_id: None,
         order_key: None,
     });
-    let id = DeliveryId { partition, epoch: Epoch(1), lane: Lane::Source, offset };
-    Delivery { id, envelope, attempt: 1, execution: 1, due: None, lateness: None, json: None }
+    let id = DeliveryId {
+        partition,
+        epoch: Epoch(1),
+        lane: Lane::Source,
+        offset,
+    };
+    Delivery {
+        id,
+        envelope,
+        attempt: 1,
+        execution: 1,
+        due: None,
+        lateness: None,
+        json: None,
+    }
 }
 
 #[test]
@@ -76,7 +106,11 @@ fn the_flag_of_a_record_goes_before_the_sample_unless_that_is_switched_off() {
         let sampled = [None, Some(0), Some(1)].map(|flags| {
             let mut given = delivery(0, flags);
             let span = rig.tracer.begin(Call::Execution, &mut given);
-            assert_eq!(given == delivery(0, flags), span.is_none(), "only a span changes the context");
+            assert_eq!(
+                given == delivery(0, flags),
+                span.is_none(),
+                "only a span changes the context"
+            );
             span.is_some()
         });
         assert_eq!(sampled, expected, "{keys}");
@@ -87,9 +121,13 @@ fn the_flag_of_a_record_goes_before_the_sample_unless_that_is_switched_off() {
 fn every_process_samples_the_same_part_of_the_records() {
     let [here, there] = [(); 2].map(|()| {
         let rig = rig("sample = '10%'", unbounded());
-        let spans =
-            (0..5_000).filter_map(|offset| rig.tracer.begin(Call::Execution, &mut delivery(offset, None)));
-        spans.map(|span| span.context.trace_id).collect::<BTreeSet<_>>()
+        let spans = (0..5_000).filter_map(|offset| {
+            rig.tracer
+                .begin(Call::Execution, &mut delivery(offset, None))
+        });
+        spans
+            .map(|span| span.context.trace_id)
+            .collect::<BTreeSet<_>>()
     });
     assert_eq!(here, there);
     assert!((430..570).contains(&here.len()), "{}", here.len());
@@ -100,7 +138,13 @@ fn a_call_that_is_given_up_has_its_span_and_the_end_of_the_export_sends_it() {
     let rig = rig("", unbounded());
     drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
     drop(rig.export);
-    assert!(rig.spans.recv().unwrap().attributes.contains(&KeyValue::new("redrive.result", "abandoned")));
+    assert!(
+        rig.spans
+            .recv()
+            .unwrap()
+            .attributes
+            .contains(&KeyValue::new("redrive.result", "abandoned"))
+    );
 }
 
 #[test]
@@ -110,5 +154,12 @@ fn an_exporter_that_hangs_holds_up_nothing_and_what_has_no_room_is_counted() {
         drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
     }
     drop(rig.export);
-    assert_eq!(rig.metrics.families().spans.with_label_values(&["dropped"]).get(), 5);
+    assert_eq!(
+        rig.metrics
+            .families()
+            .spans
+            .with_label_values(&["dropped"])
+            .get(),
+        5
+    );
 }

@@ -24,7 +24,8 @@ impl Rules {
     /// Tells each rule that cannot do in this pipeline what it says.
     pub(crate) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
         for (place, placed) in self.list.iter().enumerate() {
-            let has_no_code = matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
+            let has_no_code =
+                matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
             if has_no_code && !placed.rule.when.code.is_empty() {
                 let message = format!(
                     "this rule matches by `code`, and pipeline `{}` does not say where an answer has one",
@@ -32,7 +33,9 @@ impl Rules {
                 );
                 let hint = "add a JSON pointer like `code = \"/error/code\"` to `handler.http`";
                 reading.report_with_hint(Code::NeedsCode, &placed.at, message, hint);
-            } else if let Some((why, hint)) = self.never_matches(reading, pipeline, place, &placed.rule) {
+            } else if let Some((why, hint)) =
+                self.never_matches(reading, pipeline, place, &placed.rule)
+            {
                 let message = format!("this rule never matches: {why}");
                 reading.report_with_hint(Code::RuleNeverMatches, &placed.at, message, hint);
             }
@@ -55,17 +58,27 @@ impl Rules {
                 continue;
             }
             let mut before = self.list.iter().take(place);
-            let first = before.find(|earlier| earlier.rule.when.matches(sample.0, sample.1.as_ref()))?;
+            let first =
+                before.find(|earlier| earlier.rule.when.matches(sample.0, sample.1.as_ref()))?;
             lines.insert(first.at.start);
         }
         if !lines.is_empty() {
-            let lines: Vec<_> = lines.into_iter().map(|at| reading.line(&(at..at)).to_string()).collect();
-            let why = format!("all its failures are matched before, at line {}", lines.join(" and "));
+            let lines: Vec<_> = lines
+                .into_iter()
+                .map(|at| reading.line(&(at..at)).to_string())
+                .collect();
+            let why = format!(
+                "all its failures are matched before, at line {}",
+                lines.join(" and ")
+            );
             return Some((why, "the first match wins: put the narrower rule first"));
         }
         match absent {
             Some(_) if self.inherited => None,
-            Some(hint) => Some((format!("pipeline `{}` has no such failure", pipeline.name), hint)),
+            Some(hint) => Some((
+                format!("pipeline `{}` has no such failure", pipeline.name),
+                hint,
+            )),
             None => Some((
                 "its conditions exclude each other".to_owned(),
                 "`status`, `code` and `header` need stage `response` or `verify`; `sent` is false only at `decode` and `connect`",
@@ -80,11 +93,23 @@ impl Rules {
         place: usize,
         Placed { rule, at }: &Placed,
     ) {
-        let Some(first) = rule.tiers.iter().flatten().find_map(|tier| policy.ladder.delay(*tier)) else {
+        let Some(first) = rule
+            .tiers
+            .iter()
+            .flatten()
+            .find_map(|tier| policy.ladder.delay(*tier))
+        else {
             return;
         };
-        let verdict = Verdict { class: rule.class, reason: Reason::Connect };
-        let failure = Classified { verdict, rule: Some(place), retry_after: None };
+        let verdict = Verdict {
+            class: rule.class,
+            reason: Reason::Connect,
+        };
+        let failure = Classified {
+            verdict,
+            rule: Some(place),
+            retry_after: None,
+        };
         let now = Timestamp::from_millis(0);
         match route::after_attempt(policy, &failure, 1, now, Some(now.plus(policy.deadline))) {
             Step::Tier { .. } => {}
@@ -95,14 +120,15 @@ impl Rules {
                     "deadline `{deadline}` of pipeline `{}` is shorter than this rule's first tier, `{first}` and one handler timeout, `{timeout}`",
                     policy.name
                 );
-                let hint =
-                    "no record would ever wait: lengthen the deadline, or give the rule a shorter tier";
+                let hint = "no record would ever wait: lengthen the deadline, or give the rule a shorter tier";
                 reading.report_with_hint(Code::DeadlineTooShort, at, message, hint);
             }
             Step::DeadLetter(_) if rule.class == Class::Unknown && self.inherited => {}
             Step::DeadLetter(_) => {
-                let message =
-                    format!("this rule has `tiers`, and class `{}` is a dead letter at once", rule.class);
+                let message = format!(
+                    "this rule has `tiers`, and class `{}` is a dead letter at once",
+                    rule.class
+                );
                 let hint = "take `tiers` out: they are for `transient`, `throttled`, and `unknown` with `verify` or `unknown = \"retry\"`";
                 reading.report_with_hint(Code::TiersUnused, at, message, hint);
             }
@@ -112,7 +138,12 @@ impl Rules {
 
 /// The failures that a condition matches, with no code or header but those that it asks for.
 fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
-    let codes = when.code.iter().cloned().map(Some).chain(when.code.is_empty().then_some(None));
+    let codes = when
+        .code
+        .iter()
+        .cloned()
+        .map(Some)
+        .chain(when.code.is_empty().then_some(None));
     let answers = codes.flat_map(move |code| {
         (200..600).map(move |status| Cause::Status {
             status,
@@ -121,19 +152,33 @@ fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
             headers: when.headers.clone(),
         })
     });
-    let named = when
-        .code
-        .iter()
-        .filter_map(|code| Some(Cause::Named { class: Class::Transient, reason: code.parse().ok()? }));
-    let causes = [Cause::NotSent, Cause::Cut].into_iter().chain(named).chain(answers);
+    let named = when.code.iter().filter_map(|code| {
+        Some(Cause::Named {
+            class: Class::Transient,
+            reason: code.parse().ok()?,
+        })
+    });
+    let causes = [Cause::NotSent, Cause::Cut]
+        .into_iter()
+        .chain(named)
+        .chain(answers);
     causes
-        .flat_map(|cause| [(Stage::of(&cause), Some(cause.clone())), (Stage::Verify, Some(cause))])
+        .flat_map(|cause| {
+            [
+                (Stage::of(&cause), Some(cause.clone())),
+                (Stage::Verify, Some(cause)),
+            ]
+        })
         .chain([(Stage::Decode, None)])
         .filter(|(stage, cause)| when.matches(*stage, cause.as_ref()))
 }
 
 /// A hint, where this pipeline cannot fail in this way.
-fn cannot_happen(pipeline: &Pipeline, rule: &Rule, (stage, cause): &Sample) -> Option<&'static str> {
+fn cannot_happen(
+    pipeline: &Pipeline,
+    rule: &Rule,
+    (stage, cause): &Sample,
+) -> Option<&'static str> {
     let Some(cause) = cause else {
         return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or take the rule out");
     };
@@ -149,7 +194,11 @@ fn cannot_happen(pipeline: &Pipeline, rule: &Rule, (stage, cause): &Sample) -> O
         HandlerSpec::Http(_) => !named,
         HandlerSpec::Passthrough(_) => named,
         // It may hand on what a call of its own came to.
-        HandlerSpec::Rust { .. } => named || rule.when.code.is_empty() || !rule.when.status.is_empty(),
+        HandlerSpec::Rust { .. } => {
+            named || rule.when.code.is_empty() || !rule.when.status.is_empty()
+        }
     };
-    (!happens).then_some("its handler names its failures: match their reason, like `code = [\"no-stock\"]`")
+    (!happens).then_some(
+        "its handler names its failures: match their reason, like `code = [\"no-stock\"]`",
+    )
 }

@@ -10,15 +10,16 @@ use crate::topology::code::Code;
 use crate::topology::handler::verify;
 use crate::topology::keys;
 use crate::topology::model::{
-    CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS, OutputHeaders,
-    Text, Token,
+    CloudEvents, FRAMING_HEADERS, HttpHandler, HttpOptions, HttpProtocol, IDENTITY_HEADERS,
+    OutputHeaders, Text, Token,
 };
 use crate::topology::reading::{Place, Read, Reading};
 use crate::topology::section::{Field, Section};
 use crate::topology::source::any_pointer;
 use crate::topology::value::or;
 
-pub(crate) const TIMEOUTS: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(3_600);
+pub(crate) const TIMEOUTS: RangeInclusive<Duration> =
+    Duration::from_millis(1)..=Duration::from_secs(3_600);
 
 /// The statuses of a final answer (RFC 9110, section 15).
 pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
@@ -30,25 +31,50 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
         .required(reading, "url", "url = \"http://localhost:8080/orders\"")
         .and_then(|field| field.told(reading))
         .and_then(|told| address::url(reading, &told));
-    let timeout = or(section.field("timeout"), reading.edition.defaults().timeout, |field| {
-        field.duration(reading, &TIMEOUTS)
+    let timeout = or(
+        section.field("timeout"),
+        reading.edition.defaults().timeout,
+        |field| field.duration(reading, &TIMEOUTS),
+    );
+    let concurrency = or(section.field("concurrency"), 64, |field| {
+        field.number(reading, &(1..=10_000))
     });
-    let concurrency = or(section.field("concurrency"), 64, |field| field.number(reading, &(1..=10_000)));
     let protocol = or(section.field("protocol"), HttpProtocol::Http1, |field| {
-        field.word(reading, &[("http1", HttpProtocol::Http1), ("http2", HttpProtocol::Http2)])
+        field.word(
+            reading,
+            &[
+                ("http1", HttpProtocol::Http1),
+                ("http2", HttpProtocol::Http2),
+            ],
+        )
     });
-    let ca_file = or(section.field("ca-file"), None, |field| ca_file(reading, &field).map(Some));
-    let forwarded = or(section.field("forward-headers"), Vec::new(), |field| forwarded(reading, &field));
+    let ca_file = or(section.field("ca-file"), None, |field| {
+        ca_file(reading, &field).map(Some)
+    });
+    let forwarded = or(section.field("forward-headers"), Vec::new(), |field| {
+        forwarded(reading, &field)
+    });
     let named = section.open_section(reading, "headers").fields();
     check_once(reading, section.field("token").as_ref(), &named, &forwarded);
-    let headers = named.iter().filter_map(|field| header(reading, field, protocol).ok()).collect();
-    let token = or(section.field("token"), None, |field| token(reading, &field).map(Some));
+    let headers = named
+        .iter()
+        .filter_map(|field| header(reading, field, protocol).ok())
+        .collect();
+    let token = or(section.field("token"), None, |field| {
+        token(reading, &field).map(Some)
+    });
     let forward_headers = forwarded.into_iter().map(|(name, _)| name).collect();
-    let trace_context = or(section.field("trace-context"), true, |field| field.switch(reading, false, true));
-    let code =
-        section.field("code").map(|field| any_pointer(reading, &field, &field.told(reading)?)).transpose();
+    let trace_context = or(section.field("trace-context"), true, |field| {
+        field.switch(reading, false, true)
+    });
+    let code = section
+        .field("code")
+        .map(|field| any_pointer(reading, &field, &field.told(reading)?))
+        .transpose();
     let verify = section.section_unless_off(reading, "verify", keys::VERIFY);
-    let verify = verify.map(|section| verify::read(reading, &section, timeout)).transpose()?;
+    let verify = verify
+        .map(|section| verify::read(reading, &section, timeout))
+        .transpose()?;
     Ok(HttpHandler {
         url: url?,
         timeout,
@@ -68,28 +94,58 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
 pub(crate) fn options(reading: &Reading<'_>, pipeline: &Section<'_>) -> (HttpOptions, bool) {
     /// Below the `message.max.bytes` of redrive's producers.
     const MAX_RESPONSE_SIZE: u64 = 95 << 20;
-    let section = pipeline.open_section(reading, "handler").open_section(reading, "http");
+    let section = pipeline
+        .open_section(reading, "handler")
+        .open_section(reading, "http");
     let defaults = reading.edition.defaults();
     let options = HttpOptions {
-        cloudevents: or(section.field("cloudevents"), defaults.cloudevents, |field| {
-            field.word(reading, &[("wrap", CloudEvents::Wrap), ("forward", CloudEvents::Forward)])
-        }),
-        output_headers: or(section.field("output-headers"), defaults.output_headers, |field| {
-            field.word(
-                reading,
-                &[("copy", OutputHeaders::Copy), ("describe-response", OutputHeaders::DescribeResponse)],
-            )
-        }),
+        cloudevents: or(
+            section.field("cloudevents"),
+            defaults.cloudevents,
+            |field| {
+                field.word(
+                    reading,
+                    &[
+                        ("wrap", CloudEvents::Wrap),
+                        ("forward", CloudEvents::Forward),
+                    ],
+                )
+            },
+        ),
+        output_headers: or(
+            section.field("output-headers"),
+            defaults.output_headers,
+            |field| {
+                field.word(
+                    reading,
+                    &[
+                        ("copy", OutputHeaders::Copy),
+                        ("describe-response", OutputHeaders::DescribeResponse),
+                    ],
+                )
+            },
+        ),
         max_connection_age: or(
             section.field("max-connection-age"),
             Some(HttpOptions::MAX_CONNECTION_AGE),
-            |field| (!field.is_off()).then(|| field.duration(reading, &TIMEOUTS)).transpose(),
+            |field| {
+                (!field.is_off())
+                    .then(|| field.duration(reading, &TIMEOUTS))
+                    .transpose()
+            },
         ),
         max_response_size: or(section.field("max-response-size"), None, |field| {
-            field.size(reading, &(1..=MAX_RESPONSE_SIZE)).map(|size| usize::try_from(size).ok())
+            field
+                .size(reading, &(1..=MAX_RESPONSE_SIZE))
+                .map(|size| usize::try_from(size).ok())
         }),
     };
-    (options, or(section.field("adaptive-concurrency"), true, |field| field.switch(reading, false, true)))
+    (
+        options,
+        or(section.field("adaptive-concurrency"), true, |field| {
+            field.switch(reading, false, true)
+        }),
+    )
 }
 
 pub(crate) fn header(
@@ -101,11 +157,18 @@ pub(crate) fn header(
     let is_host = field.name.eq_ignore_ascii_case("host");
     if is_host && protocol == HttpProtocol::Http2 {
         // RFC 9113, section 8.3.1.
-        let message = format!("`{}` cannot be sent with `protocol = \"http2\"`", field.name);
+        let message = format!(
+            "`{}` cannot be sent with `protocol = \"http2\"`",
+            field.name
+        );
         let hint = "HTTP/2 names the host of `url`: put it there, or leave `protocol` out";
         return Err(reading.report_with_hint(Code::BadHeader, &field.key_at, message, hint));
     }
-    let name = if is_host { Ok(()) } else { check_name(reading, &field.key_at, field.name) };
+    let name = if is_host {
+        Ok(())
+    } else {
+        check_name(reading, &field.key_at, field.name)
+    };
     let value = field.text(reading)?;
     name?;
     check_value(reading, field, &value)?;
@@ -139,10 +202,17 @@ fn check_name(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
 
 /// Visible ASCII, spaces and tabs: what servers agree on (RFC 9110, section 5.5).
 fn check_value(reading: &Reading<'_>, field: &Field<'_>, value: &Text) -> Read<()> {
-    if value.plain.chars().all(|c| c == '\t' || c == ' ' || c.is_ascii_graphic()) {
+    if value
+        .plain
+        .chars()
+        .all(|c| c == '\t' || c == ' ' || c.is_ascii_graphic())
+    {
         return Ok(());
     }
-    let message = format!("the value of `{}` holds a character that HTTP does not carry", field.path);
+    let message = format!(
+        "the value of `{}` holds a character that HTTP does not carry",
+        field.path
+    );
     let hint = "letters, digits and signs of ASCII, spaces and tabs";
     Err(reading.report_with_hint(Code::BadHeader, &field.at, message, hint))
 }
@@ -154,16 +224,25 @@ pub(crate) fn token(reading: &Reading<'_>, field: &Field<'_>) -> Read<Token> {
         let message = format!("`{}` is empty", field.path);
         return Err(reading.report(Code::BadHeader, &field.at, message));
     }
-    Ok(field.file().map_or(Token::Fixed(text), |path| Token::File(PathBuf::from(path))))
+    Ok(field
+        .file()
+        .map_or(Token::Fixed(text), |path| Token::File(PathBuf::from(path))))
 }
 
 pub(crate) fn ca_file(reading: &Reading<'_>, field: &Field<'_>) -> Read<PathBuf> {
     let path = PathBuf::from(field.string(reading)?);
     // RFC 7468, section 5.1.
-    if field.content(reading, &path)?.contains("-----BEGIN CERTIFICATE-----") {
+    if field
+        .content(reading, &path)?
+        .contains("-----BEGIN CERTIFICATE-----")
+    {
         return Ok(path);
     }
-    let message = format!("`{}`: file `{}` holds no certificate in PEM form", field.path, path.display());
+    let message = format!(
+        "`{}`: file `{}` holds no certificate in PEM form",
+        field.path,
+        path.display()
+    );
     Err(reading.report(Code::FileUnreadable, &field.at, message))
 }
 
@@ -172,7 +251,8 @@ fn forwarded(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(HeaderName, 
         let name = field.string(reading)?;
         check_name(reading, &field.at, &name).map(|()| (HeaderName::new(&name), field.at.clone()))
     };
-    let headers: Vec<Read<(HeaderName, Place)>> = field.items(reading)?.iter().map(header).collect();
+    let headers: Vec<Read<(HeaderName, Place)>> =
+        field.items(reading)?.iter().map(header).collect();
     headers.into_iter().collect()
 }
 
@@ -184,8 +264,12 @@ fn check_once(
     forwarded: &[(HeaderName, Place)],
 ) {
     let token = token.map(|field| ("authorization", &field.key_at, "`token`"));
-    let named = named.iter().map(|field| (field.name, &field.key_at, "`headers`"));
-    let forwarded = forwarded.iter().map(|(name, at)| (name.as_str(), at, "`forward-headers`"));
+    let named = named
+        .iter()
+        .map(|field| (field.name, &field.key_at, "`headers`"));
+    let forwarded = forwarded
+        .iter()
+        .map(|(name, at)| (name.as_str(), at, "`forward-headers`"));
     let mut all: Vec<_> = token.into_iter().chain(named).chain(forwarded).collect();
     all.sort_by_key(|(_, at, _)| at.start);
     for (index, (name, at, by)) in all.iter().enumerate() {

@@ -11,10 +11,22 @@ const REGISTRY: &str = "configure the registry under `[schema-registry]`, with `
 
 /// Properties of the Java clients, and the next step. A name that ends with a dot stands for all that begin with it.
 pub(crate) const JAVA: [(&str, &str); 35] = [
-    ("ssl.truststore.certificates", "librdkafka's equivalent is `ssl.ca.pem`"),
-    ("ssl.truststore.", "librdkafka's equivalent is `ssl.ca.location`, a PEM file that needs no password"),
-    ("ssl.keystore.key", "librdkafka's equivalent is `ssl.key.pem`"),
-    ("ssl.keystore.certificate.chain", "librdkafka's equivalent is `ssl.certificate.pem`"),
+    (
+        "ssl.truststore.certificates",
+        "librdkafka's equivalent is `ssl.ca.pem`",
+    ),
+    (
+        "ssl.truststore.",
+        "librdkafka's equivalent is `ssl.ca.location`, a PEM file that needs no password",
+    ),
+    (
+        "ssl.keystore.key",
+        "librdkafka's equivalent is `ssl.key.pem`",
+    ),
+    (
+        "ssl.keystore.certificate.chain",
+        "librdkafka's equivalent is `ssl.certificate.pem`",
+    ),
     (
         "ssl.keystore.type",
         "leave it out; `ssl.keystore.location` is PKCS#12, and PEM files go in `ssl.certificate.location` and `ssl.key.location`",
@@ -41,21 +53,54 @@ pub(crate) const JAVA: [(&str, &str); 35] = [
     ("specific.avro.reader", PAYLOADS),
     ("schema.registry.", REGISTRY),
     ("basic.auth.", REGISTRY),
-    ("max.poll.records", "a pipeline's `workers.window` and `workers.batch` bound the records in progress"),
-    ("fetch.max.wait.ms", "librdkafka's equivalent is `fetch.wait.max.ms`"),
-    ("buffer.memory", "librdkafka's equivalent is `queue.buffering.max.kbytes`, in KiB"),
-    ("send.buffer.bytes", "librdkafka's equivalent is `socket.send.buffer.bytes`"),
-    ("receive.buffer.bytes", "librdkafka's equivalent is `socket.receive.buffer.bytes`"),
-    ("max.request.size", "leave it out; redrive sets librdkafka's equivalent, `message.max.bytes`"),
-    ("partitioner.", "leave it out; redrive sets librdkafka's equivalent, `partitioner`, to Java's default"),
-    ("compression.gzip.level", "librdkafka's equivalent is `compression.level`"),
-    ("compression.lz4.level", "librdkafka's equivalent is `compression.level`"),
-    ("compression.zstd.level", "librdkafka's equivalent is `compression.level`"),
+    (
+        "max.poll.records",
+        "a pipeline's `workers.window` and `workers.batch` bound the records in progress",
+    ),
+    (
+        "fetch.max.wait.ms",
+        "librdkafka's equivalent is `fetch.wait.max.ms`",
+    ),
+    (
+        "buffer.memory",
+        "librdkafka's equivalent is `queue.buffering.max.kbytes`, in KiB",
+    ),
+    (
+        "send.buffer.bytes",
+        "librdkafka's equivalent is `socket.send.buffer.bytes`",
+    ),
+    (
+        "receive.buffer.bytes",
+        "librdkafka's equivalent is `socket.receive.buffer.bytes`",
+    ),
+    (
+        "max.request.size",
+        "leave it out; redrive sets librdkafka's equivalent, `message.max.bytes`",
+    ),
+    (
+        "partitioner.",
+        "leave it out; redrive sets librdkafka's equivalent, `partitioner`, to Java's default",
+    ),
+    (
+        "compression.gzip.level",
+        "librdkafka's equivalent is `compression.level`",
+    ),
+    (
+        "compression.lz4.level",
+        "librdkafka's equivalent is `compression.level`",
+    ),
+    (
+        "compression.zstd.level",
+        "librdkafka's equivalent is `compression.level`",
+    ),
     ("interceptor.classes", NO_EQUIVALENT),
     ("metric.reporters", NO_EQUIVALENT),
     ("max.block.ms", NO_EQUIVALENT),
     ("default.api.timeout.ms", NO_EQUIVALENT),
-    ("socket.connection.setup.timeout.max.ms", "librdkafka only has `socket.connection.setup.timeout.ms`"),
+    (
+        "socket.connection.setup.timeout.max.ms",
+        "librdkafka only has `socket.connection.setup.timeout.ms`",
+    ),
 ];
 
 /// Whether `pattern` is the name, or a prefix of it that ends with a dot.
@@ -70,7 +115,8 @@ pub(super) fn refusal(name: &str) -> Option<(String, String)> {
     }
     let dotted = name.to_ascii_lowercase().replace(['_', '-'], ".");
     if let Some((_, hint)) = JAVA.iter().find(|(pattern, _)| matches(pattern, &dotted)) {
-        let message = format!("`{name}` is a property of the Java client, and redrive uses librdkafka");
+        let message =
+            format!("`{name}` is a property of the Java client, and redrive uses librdkafka");
         return Some((message, (*hint).to_owned()));
     }
     let hint = match nearest(&dotted, KNOWN.lines()) {

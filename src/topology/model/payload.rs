@@ -23,7 +23,13 @@ pub enum Format {
 
 impl Format {
     /// All of them.
-    pub const ALL: [Self; 5] = [Self::Bytes, Self::Json, Self::Avro, Self::JsonSchema, Self::Protobuf];
+    pub const ALL: [Self; 5] = [
+        Self::Bytes,
+        Self::Json,
+        Self::Avro,
+        Self::JsonSchema,
+        Self::Protobuf,
+    ];
 
     /// Its word in a topology.
     pub const fn as_str(self) -> &'static str {

@@ -65,7 +65,9 @@ impl HttpOptions {
     /// which reduces typical JSON to a tenth.
     #[cfg(feature = "runtime")]
     pub(crate) fn response_size_for(max_message_bytes: usize) -> usize {
-        max_message_bytes.saturating_mul(16).clamp(Self::MAX_RESPONSE_SIZE, 95 << 20)
+        max_message_bytes
+            .saturating_mul(16)
+            .clamp(Self::MAX_RESPONSE_SIZE, 95 << 20)
     }
 }
 
@@ -103,7 +105,10 @@ pub enum OutputHeaders {
 impl Topology {
     /// The further settings of one of its pipelines.
     pub fn settings(&self, pipeline: &Pipeline) -> PipelineSettings {
-        self.settings.get(&pipeline.name).cloned().unwrap_or_default()
+        self.settings
+            .get(&pipeline.name)
+            .cloned()
+            .unwrap_or_default()
     }
 }
 
@@ -111,8 +116,15 @@ impl super::Kafka {
     /// The codec that the user chose, under any name that librdkafka accepts for it.
     #[cfg(feature = "runtime")]
     pub(crate) fn compression(&self) -> Option<&str> {
-        let names =
-            ["compression.type", "compression.codec", "topic.compression.type", "topic.compression.codec"];
-        names.iter().find_map(|name| self.properties.get(*name)).map(|codec| codec.plain.as_str())
+        let names = [
+            "compression.type",
+            "compression.codec",
+            "topic.compression.type",
+            "topic.compression.codec",
+        ];
+        names
+            .iter()
+            .find_map(|name| self.properties.get(*name))
+            .map(|codec| codec.plain.as_str())
     }
 }

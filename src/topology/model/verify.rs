@@ -59,7 +59,9 @@ impl Verify {
     /// What an answer says; `None` where it does not tell. A rule of this stage that matches by code or header knows
     /// more than the status does: the 404 of a gateway is not that of the service.
     pub fn said(&self, rules: &[Rule], cause: &Cause) -> Option<Said> {
-        let Cause::Status { status, .. } = cause else { return None };
+        let Cause::Status { status, .. } = cause else {
+            return None;
+        };
         let looks_closer = |when: &Condition| !(when.code.is_empty() && when.headers.is_empty());
         if rules
             .iter()
@@ -78,6 +80,9 @@ impl Verify {
 
     /// Whether the operation id is part of the path, where servers and proxies give `/` and `..` a meaning.
     pub fn has_id_in_path(&self) -> bool {
-        self.url.split('?').next().is_some_and(|path| path.contains(Self::PLACEHOLDER))
+        self.url
+            .split('?')
+            .next()
+            .is_some_and(|path| path.contains(Self::PLACEHOLDER))
     }
 }

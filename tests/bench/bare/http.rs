@@ -23,13 +23,27 @@ pub(super) async fn run(url: &str, source: &str, records: u32) -> Result<()> {
     let mut callers = JoinSet::new();
     for first in 0..CONCURRENCY {
         let numbers = (first.into()..records).step_by(CONCURRENCY.into());
-        callers.spawn(call(client.clone(), Url::parse(url)?, source.to_owned(), numbers));
+        callers.spawn(call(
+            client.clone(),
+            Url::parse(url)?,
+            source.to_owned(),
+            numbers,
+        ));
     }
-    callers.join_all().await.into_iter().collect::<Result<()>>()?;
+    callers
+        .join_all()
+        .await
+        .into_iter()
+        .collect::<Result<()>>()?;
     std::future::pending().await
 }
 
-async fn call(client: Client, url: Url, source: String, numbers: impl Iterator<Item = u32>) -> Result<()> {
+async fn call(
+    client: Client,
+    url: Url,
+    source: String,
+    numbers: impl Iterator<Item = u32>,
+) -> Result<()> {
     let pipeline = format!("/{source}/work");
     for number in numbers {
         let id = format!("{source}/0/{number}");
@@ -44,7 +58,13 @@ async fn call(client: Client, url: Url, source: String, numbers: impl Iterator<I
             .header("redrive-key", BASE64_STANDARD.encode(load::key(number)))
             .header("redrive-attempt", 1)
             .header("redrive-execution", 1);
-        let answer = request.body(VALUE).send().await?.error_for_status()?.bytes().await?;
+        let answer = request
+            .body(VALUE)
+            .send()
+            .await?
+            .error_for_status()?
+            .bytes()
+            .await?;
         ensure!(answer == VALUE, "call `{number}` has another answer");
         EMITTED.fetch_add(1, Ordering::Relaxed);
     }

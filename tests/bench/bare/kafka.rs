@@ -74,10 +74,16 @@ impl Loop {
     }
 
     pub(super) fn run(&self) -> Result<()> {
-        let senders = (0..self.producers).map(|slot| self.sender(slot)).collect::<Result<Vec<_>>>()?;
+        let senders = (0..self.producers)
+            .map(|slot| self.sender(slot))
+            .collect::<Result<Vec<_>>>()?;
         let source = self.consumer()?;
         source.subscribe(&[&self.source]).context("subscribing")?;
-        let tier = self.failing.as_ref().map(|_| self.tier_consumer()).transpose()?;
+        let tier = self
+            .failing
+            .as_ref()
+            .map(|_| self.tier_consumer())
+            .transpose()?;
         let (mut head, mut look_at) = (None, 0);
         for sender in senders.iter().cycle() {
             let mut open = Open::default();
@@ -86,7 +92,10 @@ impl Loop {
                     if let Some(copy) = head.take() {
                         self.write(sender, &mut open, &self.tier, &copy)?;
                     }
-                    head = tier.poll(Duration::ZERO).transpose().context("reading the tier")?;
+                    head = tier
+                        .poll(Duration::ZERO)
+                        .transpose()
+                        .context("reading the tier")?;
                     let written = head.as_ref().and_then(|copy| copy.timestamp().to_millis());
                     look_at = written.map_or_else(|| wall_millis() + 1, |at| at + DELAY);
                     continue;
@@ -97,7 +106,12 @@ impl Loop {
                 };
                 match source.poll(wait).transpose().context("reading")? {
                     Some(record) => self.write(sender, &mut open, &self.source, &record)?,
-                    None if open.since.is_some_and(|since| since.elapsed() >= self.interval) => break,
+                    None if open
+                        .since
+                        .is_some_and(|since| since.elapsed() >= self.interval) =>
+                    {
+                        break;
+                    }
                     None => {}
                 }
             }
@@ -119,27 +133,51 @@ impl Loop {
         }
         let (partition, offset) = (record.partition(), record.offset());
         open.next.insert((partition, from), offset + 1);
-        let (key, value) = (record.key().unwrap_or_default(), record.payload().unwrap_or_default());
+        let (key, value) = (
+            record.key().unwrap_or_default(),
+            record.payload().unwrap_or_default(),
+        );
         let to = |topic| BaseRecord::to(topic).key(key).payload(value);
-        if self.failing.as_ref().is_some_and(|keys| from == self.source && key.starts_with(keys.as_bytes())) {
+        if self
+            .failing
+            .as_ref()
+            .is_some_and(|keys| from == self.source && key.starts_with(keys.as_bytes()))
+        {
             open.retried += 1;
             let at = wall_millis();
             let headers = writes::of_copy((from, partition, offset), at, at + DELAY);
-            return sender.send(to(&self.tier).partition(partition).timestamp(at).headers(headers));
+            return sender.send(
+                to(&self.tier)
+                    .partition(partition)
+                    .timestamp(at)
+                    .headers(headers),
+            );
         }
         open.emitted += 1;
         sender.send(to(&self.output).headers(writes::of_result(record, &mut open.text)?))?;
-        let Some(state) = &self.state else { return Ok(()) };
+        let Some(state) = &self.state else {
+            return Ok(());
+        };
         let (key, value) = (applied_key(key), writes::applied(record)?);
-        sender.send(BaseRecord::to(state).partition(partition).key(&*key).payload(&*value))
+        sender.send(
+            BaseRecord::to(state)
+                .partition(partition)
+                .key(&*key)
+                .payload(&*value),
+        )
     }
 
     fn sender(&self, slot: u32) -> Result<Sender> {
         let mut config = found::client(&self.bootstrap);
-        config.set("linger.ms", "0").set("delivery.report.only.error", "true");
+        config
+            .set("linger.ms", "0")
+            .set("delivery.report.only.error", "true");
         let id = format!("{}.{slot}", self.output);
         let sender = Sender::transactional(&mut config, &id)?;
-        [&self.output, &self.tier].into_iter().chain(&self.state).try_for_each(|topic| sender.find(topic))?;
+        [&self.output, &self.tier]
+            .into_iter()
+            .chain(&self.state)
+            .try_for_each(|topic| sender.find(topic))?;
         Ok(sender)
     }
 
@@ -172,9 +210,16 @@ fn commit(sender: &Sender, source: &BaseConsumer, open: &Open<'_>) -> Result<()>
     }
     let group = source.group_metadata().context("the group is not joined")?;
     sender.wait();
-    sender.0.send_offsets_to_transaction(&offsets, &group, PATIENCE).context("sending offsets")?;
+    sender
+        .0
+        .send_offsets_to_transaction(&offsets, &group, PATIENCE)
+        .context("sending offsets")?;
     sender.commit()?;
-    for (count, more) in [(&TRANSACTIONS, 1), (&RETRIED, open.retried), (&EMITTED, open.emitted)] {
+    for (count, more) in [
+        (&TRANSACTIONS, 1),
+        (&RETRIED, open.retried),
+        (&EMITTED, open.emitted),
+    ] {
         count.fetch_add(more, Ordering::Relaxed);
     }
     Ok(())

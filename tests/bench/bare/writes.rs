@@ -48,25 +48,53 @@ pub(super) fn of_result(record: &BorrowedMessage<'_>, text: &mut Vec<u8>) -> Res
     if let Some(id) = header(record, EVENT_ID) {
         text.extend_from_slice(id);
     } else {
-        write!(text, "{}/{}/{}", record.topic(), record.partition(), record.offset())?;
-        headers = record.headers().into_iter().flat_map(Headers::iter).fold(headers, OwnedHeaders::insert);
+        write!(
+            text,
+            "{}/{}/{}",
+            record.topic(),
+            record.partition(),
+            record.offset()
+        )?;
+        headers = record
+            .headers()
+            .into_iter()
+            .flat_map(Headers::iter)
+            .fold(headers, OwnedHeaders::insert);
     }
-    Ok(RESULT.into_iter().fold(headers, |headers, key| headers.insert(Header { key, value: Some(&*text) })))
+    Ok(RESULT.into_iter().fold(headers, |headers, key| {
+        headers.insert(Header {
+            key,
+            value: Some(&*text),
+        })
+    }))
 }
 
 /// The headers of the copy of a record that failed its first attempt `at` this time.
-pub(crate) fn of_copy((topic, partition, offset): (&str, i32, i64), at: i64, due: i64) -> OwnedHeaders {
+pub(crate) fn of_copy(
+    (topic, partition, offset): (&str, i32, i64),
+    at: i64,
+    due: i64,
+) -> OwnedHeaders {
     let [partition, offset, deadline, due, at] =
         [partition.into(), offset, at + 86_400_000, due, at].map(|number| number.to_string());
     let id = [topic, &partition, &offset].join("/");
     let history = ["source transient", REASON, "1", &at, &at].join(" ");
-    let (class, detail) = ("transient", "a rule of handler.passthrough.fail asks for it");
+    let (class, detail) = (
+        "transient",
+        "a rule of handler.passthrough.fail asks for it",
+    );
     let values: [&str; COPY.len()] = [
-        &id, &id, topic, &partition, &offset, &at, &at, &at, class, REASON, "source", &deadline, detail,
-        &history, "1", "1", class, REASON, &due,
+        &id, &id, topic, &partition, &offset, &at, &at, &at, class, REASON, "source", &deadline,
+        detail, &history, "1", "1", class, REASON, &due,
     ];
-    let headers = COPY.into_iter().zip(values).map(|(key, value)| Header { key, value: Some(value) });
-    headers.fold(OwnedHeaders::new_with_capacity(COPY.len()), OwnedHeaders::insert)
+    let headers = COPY.into_iter().zip(values).map(|(key, value)| Header {
+        key,
+        value: Some(value),
+    });
+    headers.fold(
+        OwnedHeaders::new_with_capacity(COPY.len()),
+        OwnedHeaders::insert,
+    )
 }
 
 /// The value of the entry that says that a record's version is applied.
@@ -90,5 +118,9 @@ pub(crate) fn due(record: &BorrowedMessage<'_>) -> Option<i64> {
 }
 
 fn header<'a>(record: &'a BorrowedMessage<'_>, name: &str) -> Option<&'a [u8]> {
-    record.headers()?.iter().find(|header| header.key == name)?.value
+    record
+        .headers()?
+        .iter()
+        .find(|header| header.key == name)?
+        .value
 }

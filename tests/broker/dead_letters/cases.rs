@@ -11,31 +11,86 @@ use crate::support::Kafka;
 
 #[test]
 fn dead_letters_are_listed_grouped_shown_and_traced() {
-    let incident =
-        Incident::begin(1, |draft| draft.tiers(&["100ms"]).key("dead-letter.owner", "\"team-orders\""));
-    has(&incident.says(0, "dlq ls"), &["no case of the last 24 hours is open", "next: redrive dlq groups"]);
-    incident.ails(|value| Some(if value == "order-7" { Class::Transient } else { Class::Permanent }));
+    let incident = Incident::begin(1, |draft| {
+        draft
+            .tiers(&["100ms"])
+            .key("dead-letter.owner", "\"team-orders\"")
+    });
+    has(
+        &incident.says(0, "dlq ls"),
+        &[
+            "no case of the last 24 hours is open",
+            "next: redrive dlq groups",
+        ],
+    );
+    incident.ails(|value| {
+        Some(if value == "order-7" {
+            Class::Transient
+        } else {
+            Class::Permanent
+        })
+    });
     incident.bury(70);
 
     let listed = incident.says(0, "dlq ls");
-    assert_eq!(listed.lines().filter(|line| line.contains(" open ")).count(), 50, "{listed}");
-    has(&listed, &["\n20 more", &format!("next: redrive dlq show '{}'", incident.case(7, 1))]);
+    assert_eq!(
+        listed
+            .lines()
+            .filter(|line| line.contains(" open "))
+            .count(),
+        50,
+        "{listed}"
+    );
+    has(
+        &listed,
+        &[
+            "\n20 more",
+            &format!("next: redrive dlq show '{}'", incident.case(7, 1)),
+        ],
+    );
     let groups = incident.json(0, "dlq groups");
     let sizes = |kind: &str| {
         let all = groups["by"][kind].as_array().unwrap().iter();
-        all.map(|group| format!("{} {}", group["count"], group["name"].as_str().unwrap())).collect::<Vec<_>>()
+        all.map(|group| format!("{} {}", group["count"], group["name"].as_str().unwrap()))
+            .collect::<Vec<_>>()
     };
     assert_eq!(sizes("class"), ["69 permanent", "1 transient"]);
-    assert_eq!(sizes("detail"), ["69 no-stock: cannot ship #", "1 exhausted (no-stock): cannot ship #"]);
-    assert_eq!(incident.lines(0, "dlq ls --attempts 2- --detail-matches order-7$").len(), 1);
+    assert_eq!(
+        sizes("detail"),
+        [
+            "69 no-stock: cannot ship #",
+            "1 exhausted (no-stock): cannot ship #"
+        ]
+    );
+    assert_eq!(
+        incident
+            .lines(0, "dlq ls --attempts 2- --detail-matches order-7$")
+            .len(),
+        1
+    );
     for command in ["ls", "groups", "export", "claim", "replay"] {
-        has(&incident.says(1, &format!("dlq {command} --reason none")), &["nothing matches"]);
+        has(
+            &incident.says(1, &format!("dlq {command} --reason none")),
+            &["nothing matches"],
+        );
     }
-    has(&incident.says(2, "dlq ls --since yesterday"), &["`yesterday` is not a time"]);
-    has(&incident.says(1, &format!("dlq show {}", incident.case(7, 2))), &["there is no case"]);
+    has(
+        &incident.says(2, "dlq ls --since yesterday"),
+        &["`yesterday` is not a time"],
+    );
+    has(
+        &incident.says(1, &format!("dlq show {}", incident.case(7, 2))),
+        &["there is no case"],
+    );
 
     incident.ails(NONE_FAILS);
-    incident.says(0, &format!("dlq replay {} --ticket OPS-1 --replay-id first --yes", incident.case(7, 1)));
+    incident.says(
+        0,
+        &format!(
+            "dlq replay {} --ticket OPS-1 --replay-id first --yes",
+            incident.case(7, 1)
+        ),
+    );
     let shown = incident.says(0, &format!("dlq show {}", incident.case(7, 1)));
     has(
         &shown,
@@ -48,10 +103,18 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
         ],
     );
     let way = incident.lines(0, &format!("trace {}/0/7", incident.pipeline().source));
-    let way: Vec<&str> =
-        way.iter().map(|moment| moment["what"].as_str().unwrap().split(' ').next().unwrap()).collect();
-    assert_eq!(way[..5], ["written", "waits", "dead", "dead-letter", "sent"]);
-    assert!(way.len() == 7 && way.contains(&"handled") && way.contains(&"replay"), "{way:?}");
+    let way: Vec<&str> = way
+        .iter()
+        .map(|moment| moment["what"].as_str().unwrap().split(' ').next().unwrap())
+        .collect();
+    assert_eq!(
+        way[..5],
+        ["written", "waits", "dead", "dead-letter", "sent"]
+    );
+    assert!(
+        way.len() == 7 && way.contains(&"handled") && way.contains(&"replay"),
+        "{way:?}"
+    );
     has(&incident.says(1, "trace nobody"), &["nothing matches"]);
 }
 
@@ -60,29 +123,52 @@ fn a_case_has_one_owner_and_every_action_one_line_in_the_audit() {
     let mut incident = Incident::begin(1, |draft| draft);
     incident.bury(3);
     let [one, two, three] = [0, 1, 2].map(|offset| incident.case(offset, 1));
-    has(&incident.says(0, &format!("dlq claim {one} --by ada")), &["1 would be obeyed", "nothing was done"]);
+    has(
+        &incident.says(0, &format!("dlq claim {one} --by ada")),
+        &["1 would be obeyed", "nothing was done"],
+    );
     assert_eq!(incident.states(), json!({ "open": 3 }));
     incident.says(0, &format!("dlq claim {one} --by ada --yes"));
     incident.restart();
 
-    has(&incident.says(1, &format!("dlq claim {one} --yes")), &["refused", "claimed by `ada`"]);
+    has(
+        &incident.says(1, &format!("dlq claim {one} --yes")),
+        &["refused", "claimed by `ada`"],
+    );
     has(
         &incident.says(1, &format!("dlq release {one} --claim-version 1 --yes")),
         &["claim-version is `2`", "`ada`"],
     );
-    assert_eq!(incident.json(0, "dlq replay --all")["left_out"], json!({ "claimed": 1 }));
+    assert_eq!(
+        incident.json(0, "dlq replay --all")["left_out"],
+        json!({ "claimed": 1 })
+    );
     assert_eq!(incident.lines(0, "dlq ls --owner ada").len(), 1);
-    incident.says(0, &format!("dlq close {one} --as compensated --note refunded --by ada --yes"));
-    incident.says(0, &format!("dlq close {two} --as wont-fix --note test --yes"));
+    incident.says(
+        0,
+        &format!("dlq close {one} --as compensated --note refunded --by ada --yes"),
+    );
+    incident.says(
+        0,
+        &format!("dlq close {two} --as wont-fix --note test --yes"),
+    );
     incident.says(0, &format!("dlq reopen {two} --yes"));
     incident.says(0, &format!("dlq claim {three} --lease 1s --yes"));
-    eventually("the lease ends", || incident.states() == json!({ "open": 2, "compensated": 1 }));
+    eventually("the lease ends", || {
+        incident.states() == json!({ "open": 2, "compensated": 1 })
+    });
     has(
         &incident.says(0, &format!("dlq show {one}")),
-        &["claim by ada → claimed", "close by ada → closed(compensated): refunded"],
+        &[
+            "claim by ada → claimed",
+            "close by ada → closed(compensated): refunded",
+        ],
     );
     has(&incident.says(1, "dlq replay --all --yes"), &["no ticket"]);
-    has(&incident.says(1, "dlq claim --reason none --yes"), &["nothing matches"]);
+    has(
+        &incident.says(1, "dlq claim --reason none --yes"),
+        &["nothing matches"],
+    );
     has(&incident.says(2, "dlq claim --yes"), &["no filter"]);
 
     let by_workers = [
@@ -94,7 +180,10 @@ fn a_case_has_one_owner_and_every_action_one_line_in_the_audit() {
         "reopen obeyed",
         "claim obeyed",
     ];
-    assert_eq!(incident.audit(), [&by_workers[..], &["replay refused", "claim refused"]].concat());
+    assert_eq!(
+        incident.audit(),
+        [&by_workers[..], &["replay refused", "claim refused"]].concat()
+    );
 }
 
 #[test]
@@ -108,10 +197,25 @@ fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
         incident.dead_letters()[1].offset + 1,
     );
     assert_eq!(incident.lines(0, "dlq ls --state evidence-lost").len(), 2);
-    has(&incident.says(0, "dlq groups"), &["2 dead letters await a person", "evidence-lost"]);
-    has(&incident.says(0, &format!("dlq show {}", incident.case(0, 1))), &["evidence-lost"]);
-    incident.says(0, &format!("dlq close {} --as failed --note gone --yes", incident.case(0, 1)));
-    assert_eq!(incident.json(0, "dlq ls --state evidence-lost")["case"], incident.case(1, 1));
+    has(
+        &incident.says(0, "dlq groups"),
+        &["2 dead letters await a person", "evidence-lost"],
+    );
+    has(
+        &incident.says(0, &format!("dlq show {}", incident.case(0, 1))),
+        &["evidence-lost"],
+    );
+    incident.says(
+        0,
+        &format!(
+            "dlq close {} --as failed --note gone --yes",
+            incident.case(0, 1)
+        ),
+    );
+    assert_eq!(
+        incident.json(0, "dlq ls --state evidence-lost")["case"],
+        incident.case(1, 1)
+    );
 }
 
 #[test]
@@ -120,12 +224,24 @@ fn an_edit_is_replayed_only_where_it_is_allowed_and_the_original_stays() {
     incident.ails(|value| (value != "corrected").then_some(Class::Permanent));
     incident.bury(1);
     let (case, value) = (incident.case(0, 1), file("corrected"));
-    let edit = format!("dlq edit {case} --value {} --ticket OPS-1 --yes", value.path().display());
-    let forbidden = incident.text.replace("allow-edit = true", "allow-edit = false");
-    let (code, _, stderr) = crate::control::redrive(&forbidden, &edit.split(' ').collect::<Vec<_>>());
-    assert!(code == Some(1) && stderr.contains("allows no edits"), "{stderr}");
+    let edit = format!(
+        "dlq edit {case} --value {} --ticket OPS-1 --yes",
+        value.path().display()
+    );
+    let forbidden = incident
+        .text
+        .replace("allow-edit = true", "allow-edit = false");
+    let (code, _, stderr) =
+        crate::control::redrive(&forbidden, &edit.split(' ').collect::<Vec<_>>());
+    assert!(
+        code == Some(1) && stderr.contains("allows no edits"),
+        "{stderr}"
+    );
     incident.says(0, &edit);
-    assert_eq!(incident.outputs()[0].value.as_deref(), Some(&b"corrected"[..]));
+    assert_eq!(
+        incident.outputs()[0].value.as_deref(),
+        Some(&b"corrected"[..])
+    );
     has(
         &incident.says(0, &format!("dlq show {case} --show-values")),
         &["order-0", "recovered", "with the value of"],
@@ -135,31 +251,50 @@ fn an_edit_is_replayed_only_where_it_is_allowed_and_the_original_stays() {
 /// Writes a version of a key, which is also its value.
 fn send_version(incident: &Incident, key: &str, version: u32) {
     let (rev, value) = (version.to_string(), format!("{key}{version}"));
-    let headers = OwnedHeaders::new().insert(Header { key: "rev", value: Some(&rev) });
+    let headers = OwnedHeaders::new().insert(Header {
+        key: "rev",
+        value: Some(&rev),
+    });
     let record = (Some(key.as_bytes()), Some(value.as_bytes()), headers);
     Kafka::shared().produce_with_headers(incident.pipeline().source.as_str(), None, [record]);
 }
 
 fn effects(incident: &Incident) -> Vec<String> {
-    incident.outputs().into_iter().map(|found| String::from_utf8(found.value.unwrap()).unwrap()).collect()
+    incident
+        .outputs()
+        .into_iter()
+        .map(|found| String::from_utf8(found.value.unwrap()).unwrap())
+        .collect()
 }
 
 #[test]
 fn what_is_applied_already_is_a_duplicate_or_stale_and_has_no_second_effect() {
-    let incident =
-        Incident::begin(1, |draft| draft.order("guard = \"latest\"\nversion = { header = \"rev\" }\n"));
-    ["a", "b", "c"].into_iter().for_each(|key| send_version(&incident, key, 1));
+    let incident = Incident::begin(1, |draft| {
+        draft.order("guard = \"latest\"\nversion = { header = \"rev\" }\n")
+    });
+    ["a", "b", "c"]
+        .into_iter()
+        .for_each(|key| send_version(&incident, key, 1));
     incident.until_dead(3);
     incident.ails(NONE_FAILS);
     send_version(&incident, "a", 1);
     send_version(&incident, "b", 2);
     eventually("both are applied", || incident.outputs().len() == 2);
-    has(&incident.says(0, &format!("dlq show {}", incident.case(1, 1))), &["1; 2 is applied now"]);
+    has(
+        &incident.says(0, &format!("dlq show {}", incident.case(1, 1))),
+        &["1; 2 is applied now"],
+    );
 
-    assert_eq!(incident.json(0, "dlq replay --all")["foreseen"], json!({ "duplicate": 1, "stale": 1 }));
+    assert_eq!(
+        incident.json(0, "dlq replay --all")["foreseen"],
+        json!({ "duplicate": 1, "stale": 1 })
+    );
     let all = json!({ "duplicate": 1, "stale": 1, "recovered": 1 });
     assert_eq!(
-        incident.json(0, "dlq replay --all --ticket OPS-1 --expect duplicate=1,stale=1 --yes")["results"],
+        incident.json(
+            0,
+            "dlq replay --all --ticket OPS-1 --expect duplicate=1,stale=1 --yes"
+        )["results"],
         all
     );
     assert_eq!((incident.states(), incident.calls().len()), (all, 3));
@@ -168,16 +303,23 @@ fn what_is_applied_already_is_a_duplicate_or_stale_and_has_no_second_effect() {
     let stale = incident.case(1, 1);
     incident.says(0, &format!("dlq reopen {stale} --yes"));
     has(
-        &incident.says(1, &format!("dlq replay {stale} --force-version --ticket OPS-2 --yes")),
+        &incident.says(
+            1,
+            &format!("dlq replay {stale} --force-version --ticket OPS-2 --yes"),
+        ),
         &["--yes=force-version"],
     );
-    incident.says(0, &format!("dlq replay {stale} --force-version --ticket OPS-2 --yes=force-version"));
+    incident.says(
+        0,
+        &format!("dlq replay {stale} --force-version --ticket OPS-2 --yes=force-version"),
+    );
     assert_eq!(effects(&incident), ["a1", "b2", "c1", "b1"]);
 }
 
 #[test]
 fn versions_that_wait_for_a_dead_letter_go_on_when_it_is_recovered_or_skipped() {
-    let order = "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"1h\"\nfirst = 1\n";
+    let order =
+        "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"1h\"\nfirst = 1\n";
     let incident = Incident::begin(1, |draft| draft.tiers(&["1s"]).order(order));
     [("a", 1), ("b", 1), ("a", 2), ("b", 2)]
         .into_iter()
@@ -185,28 +327,40 @@ fn versions_that_wait_for_a_dead_letter_go_on_when_it_is_recovered_or_skipped() 
     incident.until_dead(2);
     incident.ails(NONE_FAILS);
     incident.says(0, "dlq replay --key a --ticket OPS-1 --yes");
-    eventually("the next version follows", || effects(&incident) == ["a1", "a2"]);
+    eventually("the next version follows", || {
+        effects(&incident) == ["a1", "a2"]
+    });
     has(
         &incident.says(2, "dlq close --key b --as wont-fix --note test --yes"),
         &["--skip-version", "--keep-blocked"],
     );
     has(
-        &incident.says(0, "dlq close --key b --as wont-fix --note test --skip-version"),
+        &incident.says(
+            0,
+            "dlq close --key b --as wont-fix --note test --skip-version",
+        ),
         &["would count as applied"],
     );
-    incident.says(0, "dlq close --key b --as wont-fix --note test --skip-version --yes");
-    eventually("the next version goes on without", || effects(&incident) == ["a1", "a2", "b2"]);
+    incident.says(
+        0,
+        "dlq close --key b --as wont-fix --note test --skip-version --yes",
+    );
+    eventually("the next version goes on without", || {
+        effects(&incident) == ["a1", "a2", "b2"]
+    });
 }
 
 #[test]
 fn closing_a_case_skips_no_version_but_its_own() {
-    let order =
-        "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"100ms\"\nfirst = 1\n";
+    let order = "guard = \"contiguous\"\nversion = { header = \"rev\" }\ngap-timeout = \"100ms\"\nfirst = 1\n";
     let incident = Incident::begin(1, |draft| draft.tiers(&["100ms"]).order(order));
     send_version(&incident, "a", 2);
     incident.until_dead(1);
     has(
-        &incident.says(2, "dlq close --all --as wont-fix --note test --skip-version --yes"),
+        &incident.says(
+            2,
+            "dlq close --all --as wont-fix --note test --skip-version --yes",
+        ),
         &["would also skip"],
     );
     assert_eq!(incident.states(), json!({ "open": 1 }));
@@ -216,11 +370,19 @@ fn closing_a_case_skips_no_version_but_its_own() {
 fn a_dead_letter_that_is_older_than_cases_has_an_open_one() {
     let incident = Incident::begin(1, |draft| draft);
     let (case, kafka) = (incident.case(9, 1), Kafka::shared());
-    let named =
-        [("redrive-case", case.as_str()), ("redrive-class", "permanent"), ("redrive-reason", "http-422")];
+    let named = [
+        ("redrive-case", case.as_str()),
+        ("redrive-class", "permanent"),
+        ("redrive-reason", "http-422"),
+    ];
     let headers = named
         .into_iter()
-        .fold(OwnedHeaders::new(), |all, (key, value)| all.insert(Header { key, value: Some(value) }));
+        .fold(OwnedHeaders::new(), |all, (key, value)| {
+            all.insert(Header {
+                key,
+                value: Some(value),
+            })
+        });
     kafka.produce_with_headers(
         incident.pipeline().dead_letter.name.as_str(),
         None,
@@ -234,5 +396,8 @@ fn a_dead_letter_that_is_older_than_cases_has_an_open_one() {
     incident.ails(NONE_FAILS);
     incident.says(0, &format!("dlq claim {case} --yes"));
     incident.says(0, &format!("dlq replay {case} --ticket OPS-1 --yes"));
-    assert_eq!((incident.states(), effects(&incident)), (json!({ "recovered": 1 }), vec!["old".to_owned()]));
+    assert_eq!(
+        (incident.states(), effects(&incident)),
+        (json!({ "recovered": 1 }), vec!["old".to_owned()])
+    );
 }

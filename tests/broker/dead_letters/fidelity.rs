@@ -16,13 +16,23 @@ use crate::topology::Draft;
 
 #[test]
 fn every_vector_is_the_same_behind_export_import_and_replay() {
-    let (here, there, cases) =
-        (Incident::begin(1, |draft| draft), Incident::begin(2, |draft| draft), cases());
+    let (here, there, cases) = (
+        Incident::begin(1, |draft| draft),
+        Incident::begin(2, |draft| draft),
+        cases(),
+    );
     for (_, record) in &cases {
         produce_raw(Kafka::shared(), here.pipeline().source.as_str(), 0, record);
     }
     here.until_dead(cases.len());
-    let ndjson = |lines: Vec<Value>| file(&lines.iter().map(|line| format!("{line}\n")).collect::<String>());
+    let ndjson = |lines: Vec<Value>| {
+        file(
+            &lines
+                .iter()
+                .map(|line| format!("{line}\n"))
+                .collect::<String>(),
+        )
+    };
     let hidden = ndjson(here.lines(0, "dlq export"));
     has(
         &there.says(2, &format!("dlq import {} --yes", hidden.path().display())),
@@ -30,8 +40,9 @@ fn every_vector_is_the_same_behind_export_import_and_replay() {
     );
 
     // The second line has 2.6 MB of hexadecimal noise, which no codec fits into a topic of 1 MB.
-    let noise: String =
-        (0..40_000u32).map(|number| format!("{:x}", Sha256::digest(number.to_be_bytes()))).collect();
+    let noise: String = (0..40_000u32)
+        .map(|number| format!("{:x}", Sha256::digest(number.to_be_bytes())))
+        .collect();
     let mut lines = here.lines(0, "dlq export --show-values");
     lines[1]["value"] = noise.into();
     let large = ndjson(lines);
@@ -44,7 +55,10 @@ fn every_vector_is_the_same_behind_export_import_and_replay() {
     let import = format!("dlq import {}", exported.path().display());
     assert_eq!(there.json(0, &import)["sent"], cases.len());
     assert!(there.dead_letters().is_empty());
-    assert_eq!(there.json(0, &format!("{import} --yes"))["results"], json!({ "imported": cases.len() }));
+    assert_eq!(
+        there.json(0, &format!("{import} --yes"))["results"],
+        json!({ "imported": cases.len() })
+    );
     assert_eq!(
         there.json(0, &format!("{import} --yes"))["left_out"],
         json!({ "there-already": cases.len() })
@@ -58,11 +72,16 @@ fn every_vector_is_the_same_behind_export_import_and_replay() {
     );
     let outputs = there.outputs();
     assert_eq!(outputs.len(), cases.len() - 1);
-    for (offset, (name, record)) in
-        cases.iter().enumerate().filter(|(_, (name, _))| name != "header_name_not_utf8")
+    for (offset, (name, record)) in cases
+        .iter()
+        .enumerate()
+        .filter(|(_, (name, _))| name != "header_name_not_utf8")
     {
         let id = format!("{}/0/{offset}", here.pipeline().source);
-        let output = outputs.iter().find(|found| found.text("redrive-event-id") == id).expect(name);
+        let output = outputs
+            .iter()
+            .find(|found| found.text("redrive-event-id") == id)
+            .expect(name);
         assert_eq!(
             (&output.key, &output.value, foreign(output)),
             (&record.key, &record.value, foreign_of(record)),
@@ -77,28 +96,55 @@ fn the_dead_letters_of_other_systems_are_read_imported_and_replayed() {
     let vectors: Value = serde_json::from_str(include_str!("../../cases/foreign.json")).unwrap();
     let mut systems = BTreeSet::new();
     let is_first = |case: &&Value| {
-        case["expect"]["has_payload"] == true && systems.insert(case["system"].as_str().unwrap().to_owned())
+        case["expect"]["has_payload"] == true
+            && systems.insert(case["system"].as_str().unwrap().to_owned())
     };
-    let firsts: Vec<&Value> = vectors["cases"].as_array().unwrap().iter().filter(is_first).collect();
+    let firsts: Vec<&Value> = vectors["cases"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(is_first)
+        .collect();
     assert_eq!(firsts.len(), 6);
     for case in firsts {
         let incident = Incident::begin(1, |draft| draft);
-        let (system, expect, topic) =
-            (case["system"].as_str().unwrap(), &case["expect"], kafka.topic("foreign", 1));
-        let record = RawRecord { timestamp: crate::handler::now(), ..record_of(case) };
+        let (system, expect, topic) = (
+            case["system"].as_str().unwrap(),
+            &case["expect"],
+            kafka.topic("foreign", 1),
+        );
+        let record = RawRecord {
+            timestamp: crate::handler::now(),
+            ..record_of(case)
+        };
         produce_raw(kafka, &topic, 0, &record);
         let line = incident.json(0, &format!("dlq ls --topic {topic}"));
-        assert_eq!((&line["class"], &line["reason"]), (&expect["class"], &expect["reason"]), "{system}");
-        assert_eq!(line["case"], format!("{}#1", expect["origin"].as_str().unwrap()));
-        assert_eq!(incident.json(0, &format!("dlq groups --topic {topic} --as {system}"))["total"], 1);
+        assert_eq!(
+            (&line["class"], &line["reason"]),
+            (&expect["class"], &expect["reason"]),
+            "{system}"
+        );
+        assert_eq!(
+            line["case"],
+            format!("{}#1", expect["origin"].as_str().unwrap())
+        );
+        assert_eq!(
+            incident.json(0, &format!("dlq groups --topic {topic} --as {system}"))["total"],
+            1
+        );
 
         incident.ails(NONE_FAILS);
         incident.says(0, &format!("dlq import-from {topic} --as {system} --yes"));
         assert_eq!(incident.json(0, "dlq ls")["reason"], expect["reason"]);
-        incident.says(0, "dlq replay --all --verified --ticket OPS-1 --expect recovered=1 --yes");
+        incident.says(
+            0,
+            "dlq replay --all --verified --ticket OPS-1 --expect recovered=1 --yes",
+        );
         let output = incident.outputs().remove(0);
         let own = expect["own_headers"].as_array().unwrap().iter();
-        let own: Vec<_> = own.map(|pair| (pair[0].as_str().unwrap().to_owned(), payload(&pair[1]))).collect();
+        let own: Vec<_> = own
+            .map(|pair| (pair[0].as_str().unwrap().to_owned(), payload(&pair[1])))
+            .collect();
         assert_eq!(
             (&output.key, &output.value, foreign(&output)),
             (&record.key, &record.value, own),
@@ -112,18 +158,27 @@ fn what_is_masked_is_in_no_output_and_no_log() {
     const SECRETS: [&str; 2] = ["4111222233334444", "open-sesame"];
     let kafka = Kafka::shared();
     let runtime = tokio::runtime::Runtime::new().unwrap();
-    let quotes = |_, value| crate::handler::told(axum::http::StatusCode::SERVICE_UNAVAILABLE, value);
-    let handler = runtime.block_on(crate::handler::HttpHandler::start("/work", quotes)).unwrap();
+    let quotes =
+        |_, value| crate::handler::told(axum::http::StatusCode::SERVICE_UNAVAILABLE, value);
+    let handler = runtime
+        .block_on(crate::handler::HttpHandler::start("/work", quotes))
+        .unwrap();
     let draft = Draft::new(kafka, 1)
         .http(&handler.url)
         .tiers(&["100ms"])
         .key("dead-letter.mask", r#"["/card", "token"]"#);
     let (topology, text) = (draft.made(kafka), draft.text(kafka));
     let pipeline = &topology.pipelines[0];
-    let value = json!({ "card": SECRETS[0], "town": "Ulm" }).to_string().into_bytes();
+    let value = json!({ "card": SECRETS[0], "town": "Ulm" })
+        .to_string()
+        .into_bytes();
     let headers = vec![(b"Token".to_vec(), Some(SECRETS[1].into()))];
-    let record =
-        RawRecord { timestamp: crate::handler::now(), key: Some(b"k".to_vec()), value: Some(value), headers };
+    let record = RawRecord {
+        timestamp: crate::handler::now(),
+        key: Some(b"k".to_vec()),
+        value: Some(value),
+        headers,
+    };
     produce_raw(kafka, pipeline.source.as_str(), 0, &record);
     let (process, words) = Binary::heard_with(&text, 0, "trace", &[]);
     let dead = || kafka.read(pipeline.dead_letter.name.as_str());
@@ -131,14 +186,21 @@ fn what_is_masked_is_in_no_output_and_no_log() {
     has(&dead()[0].text("redrive-detail"), &["***", "Ulm"]);
     assert_eq!(dead()[0].value, record.value, "the evidence is whole");
 
-    let (origin, header) = (format!("{}/0/0", pipeline.source), format!("--header Token={}", SECRETS[1]));
+    let (origin, header) = (
+        format!("{}/0/0", pipeline.source),
+        format!("--header Token={}", SECRETS[1]),
+    );
     let says = |command: &str| {
         let (_, stdout, stderr) = redrive(&text, &command.split(' ').collect::<Vec<_>>());
         assert!(!stdout.is_empty(), "{command}: {stderr}");
         stdout + &stderr
     };
-    let (code, _, refused) =
-        redrive(&text, &format!("dlq replay {header} --ticket OPS-1 --yes").split(' ').collect::<Vec<_>>());
+    let (code, _, refused) = redrive(
+        &text,
+        &format!("dlq replay {header} --ticket OPS-1 --yes")
+            .split(' ')
+            .collect::<Vec<_>>(),
+    );
     assert_eq!(code, Some(2), "{refused}");
     let mut printed = refused + &says(&format!("dlq claim {header} --yes"));
     printed += &says("dlq replay --all --ticket OPS-1 --replay-id masked --yes");
@@ -158,7 +220,14 @@ fn what_is_masked_is_in_no_output_and_no_log() {
     has(&says(&format!("{show} --unmask")), &SECRETS);
     let audit = json!(audits(kafka, &topology, pipeline)).to_string();
     has(&audit, &["unmask", "Token=***"]);
-    for (place, text) in [("the output", printed), ("the log", words.said()), ("the audit", audit)] {
-        assert!(SECRETS.iter().all(|secret| !text.contains(secret)), "{place}:\n{text}");
+    for (place, text) in [
+        ("the output", printed),
+        ("the log", words.said()),
+        ("the audit", audit),
+    ] {
+        assert!(
+            SECRETS.iter().all(|secret| !text.contains(secret)),
+            "{place}:\n{text}"
+        );
     }
 }

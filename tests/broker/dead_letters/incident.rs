@@ -77,7 +77,10 @@ impl Incident {
 
     /// The same, with something done while no worker runs.
     pub(super) fn restart_after(&mut self, meanwhile: impl FnOnce(&Draft)) {
-        self.process.take().into_iter().for_each(|process| process.end().expect("a clean end"));
+        self.process
+            .take()
+            .into_iter()
+            .for_each(|process| process.end().expect("a clean end"));
         meanwhile(&self.draft);
         let handlers = Handlers::new().with("patient", self.patient.clone());
         self.process = Some(Process::start_with(&self.topology, "a", handlers));
@@ -100,8 +103,10 @@ impl Incident {
     /// Writes records whose key and value are `order` and their number.
     pub(super) fn send(&self, count: usize) {
         let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
-        let records: Vec<_> =
-            texts.iter().map(|text| (Some(text.as_bytes()), Some(text.as_bytes()))).collect();
+        let records: Vec<_> = texts
+            .iter()
+            .map(|text| (Some(text.as_bytes()), Some(text.as_bytes())))
+            .collect();
         Kafka::shared().produce(self.pipeline().source.as_str(), None, &records);
     }
 
@@ -112,12 +117,16 @@ impl Incident {
     }
 
     pub(super) fn until_dead(&self, count: usize) {
-        eventually("they are dead letters", || self.dead_letters().len() >= count);
+        eventually("they are dead letters", || {
+            self.dead_letters().len() >= count
+        });
         eventually("they have cases", || self.entries() >= count);
     }
 
     fn entries(&self) -> usize {
-        Kafka::shared().read(self.pipeline().cases.name.as_str()).len()
+        Kafka::shared()
+            .read(self.pipeline().cases.name.as_str())
+            .len()
     }
 
     pub(super) fn dead_letters(&self) -> Vec<Found> {
@@ -166,14 +175,20 @@ impl Incident {
                 line["result"].as_str().unwrap()
             )
         };
-        audits(Kafka::shared(), &self.topology, self.pipeline()).iter().map(told).collect()
+        audits(Kafka::shared(), &self.topology, self.pipeline())
+            .iter()
+            .map(told)
+            .collect()
     }
 }
 
 impl Drop for Incident {
     fn drop(&mut self) {
         let ended = self.process.take().map(Process::end);
-        assert!(std::thread::panicking() || ended.is_some_and(|ended| ended.is_ok()), "a clean end");
+        assert!(
+            std::thread::panicking() || ended.is_some_and(|ended| ended.is_ok()),
+            "a clean end"
+        );
     }
 }
 
@@ -187,13 +202,18 @@ pub(crate) fn ends(text: &str, code: i32, command: &str) -> (String, String) {
 #[track_caller]
 pub(crate) fn lines(text: &str, code: i32, command: &str) -> Vec<Value> {
     let (stdout, _) = ends(text, code, &format!("{command} --output json"));
-    stdout.lines().map(|line| serde_json::from_str(line).expect("JSON")).collect()
+    stdout
+        .lines()
+        .map(|line| serde_json::from_str(line).expect("JSON"))
+        .collect()
 }
 
 pub(super) fn states(text: &str) -> Value {
     let mut counts: BTreeMap<String, u64> = BTreeMap::new();
     for line in lines(text, 0, "dlq export --state any") {
-        *counts.entry(line["state"].as_str().unwrap().to_owned()).or_default() += 1;
+        *counts
+            .entry(line["state"].as_str().unwrap().to_owned())
+            .or_default() += 1;
     }
     serde_json::json!(counts)
 }
@@ -207,8 +227,15 @@ pub(super) fn file(content: &str) -> NamedTempFile {
 /// Starts a command of this person, and does not wait for it.
 pub(super) fn spawn(text: &str, by: &str, command: &str) -> Binary {
     let (file, mut redrive) = (file(text), Command::new(env!("CARGO_BIN_EXE_redrive")));
-    redrive.args(command.split(' ')).arg("-f").arg(file.path()).env("USER", by);
-    Binary::spawn(redrive.stdin(Stdio::null()).stdout(Stdio::null()), Some(file))
+    redrive
+        .args(command.split(' '))
+        .arg("-f")
+        .arg(file.path())
+        .env("USER", by);
+    Binary::spawn(
+        redrive.stdin(Stdio::null()).stdout(Stdio::null()),
+        Some(file),
+    )
 }
 
 /// Fails unless all these words stand in a text.

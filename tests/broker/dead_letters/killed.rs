@@ -25,9 +25,13 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
     let (count, replays_killed, workers_killed) = size::either((5_000, 10, 3), (50_000, 100, 20));
     let kafka = Kafka::shared();
     // A part of them fails once more, so that results also come from a tier.
-    let draft = Draft::new(kafka, 4).tiers(&["300ms"]).workers("static-membership", "true");
-    let (ill, cured) =
-        (draft.clone().fail("", None, "permanent"), draft.fail("order-1", Some(1), "transient"));
+    let draft = Draft::new(kafka, 4)
+        .tiers(&["300ms"])
+        .workers("static-membership", "true");
+    let (ill, cured) = (
+        draft.clone().fail("", None, "permanent"),
+        draft.fail("order-1", Some(1), "transient"),
+    );
     let (pipeline, text) = (ill.made(kafka).pipelines.remove(0), cured.text(kafka));
     let texts: Vec<String> = (0..count).map(|number| format!("order-{number}")).collect();
     let records = texts
@@ -36,7 +40,9 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
         .map(|(number, text)| (Some(text.as_bytes()), Some(text.as_bytes()), marks(number)));
     kafka.produce_with_headers(pipeline.source.as_str(), None, records);
     let worker = Binary::run(&ill.text(kafka), 0);
-    eventually("all are dead letters", || kafka.read(pipeline.dead_letter.name.as_str()).len() == count);
+    eventually("all are dead letters", || {
+        kafka.read(pipeline.dead_letter.name.as_str()).len() == count
+    });
     assert_eq!(worker.end().code(), Some(0));
 
     let ids = OPERATORS.map(|(_, mark)| format!("{mark}-{}", pipeline.name));
@@ -46,13 +52,21 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
         spawn(
             &text,
             by,
-            &format!("dlq replay --header {mark}=yes --rate 60/s --replay-id {id} --ticket OPS-1 --yes"),
+            &format!(
+                "dlq replay --header {mark}=yes --rate 60/s --replay-id {id} --ticket OPS-1 --yes"
+            ),
         )
     };
-    let copies =
-        found::reader(kafka.bootstrap(), &[pipeline.replay.name.as_str()], Isolation::Uncommitted).unwrap();
-    let (mut workers, mut replays) =
-        (vec![Binary::run(&text, 0), Binary::run(&text, 1)], vec![replay(0), replay(1)]);
+    let copies = found::reader(
+        kafka.bootstrap(),
+        &[pipeline.replay.name.as_str()],
+        Isolation::Uncommitted,
+    )
+    .unwrap();
+    let (mut workers, mut replays) = (
+        vec![Binary::run(&text, 0), Binary::run(&text, 1)],
+        vec![replay(0), replay(1)],
+    );
     let mut random = Random::new(9);
     for kill in 0..replays_killed {
         let (which, since) = (kill % 2, now());
@@ -60,10 +74,15 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
             let mut come = std::iter::from_fn(|| copies.poll(Duration::from_millis(10)))
                 .flatten()
                 .map(|copy| found::found(&copy));
-            come.any(|copy| copy.text("redrive-replay-id") == ids[which] && copy.timestamp > Some(since))
+            come.any(|copy| {
+                copy.text("redrive-replay-id") == ids[which] && copy.timestamp > Some(since)
+            })
         });
         sleep(random.millis(0, 300));
-        assert!(replays[which].runs(), "the job has ended before kill {kill}");
+        assert!(
+            replays[which].runs(),
+            "the job has ended before kill {kill}"
+        );
         replays.remove(which).kill();
         replays.insert(which, replay(which));
         if (kill + 1) * workers_killed / replays_killed > kill * workers_killed / replays_killed {
@@ -78,12 +97,22 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
     assert!(replays.iter_mut().all(|replay| replay.wait().success()));
     assert!(workers.into_iter().all(|worker| worker.end().success()));
 
-    let mut outputs: Vec<_> =
-        kafka.read(pipeline.output.as_ref().unwrap().as_str()).into_iter().map(|found| found.value).collect();
-    let mut sent: Vec<_> = texts.into_iter().map(|text| Some(text.into_bytes())).collect();
+    let mut outputs: Vec<_> = kafka
+        .read(pipeline.output.as_ref().unwrap().as_str())
+        .into_iter()
+        .map(|found| found.value)
+        .collect();
+    let mut sent: Vec<_> = texts
+        .into_iter()
+        .map(|text| Some(text.into_bytes()))
+        .collect();
     outputs.sort();
     sent.sort();
-    assert!(outputs == sent, "{} outputs of {count} dead letters", outputs.len());
+    assert!(
+        outputs == sent,
+        "{} outputs of {count} dead letters",
+        outputs.len()
+    );
     assert_eq!(states(&text), json!({ "recovered": count }));
     let (copies, mut recovered) = (kafka.read(pipeline.replay.name.as_str()), 0);
     for id in &ids {
@@ -108,11 +137,22 @@ fn no_dead_letter_is_lost_or_run_twice_whoever_is_killed() {
         println!("{id}: {} sent, {}", job["sent"], job["results"]);
         recovered += of_it;
     }
-    assert!(recovered == count && copies.len() > count, "the two have met: {} copies", copies.len());
+    assert!(
+        recovered == count && copies.len() > count,
+        "the two have met: {} copies",
+        copies.len()
+    );
 }
 
 /// Four tenths have both.
 fn marks(number: usize) -> OwnedHeaders {
-    let marks = [("low", number % 10 < 7), ("high", number % 10 >= 3)].into_iter().filter(|(_, is)| *is);
-    marks.fold(OwnedHeaders::new(), |all, (key, _)| all.insert(Header { key, value: Some("yes") }))
+    let marks = [("low", number % 10 < 7), ("high", number % 10 >= 3)]
+        .into_iter()
+        .filter(|(_, is)| *is);
+    marks.fold(OwnedHeaders::new(), |all, (key, _)| {
+        all.insert(Header {
+            key,
+            value: Some("yes"),
+        })
+    })
 }

@@ -14,16 +14,29 @@ use crate::size;
 use crate::support::Kafka;
 
 fn number(value: &Value) -> u64 {
-    value.as_u64().unwrap_or_else(|| panic!("no number: {value}"))
+    value
+        .as_u64()
+        .unwrap_or_else(|| panic!("no number: {value}"))
 }
 
 #[test]
 fn the_real_run_does_what_the_dry_run_has_shown() {
-    let incident = Incident::begin(3, |draft| draft.tiers(&["300ms"]).key("dead-letter.max-replays", "1"));
-    incident.ails(|value| Some(if value == "order-1" { Class::Unknown } else { Class::Permanent }));
+    let incident = Incident::begin(3, |draft| {
+        draft.tiers(&["300ms"]).key("dead-letter.max-replays", "1")
+    });
+    incident.ails(|value| {
+        Some(if value == "order-1" {
+            Class::Unknown
+        } else {
+            Class::Permanent
+        })
+    });
     incident.bury(40);
     has(&incident.says(2, "dlq replay"), &["--all"]);
-    has(&incident.says(1, "dlq replay --all"), &["`unknown`", "--verified"]);
+    has(
+        &incident.says(1, "dlq replay --all"),
+        &["`unknown`", "--verified"],
+    );
     let dead_again = incident.json(1, "dlq replay --key order-2 --ticket OPS-1 --yes");
     assert_eq!(dead_again["results"], json!({ "failed": 1 }));
     incident.says(0, "dlq claim --key order-3 --by ada --yes");
@@ -33,36 +46,72 @@ fn the_real_run_does_what_the_dry_run_has_shown() {
     let dry = incident.json(0, replay);
     assert_eq!(
         (&dry["to_send"], &dry["left_out"]),
-        (&json!(30), &json!({ "claimed": 1, "max-replays": 1, "limit": 8 }))
+        (
+            &json!(30),
+            &json!({ "claimed": 1, "max-replays": 1, "limit": 8 })
+        )
     );
     assert!(incident.calls().is_empty());
     let report = incident.json(0, &format!("{replay} --expect recovered=30 --yes"));
-    assert_eq!((&report["sent"], &report["left_out"]), (&dry["to_send"], &dry["left_out"]));
-    assert_eq!(incident.states(), json!({ "recovered": 30, "failed": 1, "claimed": 1, "open": 9 }));
-    assert_eq!(incident.outputs().len(), 30);
-    assert_eq!(Kafka::shared().read(incident.pipeline().tiers[0].topic.name.as_str()).len(), 30);
     assert_eq!(
-        Kafka::shared().read(incident.pipeline().source.as_str()).len(),
+        (&report["sent"], &report["left_out"]),
+        (&dry["to_send"], &dry["left_out"])
+    );
+    assert_eq!(
+        incident.states(),
+        json!({ "recovered": 30, "failed": 1, "claimed": 1, "open": 9 })
+    );
+    assert_eq!(incident.outputs().len(), 30);
+    assert_eq!(
+        Kafka::shared()
+            .read(incident.pipeline().tiers[0].topic.name.as_str())
+            .len(),
+        30
+    );
+    assert_eq!(
+        Kafka::shared()
+            .read(incident.pipeline().source.as_str())
+            .len(),
         40,
         "other groups see nothing again"
     );
 
     let of_two = incident.lines(0, "dlq ls --key order-2 --state any");
-    assert!(of_two[0]["case"].as_str().unwrap().ends_with("#2") && of_two[0]["replays"] == 1, "{of_two:?}");
+    assert!(
+        of_two[0]["case"].as_str().unwrap().ends_with("#2") && of_two[0]["replays"] == 1,
+        "{of_two:?}"
+    );
     let kept = |line: &Value| {
         let is_kept = |header: &&Value| {
-            ["event-id", "operation-id", "first-attempt-at", "first-failed-at"]
-                .iter()
-                .any(|name| header[0] == format!("redrive-{name}"))
+            [
+                "event-id",
+                "operation-id",
+                "first-attempt-at",
+                "first-failed-at",
+            ]
+            .iter()
+            .any(|name| header[0] == format!("redrive-{name}"))
         };
-        line["headers"].as_array().unwrap().iter().filter(is_kept).cloned().collect::<Vec<_>>()
+        line["headers"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .filter(is_kept)
+            .cloned()
+            .collect::<Vec<_>>()
     };
     assert_eq!(
-        (kept(&of_two[0]), kept(&of_two[0]).len(), &of_two[0]["attempts"]),
+        (
+            kept(&of_two[0]),
+            kept(&of_two[0]).len(),
+            &of_two[0]["attempts"]
+        ),
         (kept(&of_two[1]), 4, &json!(1))
     );
-    let unexpected =
-        incident.says(1, "dlq replay --all --verified --ticket OPS-3 --expect recovered=9 --yes");
+    let unexpected = incident.says(
+        1,
+        "dlq replay --all --verified --ticket OPS-3 --expect recovered=9 --yes",
+    );
     has(&unexpected, &["9 recovered were expected, and there are 8"]);
 }
 
@@ -71,32 +120,71 @@ fn failures_stop_a_replay_within_one_batch_and_a_canary_before_the_rest() {
     let incident = Incident::begin(2, |draft| draft);
     incident.bury(1_000);
     let canary = incident.json(1, "dlq replay --all --canary 10 --ticket OPS-1 --yes");
-    assert_eq!((&canary["state"], &canary["sent"]), (&json!("stopped"), &json!(10)));
-    assert_eq!(Kafka::shared().read(incident.pipeline().replay.name.as_str()).len(), 10);
+    assert_eq!(
+        (&canary["state"], &canary["sent"]),
+        (&json!("stopped"), &json!(10))
+    );
+    assert_eq!(
+        Kafka::shared()
+            .read(incident.pipeline().replay.name.as_str())
+            .len(),
+        10
+    );
 
-    for (id, threshold, failures) in
-        [("count", "--stop-after-failures 5", 5), ("rate", "--stop-at-failure-rate 3%", 3)]
-    {
+    for (id, threshold, failures) in [
+        ("count", "--stop-after-failures 5", 5),
+        ("rate", "--stop-at-failure-rate 3%", 3),
+    ] {
         incident.ails(|value| value.ends_with('0').then_some(Class::Permanent));
         let before = incident.outputs().len();
         let report = incident.json(
             1,
-            &format!("dlq replay --all {threshold} --batch 20 --replay-id {id} --ticket OPS-2 --yes"),
+            &format!(
+                "dlq replay --all {threshold} --batch 20 --replay-id {id} --ticket OPS-2 --yes"
+            ),
         );
-        let (sent, failed) = (number(&report["sent"]), number(&report["results"]["failed"]));
+        let (sent, failed) = (
+            number(&report["sent"]),
+            number(&report["results"]["failed"]),
+        );
         let copies = Kafka::shared().read(incident.pipeline().replay.name.as_str());
-        let mut copies: Vec<_> =
-            copies.into_iter().filter(|copy| copy.text("redrive-replay-id") == id).collect();
+        let mut copies: Vec<_> = copies
+            .into_iter()
+            .filter(|copy| copy.text("redrive-replay-id") == id)
+            .collect();
         copies.sort_by_key(|copy| copy.timestamp);
-        let mut failing = copies.iter().filter(|copy| copy.value.as_ref().unwrap().ends_with(b"0"));
-        let decisive = failing.nth(failures - 1).expect("the threshold was reached").timestamp;
-        let later = copies.iter().filter(|copy| copy.timestamp > decisive).count();
-        assert!(report["state"] == "stopped" && later <= 20, "{later} were sent later: {report}");
+        let mut failing = copies
+            .iter()
+            .filter(|copy| copy.value.as_ref().unwrap().ends_with(b"0"));
+        let decisive = failing
+            .nth(failures - 1)
+            .expect("the threshold was reached")
+            .timestamp;
+        let later = copies
+            .iter()
+            .filter(|copy| copy.timestamp > decisive)
+            .count();
+        assert!(
+            report["state"] == "stopped" && later <= 20,
+            "{later} were sent later: {report}"
+        );
         let count = |count: usize| u64::try_from(count).unwrap();
-        assert_eq!((count(copies.len()), count(incident.outputs().len() - before)), (sent, sent - failed));
-        let not_sent =
-            format!("{}, in {}/", number(&report["planned"]) - sent, incident.pipeline().dead_letter.name);
-        has(&incident.says(1, &format!("dlq jobs show {id}")), &["have failed", "not sent", &not_sent]);
+        assert_eq!(
+            (
+                count(copies.len()),
+                count(incident.outputs().len() - before)
+            ),
+            (sent, sent - failed)
+        );
+        let not_sent = format!(
+            "{}, in {}/",
+            number(&report["planned"]) - sent,
+            incident.pipeline().dead_letter.name
+        );
+        has(
+            &incident.says(1, &format!("dlq jobs show {id}")),
+            &["have failed", "not sent", &not_sent],
+        );
     }
 
     incident.ails(NONE_FAILS);
@@ -108,7 +196,10 @@ fn failures_stop_a_replay_within_one_batch_and_a_canary_before_the_rest() {
 /// The times at which the copies of a replay were sent.
 fn sent_at(incident: &Incident) -> Vec<i64> {
     let copies = Kafka::shared().read(incident.pipeline().replay.name.as_str());
-    copies.into_iter().map(|copy| copy.timestamp.unwrap()).collect()
+    copies
+        .into_iter()
+        .map(|copy| copy.timestamp.unwrap())
+        .collect()
 }
 
 /// The exact figures are asserted at full size; in the gate the machine is busy, and only too many are a fault.
@@ -117,8 +208,11 @@ fn a_replay_keeps_its_rate_and_is_steered_from_elsewhere() {
     let (incident, seconds) = (Incident::begin(2, |draft| draft), size::either(4, 20));
     incident.bury(size::either(4_000, 12_000));
     incident.ails(NONE_FAILS);
-    let mut replay =
-        spawn(&incident.text, "ada", "dlq replay --all --rate 50/s --replay-id steered --ticket OPS-1 --yes");
+    let mut replay = spawn(
+        &incident.text,
+        "ada",
+        "dlq replay --all --rate 50/s --replay-id steered --ticket OPS-1 --yes",
+    );
     eventually("it has begun", || !incident.calls().is_empty());
     let (began, watch) = (now(), || sleep(Duration::from_secs(seconds + 1)));
     watch();
@@ -130,11 +224,20 @@ fn a_replay_keeps_its_rate_and_is_steered_from_elsewhere() {
     let allowance = size::either(5_000, 1_000);
     sleep(Duration::from_millis(size::either(6_000, 2_000)));
     let times = sent_at(&incident);
-    assert!(times.iter().all(|at| *at <= paused + allowance), "none is sent under a pause");
+    assert!(
+        times.iter().all(|at| *at <= paused + allowance),
+        "none is sent under a pause"
+    );
 
     let span = i64::try_from(seconds).unwrap() * 1_000;
     let within = |from: i64, span| {
-        i64::try_from(times.iter().filter(|at| (from..from + span).contains(at)).count()).unwrap()
+        i64::try_from(
+            times
+                .iter()
+                .filter(|at| (from..from + span).contains(at))
+                .count(),
+        )
+        .unwrap()
     };
     let [slow, fast] = [began, changed + 1_000].map(|from| within(from, span) * 100_000 / span);
     let first_second = within(changed, 1_000);
@@ -154,15 +257,23 @@ fn a_replay_keeps_its_rate_and_is_steered_from_elsewhere() {
     incident.says(0, "dlq jobs cancel steered");
     assert_eq!(replay.wait().code(), Some(1));
     let report = incident.json(1, "dlq jobs show steered");
-    assert_eq!((&report["state"], &report["sent"]), (&json!("cancelled"), &json!(incident.outputs().len())));
-    has(&incident.says(1, "dlq replay --replay-id steered --yes"), &["is cancelled"]);
+    assert_eq!(
+        (&report["state"], &report["sent"]),
+        (&json!("cancelled"), &json!(incident.outputs().len()))
+    );
+    has(
+        &incident.says(1, "dlq replay --replay-id steered --yes"),
+        &["is cancelled"],
+    );
 }
 
 #[test]
 fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
     let mut incident = Incident::begin(1, |draft| draft);
     incident.bury(1_000);
-    incident.text = incident.text.replace("\noutput = ", "\nlimits.rate = \"200/s\"\noutput = ");
+    incident.text = incident
+        .text
+        .replace("\noutput = ", "\nlimits.rate = \"200/s\"\noutput = ");
     incident.topology = redrive::topology::model::Topology::compile(
         &incident.text,
         "test.toml",
@@ -173,7 +284,11 @@ fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
     incident.ails(NONE_FAILS);
     assert_eq!(incident.json(0, "dlq replay --all")["rate"], 20.0);
     incident.send(10_000);
-    let _replay = spawn(&incident.text, "ada", "dlq replay --all --rate 1000/s --ticket OPS-1 --yes");
+    let _replay = spawn(
+        &incident.text,
+        "ada",
+        "dlq replay --all --rate 1000/s --ticket OPS-1 --yes",
+    );
     let kinds = || {
         incident
             .outputs()
@@ -182,12 +297,20 @@ fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
             .map(|id| id.rsplit('/').next().unwrap().parse::<u32>().unwrap() < 1_000)
             .collect::<Vec<_>>()
     };
-    eventually("the copies are there", || sent_at(&incident).len() == 1_000 && kinds().contains(&true));
+    eventually("the copies are there", || {
+        sent_at(&incident).len() == 1_000 && kinds().contains(&true)
+    });
     let from = kinds().len();
     eventually("enough to measure", || kinds().len() >= from + 800);
     // Nothing is retried, so the weights are 70 to 10.
-    let replayed = kinds()[from..from + 800].iter().filter(|is_replayed| **is_replayed).count();
-    assert!((50..=150).contains(&replayed), "{replayed} of 800 were replayed");
+    let replayed = kinds()[from..from + 800]
+        .iter()
+        .filter(|is_replayed| **is_replayed)
+        .count();
+    assert!(
+        (50..=150).contains(&replayed),
+        "{replayed} of 800 were replayed"
+    );
 }
 
 #[test]
@@ -199,18 +322,27 @@ fn a_range_of_the_source_is_sent_again_to_this_group_alone() {
     let source = &incident.pipeline().source;
     has(&incident.says(2, "resend --since 1h"), &["no range"]);
     eventually("the group has committed them", || {
-        incident.says(0, &format!("resend --origin {source}/0/0-30")).contains("20 to ")
+        incident
+            .says(0, &format!("resend --origin {source}/0/0-30"))
+            .contains("20 to ")
     });
-    assert_eq!(incident.json(0, "resend --since 1h --until 0s")["to_send"], 20);
+    assert_eq!(
+        incident.json(0, "resend --since 1h --until 0s")["to_send"],
+        20
+    );
 
     incident.ails(|value| (value == "order-6").then_some(Class::Permanent));
     let report = incident.json(
         0,
-        &format!("resend --origin {source}/0/5-8 --ticket OPS-1 --expect recovered=2,failed=1 --yes"),
+        &format!(
+            "resend --origin {source}/0/5-8 --ticket OPS-1 --expect recovered=2,failed=1 --yes"
+        ),
     );
     assert_eq!(report["sent"], 3);
-    let again: Vec<String> =
-        incident.outputs()[20..].iter().map(|found| found.text("redrive-event-id")).collect();
+    let again: Vec<String> = incident.outputs()[20..]
+        .iter()
+        .map(|found| found.text("redrive-event-id"))
+        .collect();
     assert_eq!(again, [5, 7].map(|offset| format!("{source}/0/{offset}")));
     assert_eq!(incident.json(0, "dlq ls")["case"], incident.case(6, 1));
     assert_eq!(Kafka::shared().read(source.as_str()).len(), 20);
@@ -219,14 +351,23 @@ fn a_range_of_the_source_is_sent_again_to_this_group_alone() {
         (&with_a_case["to_send"], &with_a_case["left_out"]),
         (&json!(2), &json!({ "dead-letter": 1 }))
     );
-    has(&incident.says(2, &format!("resend --origin {source}/0")), &["--all"]);
+    has(
+        &incident.says(2, &format!("resend --origin {source}/0")),
+        &["--all"],
+    );
 
     crate::positions::delete_before(Kafka::shared(), source.as_str(), 0, 10);
     has(
-        &incident.says(1, &format!("resend --origin {source}/0/5-15 --ticket OPS-2 --yes")),
+        &incident.says(
+            1,
+            &format!("resend --origin {source}/0/5-15 --ticket OPS-2 --yes"),
+        ),
         &["retention has deleted"],
     );
-    assert_eq!(incident.audit(), ["resend obeyed", "end obeyed", "resend refused"]);
+    assert_eq!(
+        incident.audit(),
+        ["resend obeyed", "end obeyed", "resend refused"]
+    );
 }
 
 #[test]
@@ -236,18 +377,33 @@ fn a_job_that_goes_on_sends_what_it_has_planned_and_nothing_that_was_freed_since
     incident.ails(NONE_FAILS);
     let claimed = incident.case(2, 1);
     incident.says(0, &format!("dlq claim {claimed} --yes"));
-    let replay =
-        spawn(&incident.text, "ada", "dlq replay --all --rate 1/h --replay-id goes-on --ticket OPS-1 --yes");
+    let replay = spawn(
+        &incident.text,
+        "ada",
+        "dlq replay --all --rate 1/h --replay-id goes-on --ticket OPS-1 --yes",
+    );
     eventually("the first is handled", || incident.outputs().len() == 1);
     assert_eq!(replay.end().code(), Some(1));
     incident.says(0, &format!("dlq release {claimed} --yes"));
     has(
         &incident.says(0, "dlq jobs rate goes-on 100/s"),
-        &["interrupted", "next: redrive dlq replay --replay-id goes-on --yes"],
+        &[
+            "interrupted",
+            "next: redrive dlq replay --replay-id goes-on --yes",
+        ],
     );
-    has(&incident.says(1, "dlq replay --key order-4 --replay-id goes-on"), &["another filter"]);
+    has(
+        &incident.says(1, "dlq replay --key order-4 --replay-id goes-on"),
+        &["another filter"],
+    );
     incident.says(0, "dlq replay --replay-id goes-on --yes");
-    assert_eq!((incident.outputs().len(), &incident.json(0, "dlq ls")["case"]), (4, &json!(claimed)));
+    assert_eq!(
+        (
+            incident.outputs().len(),
+            &incident.json(0, "dlq ls")["case"]
+        ),
+        (4, &json!(claimed))
+    );
 }
 
 #[test]
@@ -255,33 +411,73 @@ fn a_value_that_stands_only_in_the_source_is_fetched_from_there_while_it_is_kept
     let (kafka, incident) = (Kafka::shared(), Incident::begin(1, |draft| draft));
     let (large, source) = (kafka.name("large"), &incident.pipeline().source);
     kafka.create(&large, 1, &[]);
-    kafka.produce(&large, None, &[(Some(b"gone"), Some(b"1")), (Some(b"kept"), Some(b"2"))]);
+    kafka.produce(
+        &large,
+        None,
+        &[(Some(b"gone"), Some(b"1")), (Some(b"kept"), Some(b"2"))],
+    );
     let foreign = kafka.topic("foreign", 1);
     for offset in ["0", "1"] {
-        let names =
-            [("topic", large.as_str()), ("partition", "0"), ("offset", offset), ("group", source.as_str())];
+        let names = [
+            ("topic", large.as_str()),
+            ("partition", "0"),
+            ("offset", offset),
+            ("group", source.as_str()),
+        ];
         let header = |all: OwnedHeaders, (name, value)| {
-            all.insert(Header { key: &format!("__dlq.errors.{name}"), value: Some(value) })
+            all.insert(Header {
+                key: &format!("__dlq.errors.{name}"),
+                value: Some(value),
+            })
         };
         kafka.produce_with_headers(
             &foreign,
             None,
-            [(None, None, names.into_iter().fold(OwnedHeaders::new(), header))],
+            [(
+                None,
+                None,
+                names.into_iter().fold(OwnedHeaders::new(), header),
+            )],
         );
     }
-    incident.says(0, &format!("dlq import-from {foreign} --as share-group --yes"));
+    incident.says(
+        0,
+        &format!("dlq import-from {foreign} --as share-group --yes"),
+    );
     crate::positions::delete_before(kafka, &large, 0, 1);
     incident.ails(NONE_FAILS);
-    assert_eq!(incident.json(0, "dlq replay --all")["left_out"], json!({ "evidence-lost": 1 }));
+    assert_eq!(
+        incident.json(0, "dlq replay --all")["left_out"],
+        json!({ "evidence-lost": 1 })
+    );
     let lost = incident.json(0, "dlq ls --state evidence-lost");
-    assert_eq!((&lost["case"], &lost["state"]), (&json!(format!("{large}/0/0#1")), &json!("evidence-lost")));
+    assert_eq!(
+        (&lost["case"], &lost["state"]),
+        (&json!(format!("{large}/0/0#1")), &json!("evidence-lost"))
+    );
     assert!(incident.says(0, "dlq groups").contains("evidence-lost"));
-    assert!(incident.says(0, &format!("dlq show {large}/0/0#1")).contains("dlq close"));
-    incident.says(0, "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes");
+    assert!(
+        incident
+            .says(0, &format!("dlq show {large}/0/0#1"))
+            .contains("dlq close")
+    );
+    incident.says(
+        0,
+        "dlq replay --all --ticket OPS-1 --expect recovered=1 --yes",
+    );
     let output = incident.outputs().remove(0);
-    assert_eq!((output.key.unwrap(), output.value.unwrap()), (b"kept".to_vec(), b"2".to_vec()));
-    incident.says(0, "dlq close --state evidence-lost --as failed --note gone --ticket OPS-1 --yes");
-    assert_eq!(incident.json(0, "dlq ls --state failed")["case"], lost["case"]);
+    assert_eq!(
+        (output.key.unwrap(), output.value.unwrap()),
+        (b"kept".to_vec(), b"2".to_vec())
+    );
+    incident.says(
+        0,
+        "dlq close --state evidence-lost --as failed --note gone --ticket OPS-1 --yes",
+    );
+    assert_eq!(
+        incident.json(0, "dlq ls --state failed")["case"],
+        lost["case"]
+    );
 }
 
 #[test]
@@ -299,6 +495,9 @@ fn a_claim_holds_against_a_replay_that_was_planned_before_it() {
     incident.says(0, "dlq claim --key order-2 --by ada --yes");
     incident.says(0, "dlq jobs rate overtaken 100/s");
     assert!(replay.wait().success());
-    has(&incident.says(0, "dlq jobs show overtaken"), &["1 dropped, 2 recovered", "claimed by `grace`"]);
+    has(
+        &incident.says(0, "dlq jobs show overtaken"),
+        &["1 dropped, 2 recovered", "claimed by `grace`"],
+    );
     assert_eq!(incident.states(), json!({ "recovered": 2, "claimed": 1 }));
 }

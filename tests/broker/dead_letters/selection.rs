@@ -9,8 +9,17 @@ use crate::support::Kafka;
 
 fn with_dead_letters(values: &[&str]) -> Incident {
     let incident = Incident::begin(1, |draft| draft.tiers(&["100ms"]));
-    incident.ails(|value| Some(if value == "later" { Class::Transient } else { Class::Permanent }));
-    let records: Vec<_> = values.iter().map(|value| (None, Some(value.as_bytes()))).collect();
+    incident.ails(|value| {
+        Some(if value == "later" {
+            Class::Transient
+        } else {
+            Class::Permanent
+        })
+    });
+    let records: Vec<_> = values
+        .iter()
+        .map(|value| (None, Some(value.as_bytes())))
+        .collect();
     Kafka::shared().produce(incident.pipeline().source.as_str(), None, &records);
     incident.until_dead(values.len());
     incident
@@ -25,16 +34,25 @@ fn a_group_id_selects_its_group_and_not_one_whose_detail_starts_alike() {
     );
     let groups = incident.json(0, "dlq groups");
     let id = groups["by"]["detail"][0]["id"].as_str().unwrap();
-    has(&incident.says(0, "dlq groups --since 1h"), &[&format!("dlq ls --since=1h --group={id}")]);
+    has(
+        &incident.says(0, "dlq groups --since 1h"),
+        &[&format!("dlq ls --since=1h --group={id}")],
+    );
     incident.says(0, &format!("dlq claim {} --yes", incident.case(0, 1)));
     assert_eq!(incident.lines(0, &format!("dlq ls --group {id}")).len(), 3);
-    has(&incident.says(2, "dlq ls --group detail"), &["not a group id"]);
+    has(
+        &incident.says(2, "dlq ls --group detail"),
+        &["not a group id"],
+    );
 
     incident.ails(NONE_FAILS);
     let job = incident.json(0, &format!("dlq replay --group {id} --ticket OPS-1 --yes"));
     assert_eq!(
         (&job["results"], incident.states()),
-        (&json!({ "recovered": 3 }), json!({ "open": 2, "recovered": 3 }))
+        (
+            &json!({ "recovered": 3 }),
+            json!({ "open": 2, "recovered": 3 })
+        )
     );
 }
 
@@ -55,19 +73,34 @@ fn the_pipeline_may_be_positional_and_the_number_of_an_only_case_may_be_left_out
     ] {
         ends(&two, 0, &format!("{command} {name}"));
     }
-    has(&ends(&two, 2, &format!("dlq claim {name} --yes")).1, &["no filter"]);
-    has(&ends(&two, 2, &format!("dlq ls {name} --pipeline other")).1, &["name one pipeline"]);
-    has(&ends(&two, 0, &format!("dlq show {name} {source}/0/0")).0, &[&incident.case(0, 1)]);
+    has(
+        &ends(&two, 2, &format!("dlq claim {name} --yes")).1,
+        &["no filter"],
+    );
+    has(
+        &ends(&two, 2, &format!("dlq ls {name} --pipeline other")).1,
+        &["name one pipeline"],
+    );
+    has(
+        &ends(&two, 0, &format!("dlq show {name} {source}/0/0")).0,
+        &[&incident.case(0, 1)],
+    );
 
     incident.says(1, &format!("dlq replay {source}/0/0 --ticket OPS-1 --yes"));
-    has(&incident.says(2, &format!("dlq show {source}/0/0")), &["has 2 cases", &incident.case(0, 2)]);
+    has(
+        &incident.says(2, &format!("dlq show {source}/0/0")),
+        &["has 2 cases", &incident.case(0, 2)],
+    );
 }
 
 #[test]
 fn a_list_shows_the_end_of_a_long_detail_also_beside_the_value() {
     let incident = with_dead_letters(&[&format!("{}the cause", "long ".repeat(35))]);
     for command in ["dlq ls", "dlq ls --show-values"] {
-        has(&incident.says(0, command), &["DETAIL", "cannot ship long", "long the cause\n"]);
+        has(
+            &incident.says(0, command),
+            &["DETAIL", "cannot ship long", "long the cause\n"],
+        );
     }
 }
 
@@ -79,12 +112,25 @@ fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
     let end = incident.dead_letters().last().unwrap().offset + 1;
     let resume = |mut job: Value| {
         let id = Kafka::shared().name("job");
-        (job["id"], job["left"]) = (json!(id), json!([format!("{}/0/0-{end}", pipeline.dead_letter.name)]));
+        (job["id"], job["left"]) = (
+            json!(id),
+            json!([format!("{}/0/0-{end}", pipeline.dead_letter.name)]),
+        );
         let (key, value) = (format!("job/{id}"), job.to_string());
-        Kafka::shared().produce(jobs, Some(0), &[(Some(key.as_bytes()), Some(value.as_bytes()))]);
+        Kafka::shared().produce(
+            jobs,
+            Some(0),
+            &[(Some(key.as_bytes()), Some(value.as_bytes()))],
+        );
         incident.json(0, &format!("dlq replay --replay-id {id} --yes"))
     };
-    let open = || incident.lines(0, "dlq ls").iter().map(|it| it["reason"].clone()).collect::<Vec<_>>();
+    let open = || {
+        incident
+            .lines(0, "dlq ls")
+            .iter()
+            .map(|it| it["reason"].clone())
+            .collect::<Vec<_>>()
+    };
 
     // With room for all four, only the filter keeps the exhausted records out.
     resume(json!({
@@ -93,7 +139,10 @@ fn a_resumed_job_matches_the_last_failure_unless_the_release_started_it() {
     }));
     assert_eq!(open(), ["exhausted", "exhausted"]);
 
-    let mut job = incident.json(0, "dlq replay --reason no-stock --limit 1 --ticket OPS-1 --yes");
+    let mut job = incident.json(
+        0,
+        "dlq replay --reason no-stock --limit 1 --ticket OPS-1 --yes",
+    );
     (job["state"], job["sent"], job["results"]) = (json!("running"), json!(0), json!({}));
     assert_eq!(resume(job)["results"], json!({ "recovered": 1 }));
 }

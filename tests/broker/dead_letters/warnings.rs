@@ -13,12 +13,21 @@ use crate::support::{Kafka, PATIENCE};
 /// Writes to partition 0 of each topic, and leaves the transaction open.
 pub(crate) fn open_transaction(topics: &[&str]) -> ThreadedProducer<DefaultProducerContext> {
     let (kafka, mut config) = (Kafka::shared(), Kafka::shared().config());
-    config.set("transactional.id", kafka.name("open")).set("transaction.timeout.ms", "600000");
+    config
+        .set("transactional.id", kafka.name("open"))
+        .set("transaction.timeout.ms", "600000");
     let writer: ThreadedProducer<_> = config.create().unwrap();
     writer.init_transactions(PATIENCE).unwrap();
     writer.begin_transaction().unwrap();
     for topic in topics {
-        writer.send(BaseRecord::to(topic).partition(0).key("open").payload("open")).unwrap();
+        writer
+            .send(
+                BaseRecord::to(topic)
+                    .partition(0)
+                    .key("open")
+                    .payload("open"),
+            )
+            .unwrap();
     }
     writer.flush(PATIENCE).unwrap();
     writer
@@ -26,16 +35,26 @@ pub(crate) fn open_transaction(topics: &[&str]) -> ThreadedProducer<DefaultProdu
 
 #[test]
 fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
-    let incident = Incident::begin(1, |draft| draft.tiers(&["20m"]).order("while-retrying = 'park'"));
+    let incident = Incident::begin(1, |draft| {
+        draft.tiers(&["20m"]).order("while-retrying = 'park'")
+    });
     incident.bury(1);
     let (pipeline, case) = (incident.pipeline(), incident.case(0, 1));
-    let [dead, cases, tier, state] =
-        [&pipeline.dead_letter, &pipeline.cases, &pipeline.tiers[0].topic, &pipeline.state]
-            .map(|topic| topic.name.as_str());
+    let [dead, cases, tier, state] = [
+        &pipeline.dead_letter,
+        &pipeline.cases,
+        &pipeline.tiers[0].topic,
+        &pipeline.state,
+    ]
+    .map(|topic| topic.name.as_str());
     // An open transaction on the jobs topic of the shared app would block the replays of other tests.
     let app = Kafka::shared().name("app");
-    let (jobs, of_app) =
-        (&*format!("{app}.jobs"), incident.text.replace("app = \"test\"", &format!("app = '{app}'")));
+    let (jobs, of_app) = (
+        &*format!("{app}.jobs"),
+        incident
+            .text
+            .replace("app = \"test\"", &format!("app = '{app}'")),
+    );
     Kafka::shared().create(jobs, 1, &[]);
     let writer = open_transaction(&[dead, cases, tier, state, jobs]);
     let counted = incident.text.replace(
@@ -49,7 +68,11 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
         (0, "dlq replay --all".to_owned(), vec![dead, cases]),
         (0, "dlq claim --all".to_owned(), vec![dead, cases]),
         (0, format!("dlq show {case}"), vec![dead, cases]),
-        (1, format!("dlq show {}", incident.case(1, 1)), vec![dead, cases]),
+        (
+            1,
+            format!("dlq show {}", incident.case(1, 1)),
+            vec![dead, cases],
+        ),
         (0, "dlq jobs ls".to_owned(), vec![jobs]),
         (0, "pending ls".to_owned(), vec![tier, state]),
         (0, "versions ls --held".to_owned(), vec![state]),
@@ -68,9 +91,15 @@ fn every_command_that_stops_at_an_open_transaction_names_the_partition() {
             };
             scope.spawn(move || {
                 let (_, stderr) = ends(text, *code, command);
-                let names =
-                    |topic: String| stderr.lines().any(|it| it.contains("incomplete") && it.contains(&topic));
-                assert!(topics.iter().all(|topic| names(format!("`{topic}/0`"))), "{command}: {stderr}");
+                let names = |topic: String| {
+                    stderr
+                        .lines()
+                        .any(|it| it.contains("incomplete") && it.contains(&topic))
+                };
+                assert!(
+                    topics.iter().all(|topic| names(format!("`{topic}/0`"))),
+                    "{command}: {stderr}"
+                );
             });
         }
     });
@@ -91,20 +120,41 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
     });
     has(
         &incident.says(0, "dlq ls"),
-        &["open (history lost)", &format!("`{cases}/0` has no history"), "recreated"],
+        &[
+            "open (history lost)",
+            &format!("`{cases}/0` has no history"),
+            "recreated",
+        ],
     );
-    has(&incident.says(1, "dlq replay --all --ticket OPS-1 --yes"), &["--ignore-lost-history"]);
+    has(
+        &incident.says(1, "dlq replay --all --ticket OPS-1 --yes"),
+        &["--ignore-lost-history"],
+    );
 
     // Neither a newer case nor a later step of the old one hides the loss.
     incident.send(1);
-    eventually("the new record is dead", || incident.lines(0, "dlq ls").len() == 2);
+    eventually("the new record is dead", || {
+        incident.lines(0, "dlq ls").len() == 2
+    });
     incident.says(0, &format!("dlq claim {} --yes", incident.case(0, 1)));
     let preview = incident.json(0, "dlq replay --all");
-    assert_eq!(json!([preview["to_send"], preview["left_out"]]), json!([1, { "history-lost": 1 }]));
-    assert!(preview["warnings"].as_array().unwrap().iter().any(|it| it["kind"] == "history-lost"));
+    assert_eq!(
+        json!([preview["to_send"], preview["left_out"]]),
+        json!([1, { "history-lost": 1 }])
+    );
+    assert!(
+        preview["warnings"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|it| it["kind"] == "history-lost")
+    );
 
     incident.ails(NONE_FAILS);
-    let job = incident.json(0, "dlq replay --all --ignore-lost-history --ticket OPS-1 --yes");
+    let job = incident.json(
+        0,
+        "dlq replay --all --ignore-lost-history --ticket OPS-1 --yes",
+    );
     assert_eq!(job["results"], json!({ "recovered": 2 }));
     assert!(!incident.says(0, "dlq ls --state any").contains("history"));
 }
@@ -113,17 +163,33 @@ fn cases_from_before_the_cases_topic_was_recreated_are_reported_and_replayed_onl
 fn retention_is_named_as_the_cause_when_a_dead_letter_has_outlived_its_case() {
     let incident = Incident::begin(1, |draft| draft);
     incident.bury(1);
-    let (letter, topic) = (incident.dead_letters().remove(0), incident.pipeline().dead_letter.name.as_str());
+    let (letter, topic) = (
+        incident.dead_letters().remove(0),
+        incident.pipeline().dead_letter.name.as_str(),
+    );
     let headers = letter
         .headers
         .iter()
-        .fold(OwnedHeaders::new(), |all, (key, value)| all.insert(Header { key, value: value.as_deref() }));
+        .fold(OwnedHeaders::new(), |all, (key, value)| {
+            all.insert(Header {
+                key,
+                value: value.as_deref(),
+            })
+        });
     // Retention does not delete the old copy, because its segment also has a recent record.
-    let old = BaseRecord::<(), _>::to(topic).partition(0).payload("old").headers(headers).timestamp(1_000);
-    let writer: ThreadedProducer<DefaultProducerContext> = Kafka::shared().config().create().unwrap();
+    let old = BaseRecord::<(), _>::to(topic)
+        .partition(0)
+        .payload("old")
+        .headers(headers)
+        .timestamp(1_000);
+    let writer: ThreadedProducer<DefaultProducerContext> =
+        Kafka::shared().config().create().unwrap();
     writer.send(old).unwrap();
     writer.flush(PATIENCE).unwrap();
     let listed = incident.says(0, "dlq export");
-    has(&listed, &["has no history", "older than the topic's retention"]);
+    has(
+        &listed,
+        &["has no history", "older than the topic's retention"],
+    );
     assert!(!listed.contains("recreated"), "{listed}");
 }

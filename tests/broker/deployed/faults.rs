@@ -49,16 +49,21 @@ fn without_brokers_a_pod_is_not_ready_lives_tells_the_scaler_nothing_and_may_sta
     let release = Release::of(scene.text(), &[], json!({}));
     let (mut pod, scale) = (release.start(0), format!("/scale/{}", scene.pipeline.name));
     release.until_ready(&pod);
-    eventually("the scaler is answered", || pod.probes.says(&scale, 200, "due"));
+    eventually("the scaler is answered", || {
+        pod.probes.says(&scale, 200, "due")
+    });
     scene.kafka.kill();
 
     let clock = Stopwatch::start();
     eventually("it is not ready, and says why", || {
-        release.probe(&pod, "readinessProbe") == Some(503) && pod.words.said().contains("no broker answers")
+        release.probe(&pod, "readinessProbe") == Some(503)
+            && pod.words.said().contains("no broker answers")
     });
     assert_within("a lost broker is told", clock.seconds(), SECONDS);
     release.init_containers().is(0, "will wait for the brokers");
-    eventually("the scaler gets no number", || pod.probes.says(&scale, 503, ""));
+    eventually("the scaler gets no number", || {
+        pod.probes.says(&scale, 503, "")
+    });
     assert!(pod.process.runs() && release.probe(&pod, "livenessProbe") == Some(200));
 }
 
@@ -70,13 +75,20 @@ fn a_fenced_producer_is_made_anew_and_counted_and_the_pod_stays_ready() {
     // One that is fenced at its start takes that for another process with its instance.
     scene.at_work("it is settled", |scene| scene.transactions() > 12);
     let id = format!("{}.0.0.0", scene.pipeline.group);
-    let other: BaseProducer = scene.kafka.config().set("transactional.id", id).create().unwrap();
+    let other: BaseProducer = scene
+        .kafka
+        .config()
+        .set("transactional.id", id)
+        .create()
+        .unwrap();
     other.init_transactions(PATIENCE).unwrap();
 
     let clock = Stopwatch::start();
     scene.at_work("it is counted and logged", |_| {
         let metrics = pod.probes.ask("/metrics/process").unwrap().text;
-        let mut reinits = metrics.lines().filter(|line| line.starts_with("redrive_producer_reinits_total"));
+        let mut reinits = metrics
+            .lines()
+            .filter(|line| line.starts_with("redrive_producer_reinits_total"));
         reinits.any(|line| line.contains("fenced") && !line.ends_with(" 0"))
             && pod.words.said().contains("fenced")
     });
@@ -95,13 +107,23 @@ fn a_fatal_error_of_the_client_ends_the_container_with_its_reason() {
     let mut pod = release.start(0);
     release.until_ready(&pod);
     for slot in [0, 1] {
-        take(scene.kafka, Right::UseTransactionalId, &format!("{}.0.0.{slot}", scene.pipeline.group));
+        take(
+            scene.kafka,
+            Right::UseTransactionalId,
+            &format!("{}.0.0.{slot}", scene.pipeline.group),
+        );
     }
     let clock = Stopwatch::start();
     scene.send(200, Plan::mixed);
     assert_eq!(pod.process.wait().code(), Some(3), "{}", pod.words.said());
     assert_within("a fatal error is told", clock.seconds(), SECONDS);
     let words = pod.words.said();
-    let last = words.lines().rfind(|line| line.contains("the process ends")).expect(&words);
-    assert!(last.contains("cannot be used") && last.contains(r#""exit_code":3"#), "{words}");
+    let last = words
+        .lines()
+        .rfind(|line| line.contains("the process ends"))
+        .expect(&words);
+    assert!(
+        last.contains("cannot be used") && last.contains(r#""exit_code":3"#),
+        "{words}"
+    );
 }

@@ -38,7 +38,12 @@ pub(super) struct Ending {
 impl Ending {
     #[track_caller]
     pub(super) fn is(&self, code: i32, words: &str) {
-        assert!(self.code == code && self.words.contains(words), "{}: {}", self.code, self.words);
+        assert!(
+            self.code == code && self.words.contains(words),
+            "{}: {}",
+            self.code,
+            self.words
+        );
     }
 }
 
@@ -46,20 +51,37 @@ impl Release {
     /// Of the text of a draft, and further values; `files` are the chart's own files of values.
     pub(super) fn of(topology: &str, files: &[&str], mut values: Value) -> Self {
         // Pods have an address each, and processes a port.
-        values["topology"] = json!(
-            topology.replace(r#"listen = "127.0.0.1:0""#, "listen.env = \"LISTEN\"\nadmin-listen = \"off\"")
-        );
+        values["topology"] = json!(topology.replace(
+            r#"listen = "127.0.0.1:0""#,
+            "listen.env = \"LISTEN\"\nadmin-listen = \"off\""
+        ));
         let mut render = Command::new(format!("{CHART}/.venv/bin/python"));
-        render.arg(format!("{CHART}/render.py")).stdin(Stdio::piped()).stdout(Stdio::piped());
-        let mut render = render.spawn().expect("Python for the chart; hint: scripts/setup chart");
-        write!(render.stdin.take().unwrap(), "{}", json!({ "files": files, "values": values })).unwrap();
-        let objects =
-            serde_json::from_slice(&render.wait_with_output().unwrap().stdout).expect("it is rendered");
-        Self { objects, root: TempDir::new().unwrap() }
+        render
+            .arg(format!("{CHART}/render.py"))
+            .stdin(Stdio::piped())
+            .stdout(Stdio::piped());
+        let mut render = render
+            .spawn()
+            .expect("Python for the chart; hint: scripts/setup chart");
+        write!(
+            render.stdin.take().unwrap(),
+            "{}",
+            json!({ "files": files, "values": values })
+        )
+        .unwrap();
+        let objects = serde_json::from_slice(&render.wait_with_output().unwrap().stdout)
+            .expect("it is rendered");
+        Self {
+            objects,
+            root: TempDir::new().unwrap(),
+        }
     }
 
     pub(super) fn object(&self, kind: &str) -> &Value {
-        self.objects.iter().find(|object| object["kind"] == kind).expect(kind)
+        self.objects
+            .iter()
+            .find(|object| object["kind"] == kind)
+            .expect(kind)
     }
 
     /// The hook before an install, when nothing but hooks is there.
@@ -73,7 +95,11 @@ impl Release {
 
     /// The pod of `helm test`.
     pub(super) fn test(&self) -> Ending {
-        self.complete(&self.object("Pod")["spec"], &["initContainers", "containers"], "")
+        self.complete(
+            &self.object("Pod")["spec"],
+            &["initContainers", "containers"],
+            "",
+        )
     }
 
     pub(super) fn init_containers(&self) -> Ending {
@@ -85,9 +111,18 @@ impl Release {
         self.init_containers().is(0, "");
 
         let ((words, stderr), probes) = (Words::kept(), Probes::somewhere());
-        let mut command = self.command(self.workers(), &self.workers()["containers"][0], "", ordinal);
+        let mut command = self.command(
+            self.workers(),
+            &self.workers()["containers"][0],
+            "",
+            ordinal,
+        );
         let process = Binary::spawn(command.env("LISTEN", probes.address()).stderr(stderr), None);
-        Pod { process, probes, words }
+        Pod {
+            process,
+            probes,
+            words,
+        }
     }
 
     /// What one of the probes of the StatefulSet gets.
@@ -97,11 +132,15 @@ impl Release {
     }
 
     pub(super) fn until_ready(&self, pod: &Pod) {
-        eventually("the pod is ready", || self.probe(pod, "readinessProbe") == Some(200));
+        eventually("the pod is ready", || {
+            self.probe(pod, "readinessProbe") == Some(200)
+        });
     }
 
     pub(super) fn grace_seconds(&self) -> f64 {
-        self.workers()["terminationGracePeriodSeconds"].as_f64().unwrap()
+        self.workers()["terminationGracePeriodSeconds"]
+            .as_f64()
+            .unwrap()
     }
 
     /// As `kubectl exec` does.
@@ -121,7 +160,10 @@ impl Release {
             let output = self.command(pod, container, hook, 0).output().unwrap();
             words += &String::from_utf8_lossy(&[output.stdout, output.stderr].concat());
             if !output.status.success() {
-                return Ending { code: output.status.code().unwrap(), words };
+                return Ending {
+                    code: output.status.code().unwrap(),
+                    words,
+                };
             }
         }
         Ending { code: 0, words }
@@ -130,8 +172,12 @@ impl Release {
     /// It finds only the objects of that `hook`; with none, those of the release.
     fn command(&self, pod: &Value, container: &Value, hook: &str, ordinal: u32) -> Command {
         let data = |kind: &str, name: &Value| {
-            let is_there =
-                |it: &Value| it["metadata"]["annotations"]["helm.sh/hook"].as_str().unwrap_or("") == hook;
+            let is_there = |it: &Value| {
+                it["metadata"]["annotations"]["helm.sh/hook"]
+                    .as_str()
+                    .unwrap_or("")
+                    == hook
+            };
             let found = self
                 .objects
                 .iter()
@@ -140,10 +186,15 @@ impl Release {
         };
         let inside = |path: &str| format!("{}{path}", self.root.path().display());
         for mount in items(&container["volumeMounts"]) {
-            let volume = items(&pod["volumes"]).find(|volume| volume["name"] == mount["name"]).unwrap();
+            let volume = items(&pod["volumes"])
+                .find(|volume| volume["name"] == mount["name"])
+                .unwrap();
             let folder = inside(text(&mount["mountPath"]));
             fs::create_dir_all(&folder).unwrap();
-            for (name, content) in data("ConfigMap", &volume["configMap"]["name"]).as_object().unwrap() {
+            for (name, content) in data("ConfigMap", &volume["configMap"]["name"])
+                .as_object()
+                .unwrap()
+            {
                 // At one stroke, since other containers read it.
                 let mut file = tempfile::NamedTempFile::new_in(&folder).unwrap();
                 file.write_all(text(content).as_bytes()).unwrap();
@@ -157,8 +208,10 @@ impl Release {
             .env("LISTEN", "127.0.0.1:0")
             .stdin(Stdio::null());
         for variable in items(&container["env"]) {
-            let (secret, field) =
-                (&variable["valueFrom"]["secretKeyRef"], &variable["valueFrom"]["fieldRef"]);
+            let (secret, field) = (
+                &variable["valueFrom"]["secretKeyRef"],
+                &variable["valueFrom"]["fieldRef"],
+            );
             let value = match variable["value"].as_str() {
                 Some(path) if path.starts_with('/') => inside(path),
                 Some(value) => value.to_owned(),
@@ -167,7 +220,10 @@ impl Release {
                     String::from_utf8(BASE64_STANDARD.decode(encoded).unwrap()).unwrap()
                 }
                 None => {
-                    assert_eq!(field["fieldPath"], "metadata.labels['apps.kubernetes.io/pod-index']");
+                    assert_eq!(
+                        field["fieldPath"],
+                        "metadata.labels['apps.kubernetes.io/pod-index']"
+                    );
                     ordinal.to_string()
                 }
             };
@@ -182,5 +238,7 @@ fn items(list: &Value) -> impl Iterator<Item = &Value> {
 }
 
 pub(super) fn text(value: &Value) -> &str {
-    value.as_str().unwrap_or_else(|| panic!("{value} is no text"))
+    value
+        .as_str()
+        .unwrap_or_else(|| panic!("{value} is no text"))
 }

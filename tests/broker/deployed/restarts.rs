@@ -19,7 +19,11 @@ use crate::watermarks::Watermarks;
 
 /// With the session that a topology has by default.
 fn scene() -> Scene {
-    Scene::with(|draft| draft.tiers(&["500ms"]).workers("session-timeout", "\"15s\""))
+    Scene::with(|draft| {
+        draft
+            .tiers(&["500ms"])
+            .workers("session-timeout", "\"15s\"")
+    })
 }
 
 /// The longest that a record has waited for the handler: in the source since it was written, in the tier since it was due.
@@ -28,14 +32,17 @@ fn longest_stall(scene: &Scene) -> f64 {
     let written = |id: &str| {
         let mut numbers = id.rsplit('/').map(|number| number.parse::<i64>().unwrap());
         let (offset, partition) = (numbers.next().unwrap(), numbers.next().unwrap());
-        let place =
-            source.binary_search_by_key(&(partition, offset), |found| (found.partition.into(), found.offset));
+        let place = source.binary_search_by_key(&(partition, offset), |found| {
+            (found.partition.into(), found.offset)
+        });
         source[place.unwrap()].timestamp.unwrap()
     };
     let starts = scene.handler.starts();
     let firsts = starts.iter().filter(|start| start.execution == 1);
-    let millis =
-        firsts.map(|start| start.at - start.due.unwrap_or_else(|| written(&start.event_id))).max().unwrap();
+    let millis = firsts
+        .map(|start| start.at - start.due.unwrap_or_else(|| written(&start.event_id)))
+        .max()
+        .unwrap();
     Duration::from_millis(millis.unsigned_abs()).as_secs_f64()
 }
 
@@ -43,8 +50,17 @@ fn longest_stall(scene: &Scene) -> f64 {
 fn transactional_ids(scene: &Scene) -> BTreeSet<String> {
     let entries = scene.kafka.read_uncommitted("__transaction_state");
     // A version and a length, then the id.
-    let ids = entries.into_iter().filter_map(|entry| String::from_utf8(entry.key?.split_off(4)).ok());
-    ids.filter_map(|id| Some(id.strip_prefix(&scene.pipeline.group)?.strip_prefix('.')?.to_owned())).collect()
+    let ids = entries
+        .into_iter()
+        .filter_map(|entry| String::from_utf8(entry.key?.split_off(4)).ok());
+    ids.filter_map(|id| {
+        Some(
+            id.strip_prefix(&scene.pipeline.group)?
+                .strip_prefix('.')?
+                .to_owned(),
+        )
+    })
+    .collect()
 }
 
 /// As the controller of a StatefulSet does it.
@@ -56,7 +72,9 @@ fn roll(release: &Release, pods: &mut Vec<Pod>, has_left: impl Fn() -> bool) {
         assert!(has_left(), "it has left its group");
         pods.push(release.start(ordinal));
         release.until_ready(&pods[2]);
-        let ready = release.object("StatefulSet")["spec"]["minReadySeconds"].as_u64().unwrap();
+        let ready = release.object("StatefulSet")["spec"]["minReadySeconds"]
+            .as_u64()
+            .unwrap();
         thread::sleep(Duration::from_secs(ready));
     }
 }
@@ -76,13 +94,18 @@ fn rolls_without_a_stall(files: &[&str]) {
         }
     });
     scene.drain();
-    pods.into_iter().for_each(|pod| assert_eq!(pod.process.end().code(), Some(0)));
+    pods.into_iter()
+        .for_each(|pod| assert_eq!(pod.process.end().code(), Some(0)));
 
     let report = scene.audit();
     assert!(report.is_clean() && report.repeated == 0, "{report}");
     let ids = ["0.0.0", "0.0.1", "1.0.0", "1.0.1", "2.0.0", "2.0.1"];
     assert_eq!(transactional_ids(&scene), ids.map(str::to_owned).into());
-    assert_within(&format!("the longest stall with {files:?}"), longest_stall(&scene), 3.0);
+    assert_within(
+        &format!("the longest stall with {files:?}"),
+        longest_stall(&scene),
+        3.0,
+    );
 }
 
 #[test]
@@ -118,11 +141,17 @@ fn so_does_one_of_static_members() {
 
 #[test]
 fn a_container_that_is_killed_and_started_ends_its_own_open_transaction() {
-    let patient =
-        |draft: Draft| draft.workers("session-timeout", "\"60s\"").workers("transaction-timeout", "\"50s\"");
+    let patient = |draft: Draft| {
+        draft
+            .workers("session-timeout", "\"60s\"")
+            .workers("transaction-timeout", "\"50s\"")
+    };
     let mut scene = Scene::with(|draft| patient(draft.tiers(&["500ms"])));
     let release = Release::of(scene.text(), &["values-ha.yaml"], json!({}));
-    let (pod, outputs) = (release.start(1), Watermarks::of(scene.kafka, scene.output()));
+    let (pod, outputs) = (
+        release.start(1),
+        Watermarks::of(scene.kafka, scene.output()),
+    );
     scene.freeze_within_a_transaction(&pod.process, &outputs);
     pod.process.kill();
 
@@ -155,7 +184,9 @@ fn pause_after_a_kill(edition: &str, session: &str) -> f64 {
     let release = Release::of(&format!("{edition}\n{}", draft.text(kafka)), &[], json!({}));
     let process_record = |number: usize| {
         kafka.produce(&draft.source_topic(), None, &[(None, Some(b"order"))]);
-        eventually("the record has a result", || kafka.read(&draft.output_topic()).len() == number);
+        eventually("the record has a result", || {
+            kafka.read(&draft.output_topic()).len() == number
+        });
     };
     let pod = release.start(0);
     process_record(1);

@@ -3,7 +3,8 @@
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::bindings::rd_kafka_AclOperation_t::{
     RD_KAFKA_ACL_OPERATION_ALTER as ALTER, RD_KAFKA_ACL_OPERATION_CREATE as CREATE,
-    RD_KAFKA_ACL_OPERATION_DESCRIBE as DESCRIBE, RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS as DESCRIBE_CONFIGS,
+    RD_KAFKA_ACL_OPERATION_DESCRIBE as DESCRIBE,
+    RD_KAFKA_ACL_OPERATION_DESCRIBE_CONFIGS as DESCRIBE_CONFIGS,
     RD_KAFKA_ACL_OPERATION_READ as READ, RD_KAFKA_ACL_OPERATION_WRITE as WRITE,
 };
 use rdkafka::bindings::rd_kafka_ResourceType_t::{
@@ -31,13 +32,20 @@ fn one_login_makes_the_topics_and_another_does_the_work() {
         RULES[0],
         "super.users=User:admin;User:ANONYMOUS",
     ]);
-    let (mut admin, mut draft) =
-        (kafka.config(), Draft::new(&kafka, 1).property("sasl.username", "{ env = \"KAFKA_USER\" }"));
-    for (name, value) in [("security.protocol", "SASL_PLAINTEXT"), ("sasl.mechanism", "PLAIN")] {
+    let (mut admin, mut draft) = (
+        kafka.config(),
+        Draft::new(&kafka, 1).property("sasl.username", "{ env = \"KAFKA_USER\" }"),
+    );
+    for (name, value) in [
+        ("security.protocol", "SASL_PLAINTEXT"),
+        ("sasl.mechanism", "PLAIN"),
+    ] {
         admin.set(name, value);
         draft = draft.property(name, &format!("{value:?}"));
     }
-    admin.set("sasl.username", "admin").set("sasl.password", "right");
+    admin
+        .set("sasl.username", "admin")
+        .set("sasl.password", "right");
     let draft = draft.property("sasl.password", "{ env = \"KAFKA_PASSWORD\" }");
     let (source, output) = (draft.source_topic(), draft.output_topic());
     let topics = [&source, &output].map(|name| NewTopic::new(name, 1, TopicReplication::Fixed(1)));
@@ -47,7 +55,12 @@ fn one_login_makes_the_topics_and_another_does_the_work() {
         .block_on(client.create_topics(&topics, &AdminOptions::new()))
         .unwrap();
     for (user, resource, prefix, operations) in [
-        ("worker", TOPIC, source.as_str(), &[READ, DESCRIBE_CONFIGS][..]),
+        (
+            "worker",
+            TOPIC,
+            source.as_str(),
+            &[READ, DESCRIBE_CONFIGS][..],
+        ),
         ("worker", TOPIC, &output, &[WRITE, DESCRIBE_CONFIGS]),
         ("worker", TOPIC, "test.", &[READ, WRITE, DESCRIBE_CONFIGS]),
         ("worker", GROUP, "test.", &[READ]),
@@ -57,13 +70,15 @@ fn one_login_makes_the_topics_and_another_does_the_work() {
         ("maker", TOPIC, "test.", &[CREATE, ALTER, DESCRIBE_CONFIGS]),
         ("maker", GROUP, "test.", &[DESCRIBE]),
     ] {
-        operations.iter().for_each(|operation| grant(&admin, user, (resource, prefix), *operation));
+        operations
+            .iter()
+            .for_each(|operation| grant(&admin, user, (resource, prefix), *operation));
     }
 
-    let secrets =
-        json!({ "values": { "KAFKA_USER": "worker", "MAKER": "maker", "KAFKA_PASSWORD": "right" } });
+    let secrets = json!({ "values": { "KAFKA_USER": "worker", "MAKER": "maker", "KAFKA_PASSWORD": "right" } });
     let release = |tiers, hook_secret: &str| {
-        let topics = json!({ "secretEnv": { "KAFKA_USER": { "name": hook_secret, "key": "MAKER" } } });
+        let topics =
+            json!({ "secretEnv": { "KAFKA_USER": { "name": hook_secret, "key": "MAKER" } } });
         Release::of(
             &draft.clone().tiers(tiers).text(&kafka),
             &[],
@@ -72,10 +87,16 @@ fn one_login_makes_the_topics_and_another_does_the_work() {
     };
     let first = release(&["1m", "2m"], "shop-redrive-topics");
     eventually("the rules hold", || first.hook().code == 0);
-    release(&["1m"], "shop-redrive-topics").hook().is(0, "drain");
+    release(&["1m"], "shop-redrive-topics")
+        .hook()
+        .is(0, "drain");
     first.exec(&["canary"]).is(1, "authorization failed");
-    first.exec(&["canary", "--dry-run"]).is(0, "[pipeline.redrive-canary]");
-    release(&["1m"], "shop-redrive").test().is(0, "no lag is left");
+    first
+        .exec(&["canary", "--dry-run"])
+        .is(0, "[pipeline.redrive-canary]");
+    release(&["1m"], "shop-redrive")
+        .test()
+        .is(0, "no lag is left");
     let pod = first.start(0);
     first.until_ready(&pod);
     first.exec(&["pause", "--by", "test", "--yes"]).is(0, "");

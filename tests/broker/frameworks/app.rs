@@ -71,7 +71,13 @@ impl App {
         let reserved = TcpSocket::new_v4().unwrap();
         reserved.set_reuseaddr(true).unwrap();
         reserved.bind((Ipv4Addr::UNSPECIFIED, 0).into()).unwrap();
-        Self { framework, time_per_call, reserved, servers: Vec::new(), home: TempDir::new().unwrap() }
+        Self {
+            framework,
+            time_per_call,
+            reserved,
+            servers: Vec::new(),
+            home: TempDir::new().unwrap(),
+        }
     }
 
     pub(super) fn url(&self) -> String {
@@ -112,7 +118,9 @@ impl App {
             if !server.runs() {
                 continue;
             }
-            let children = Command::new("pgrep").args(["-P", &server.id().to_string()]).output();
+            let children = Command::new("pgrep")
+                .args(["-P", &server.id().to_string()])
+                .output();
             // The parent goes first, or gunicorn would replace its worker.
             server.kill();
             for child in String::from_utf8_lossy(&children.expect("run pgrep").stdout).lines() {
@@ -130,17 +138,27 @@ impl App {
             Framework::FastApi | Framework::Flask | Framework::Readme => venv("python"),
         });
         match self.framework {
-            Framework::Express => command.arg(format!("{FOLDER}/express_app.js")).env("PORT", port),
-            Framework::FastApi => command.args(["-m", "uvicorn", "fastapi_app:app", "--port", &port]),
-            Framework::Flask => {
-                command.args(["-m", "gunicorn", "flask_app:app"]).arg(format!("-b127.0.0.1:{port}"))
+            Framework::Express => command
+                .arg(format!("{FOLDER}/express_app.js"))
+                .env("PORT", port),
+            Framework::FastApi => {
+                command.args(["-m", "uvicorn", "fastapi_app:app", "--port", &port])
             }
-            Framework::Readme => command.args(["-c", &readme_block("python").replace("8080", &port)]),
+            Framework::Flask => command
+                .args(["-m", "gunicorn", "flask_app:app"])
+                .arg(format!("-b127.0.0.1:{port}")),
+            Framework::Readme => {
+                command.args(["-c", &readme_block("python").replace("8080", &port)])
+            }
         };
         if self.framework == Framework::Flask {
-            command.env("HOME", self.home.path()).env("XDG_RUNTIME_DIR", self.home.path());
+            command
+                .env("HOME", self.home.path())
+                .env("XDG_RUNTIME_DIR", self.home.path());
         }
-        command.env("WORK_MS", self.time_per_call.as_millis().to_string()).env("PYTHONPATH", FOLDER);
+        command
+            .env("WORK_MS", self.time_per_call.as_millis().to_string())
+            .env("PYTHONPATH", FOLDER);
         command.stdin(Stdio::null()).stdout(Stdio::null());
         command
     }

@@ -31,15 +31,26 @@ fn gateway_fails_for_two_seconds(code: u16) {
     let since = Arc::clone(&failing_since);
     let gateway = Stub::start(move |request| {
         let fails = order_id(&request) >= 20 && since.get_or_init(Stopwatch::start).seconds() < 2.0;
-        ready(if fails { status(code) } else { accept(&request) })
+        ready(if fails {
+            status(code)
+        } else {
+            accept(&request)
+        })
     });
     let pipeline = Quickstart::new(Edition::Two, gateway.url()).create();
     let worker = pipeline.run(0);
     pipeline.under_load(size::either(50, 500), || {
-        eventually("the gateway recovers", || failing_since.get().is_some_and(|since| since.seconds() > 2.0));
+        eventually("the gateway recovers", || {
+            failing_since
+                .get()
+                .is_some_and(|since| since.seconds() > 2.0)
+        });
     });
     let records = pipeline.assert_one_result_each([worker]);
-    assert!(gateway.server.seen().len() > records, "no call was repeated");
+    assert!(
+        gateway.server.seen().len() > records,
+        "no call was repeated"
+    );
 }
 
 /// The Idempotency-Key draft prescribes 409 for a retry that arrives while the first request is still being processed.
@@ -48,20 +59,30 @@ fn a_409_after_a_timeout_is_retried() {
     let is_slow = |id: usize| id % 20 == 7;
     let calls = Mutex::new(HashMap::<String, u32>::new());
     let handler = Stub::start(move |request| {
-        let call =
-            *calls.lock().unwrap().entry(idempotency_key(&request)).and_modify(|n| *n += 1).or_insert(1);
+        let call = *calls
+            .lock()
+            .unwrap()
+            .entry(idempotency_key(&request))
+            .and_modify(|n| *n += 1)
+            .or_insert(1);
         ready(match (is_slow(order_id(&request)), call) {
             (true, 1) => Reply::SendAndHang(Vec::new()),
             (true, 2) => status(409),
             _ => accept(&request),
         })
     });
-    let pipeline =
-        Quickstart::new(Edition::Two, handler.url()).set("handler.http", "timeout", "'2s'").create();
+    let pipeline = Quickstart::new(Edition::Two, handler.url())
+        .set("handler.http", "timeout", "'2s'")
+        .create();
     let records = size::records(20);
     pipeline.send(records);
     pipeline.assert_one_result_each([pipeline.run(0)]);
-    let slow_calls = handler.server.seen().iter().filter(|request| is_slow(order_id(request))).count();
+    let slow_calls = handler
+        .server
+        .seen()
+        .iter()
+        .filter(|request| is_slow(order_id(request)))
+        .count();
     assert_eq!(slow_calls, records / 20 * 3);
 }
 
@@ -82,18 +103,29 @@ fn bad_records_do_not_block_good_ones(code: u16) {
     let first = Arc::clone(&first_call);
     let handler = Stub::start(move |request| {
         first.get_or_init(Stopwatch::start);
-        ready(if order_id(&request) < BAD { status(code) } else { accept(&request) })
+        ready(if order_id(&request) < BAD {
+            status(code)
+        } else {
+            accept(&request)
+        })
     });
-    let pipeline = Quickstart::new(Edition::Two, handler.url()).partitions(1).create();
+    let pipeline = Quickstart::new(Edition::Two, handler.url())
+        .partitions(1)
+        .create();
     pipeline.send(BAD + GOOD);
     let worker = pipeline.run(0);
-    eventually("the good records are committed", || pipeline.results().len() >= GOOD);
+    eventually("the good records are committed", || {
+        pipeline.results().len() >= GOOD
+    });
     let delay = first_call.get().unwrap().seconds();
     println!("{BAD} responses with status {code} delayed the good records by {delay:.1} s");
     assert!(delay <= 10.0);
     pipeline.await_fates();
     worker.stop();
-    assert_eq!((pipeline.results().len(), pipeline.dead_letters().len()), (GOOD, BAD));
+    assert_eq!(
+        (pipeline.results().len(), pipeline.dead_letters().len()),
+        (GOOD, BAD)
+    );
 }
 
 #[test]
@@ -115,24 +147,51 @@ fn second_worker_joins_during_calls(edition: Edition) {
             accept(&request)
         }
     });
-    let topology =
-        Quickstart::new(edition, handler.url()).partitions(2).set("handler.http", "timeout", "'30s'");
-    let (kafka, pipeline) = (Kafka::shared(), topology.set("workers", "session-timeout", session).create());
+    let topology = Quickstart::new(edition, handler.url()).partitions(2).set(
+        "handler.http",
+        "timeout",
+        "'30s'",
+    );
+    let (kafka, pipeline) = (
+        Kafka::shared(),
+        topology.set("workers", "session-timeout", session).create(),
+    );
     for (partition, key) in [(0, "anna"), (1, "ben"), (0, "anna"), (1, "ben")] {
         pipeline.send_to(partition, key);
     }
-    let called = || handler.server.seen().iter().map(order_id).collect::<Vec<_>>();
+    let called = || {
+        handler
+            .server
+            .seen()
+            .iter()
+            .map(order_id)
+            .collect::<Vec<_>>()
+    };
     let first = pipeline.run(0);
     eventually("both keys are in the handler", || called().len() == 2);
     let second = pipeline.run(1);
-    eventually("the second worker joins", || members(kafka, &pipeline.group).len() == 2);
+    eventually("the second worker joins", || {
+        members(kafka, &pipeline.group).len() == 2
+    });
     let_pass(Duration::from_secs(call_seconds));
-    assert_eq!(called().len(), 2, "a key is in the handler twice in {edition:?}: {:?}", called());
+    assert_eq!(
+        called().len(),
+        2,
+        "a key is in the handler twice in {edition:?}: {:?}",
+        called()
+    );
 
     release.send_replace(true);
-    eventually("each worker has a partition", || share(kafka, &pipeline.group, 2));
+    eventually("each worker has a partition", || {
+        share(kafka, &pipeline.group, 2)
+    });
     pipeline.assert_one_result_each([first, second]);
-    assert_eq!(called().len(), 4, "a call was repeated in {edition:?}: {:?}", called());
+    assert_eq!(
+        called().len(),
+        4,
+        "a call was repeated in {edition:?}: {:?}",
+        called()
+    );
 }
 
 #[test]
@@ -141,15 +200,19 @@ fn a_response_may_be_as_large_as_fits_the_output_topic_compressed() {
     let body = response.clone();
     let handler = Stub::start(move |_| ready(answer(200, &["content-type: text/plain"], &body)));
     for edition in size::either(&[Edition::One][..], &[Edition::One, Edition::Two]) {
-        let topology = Quickstart::new(*edition, handler.url()).output_config("max.message.bytes", "200000");
+        let topology =
+            Quickstart::new(*edition, handler.url()).output_config("max.message.bytes", "200000");
         let (pipeline, records) = (topology.create(), size::records(2));
         pipeline.send(records);
         let worker = pipeline.run(0);
         pipeline.await_fates();
         worker.stop();
         pipeline.assert_no_dead_letters();
-        let intact: Vec<_> =
-            pipeline.results().iter().map(|result| result.value.as_ref() == Some(&response)).collect();
+        let intact: Vec<_> = pipeline
+            .results()
+            .iter()
+            .map(|result| result.value.as_ref() == Some(&response))
+            .collect();
         assert_eq!(intact, vec![true; records]);
     }
 }

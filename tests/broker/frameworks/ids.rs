@@ -12,7 +12,9 @@ use crate::support::Kafka;
 #[test]
 fn records_at_the_same_offset_of_a_recreated_source_have_different_keys() {
     let handler = Stub::start(|request| ready(accept(&request)));
-    let pipeline = Quickstart::new(Edition::Two, handler.url()).partitions(1).create();
+    let pipeline = Quickstart::new(Edition::Two, handler.url())
+        .partitions(1)
+        .create();
     pipeline.send(1);
     pipeline.assert_one_result_each([pipeline.run(0)]);
     recreate_source(&pipeline);
@@ -26,14 +28,17 @@ fn records_at_the_same_offset_of_a_recreated_source_have_different_keys() {
 #[test]
 fn edition_1_keeps_its_keys_and_warns_when_the_source_is_recreated() {
     let handler = Stub::start(|request| ready(accept(&request)));
-    let pipeline = Quickstart::new(Edition::One, handler.url()).partitions(1).create();
+    let pipeline = Quickstart::new(Edition::One, handler.url())
+        .partitions(1)
+        .create();
     let warns = || {
         pipeline.send(1);
         let worker = pipeline.run(0);
         pipeline.await_fates();
         let log = worker.log();
         pipeline.assert_one_result_each([worker]);
-        log.lines().any(|line| line.contains("WARN") && line.contains("default-id"))
+        log.lines()
+            .any(|line| line.contains("WARN") && line.contains("default-id"))
     };
     assert!(!warns(), "a warning before the source was recreated");
     recreate_source(&pipeline);
@@ -50,7 +55,9 @@ fn two_pipelines_on_one_source_have_different_keys() {
     let (orders, receipts) = (topology.create(), topology.sibling("receipts").create());
     orders.send(1);
     let _workers = [orders.run(0), receipts.run(0)];
-    eventually("both have a result", || orders.results().len() == 1 && receipts.results().len() == 1);
+    eventually("both have a result", || {
+        orders.results().len() == 1 && receipts.results().len() == 1
+    });
 
     let [one, other] = keys(&handler);
     assert_ne!(one, other);
@@ -66,7 +73,9 @@ fn the_key_stays_the_same_after_a_crash_and_in_a_retry() {
             _ => accept(&request),
         })
     });
-    let pipeline = Quickstart::new(Edition::Two, handler.url()).partitions(1).create();
+    let pipeline = Quickstart::new(Edition::Two, handler.url())
+        .partitions(1)
+        .create();
     pipeline.send(1);
     let worker = pipeline.run(0);
     eventually("the first call runs", || handler.server.seen().len() == 1);
@@ -85,5 +94,6 @@ fn recreate_source(pipeline: &Pipeline) {
 /// The idempotency keys of all calls, of which there must be `CALLS`.
 fn keys<const CALLS: usize>(handler: &Stub) -> [String; CALLS] {
     let keys: Vec<_> = handler.server.seen().iter().map(idempotency_key).collect();
-    keys.try_into().unwrap_or_else(|keys| panic!("expected {CALLS} calls: {keys:?}"))
+    keys.try_into()
+        .unwrap_or_else(|keys| panic!("expected {CALLS} calls: {keys:?}"))
 }

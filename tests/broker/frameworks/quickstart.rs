@@ -43,17 +43,26 @@ pub(super) struct Quickstart {
 impl Quickstart {
     /// With tiers of 1 s and 2 s. The last tier does not repeat, so only the defaults can carry a record through an outage.
     pub(super) fn new(edition: Edition, url: &str) -> Self {
-        let (kafka, lines) = (Kafka::shared(), readme_block("toml").lines().map(str::to_owned).collect());
+        let (kafka, lines) = (
+            Kafka::shared(),
+            readme_block("toml").lines().map(str::to_owned).collect(),
+        );
         let name = kafka.name("shop");
-        let mut topology = Self { lines, partitions: size::either(2, 6), output_config: Vec::new() }
-            .without("last-tier-repeats")
-            .replace("app", &format!("{name:?}"))
-            .replace("bootstrap", &format!("[{:?}]", kafka.bootstrap()))
-            .replace("source", &format!("\"{name}-orders\""))
-            .replace("output", &format!("\"{name}-done\""))
-            .replace("url", &format!("{url:?}"))
-            .replace("tiers", r#"["1s", "2s"]"#);
-        topology.lines.push("[http]\nlisten = { env = 'LISTEN', default = '127.0.0.1:0' }".to_owned());
+        let mut topology = Self {
+            lines,
+            partitions: size::either(2, 6),
+            output_config: Vec::new(),
+        }
+        .without("last-tier-repeats")
+        .replace("app", &format!("{name:?}"))
+        .replace("bootstrap", &format!("[{:?}]", kafka.bootstrap()))
+        .replace("source", &format!("\"{name}-orders\""))
+        .replace("output", &format!("\"{name}-done\""))
+        .replace("url", &format!("{url:?}"))
+        .replace("tiers", r#"["1s", "2s"]"#);
+        topology
+            .lines
+            .push("[http]\nlisten = { env = 'LISTEN', default = '127.0.0.1:0' }".to_owned());
         topology.lines.push("admin-listen = 'off'".to_owned());
         match edition {
             Edition::One => topology.without("edition"),
@@ -65,7 +74,11 @@ impl Quickstart {
     pub(super) fn set(self, table: &str, key: &str, value: &str) -> Self {
         let (mut topology, heading) = (self.without(key), format!("[pipeline.orders.{table}]"));
         let line = format!("{key} = {value}");
-        match topology.lines.iter().position(|line| line.starts_with(&heading)) {
+        match topology
+            .lines
+            .iter()
+            .position(|line| line.starts_with(&heading))
+        {
             Some(at) => topology.lines.insert(at + 1, line),
             None => topology.lines.extend([heading, line]),
         }
@@ -97,8 +110,14 @@ impl Quickstart {
     pub(super) fn create(&self) -> Pipeline {
         let (kafka, text) = (Kafka::shared(), self.lines.join("\n"));
         let topology = Topology::compile(&text, "README.md", &Process);
-        let compiled = topology.unwrap_or_else(|problems| panic!("{problems}")).pipelines.remove(0);
-        let (source, output) = (compiled.source.to_string(), compiled.output.unwrap().to_string());
+        let compiled = topology
+            .unwrap_or_else(|problems| panic!("{problems}"))
+            .pipelines
+            .remove(0);
+        let (source, output) = (
+            compiled.source.to_string(),
+            compiled.output.unwrap().to_string(),
+        );
         if !kafka.knows(&source, self.partitions) {
             kafka.create(&source, self.partitions, &[]);
         }
@@ -106,14 +125,34 @@ impl Quickstart {
         let (code, stdout, stderr) = redrive(&text, &["topics", "apply"]);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
         let dead_letters = compiled.dead_letter.name.to_string();
-        let reader = reader(kafka.bootstrap(), &[&output, &dead_letters], Isolation::Committed).unwrap();
-        let (fates, sent) = (Mutex::new(Fates { reader, keys: Vec::new() }), AtomicUsize::new(0));
-        Pipeline { source, group: compiled.group, output, dead_letters, text, sent, fates }
+        let reader = reader(
+            kafka.bootstrap(),
+            &[&output, &dead_letters],
+            Isolation::Committed,
+        )
+        .unwrap();
+        let (fates, sent) = (
+            Mutex::new(Fates {
+                reader,
+                keys: Vec::new(),
+            }),
+            AtomicUsize::new(0),
+        );
+        Pipeline {
+            source,
+            group: compiled.group,
+            output,
+            dead_letters,
+            text,
+            sent,
+            fates,
+        }
     }
 
     fn replace(mut self, key: &str, value: &str) -> Self {
         let line = self.lines.iter_mut().find(|line| assigns(line, key));
-        *line.unwrap_or_else(|| panic!("the README's topology has no `{key}`")) = format!("{key} = {value}");
+        *line.unwrap_or_else(|| panic!("the README's topology has no `{key}`")) =
+            format!("{key} = {value}");
         self
     }
 
@@ -137,16 +176,26 @@ pub(super) struct Pipeline {
 impl Pipeline {
     pub(super) fn run(&self, instance: u32) -> Worker {
         let probes = Probes::somewhere();
-        let (process, log) =
-            Binary::heard_with(&self.text, instance, "info", &[("LISTEN", probes.address())]);
-        Worker { process, log: Log(log), probes }
+        let (process, log) = Binary::heard_with(
+            &self.text,
+            instance,
+            "info",
+            &[("LISTEN", probes.address())],
+        );
+        Worker {
+            process,
+            log: Log(log),
+            probes,
+        }
     }
 
     /// Sends orders with consecutive ids, each with a key of its own.
     pub(super) fn send(&self, count: usize) {
         let orders: Vec<_> = (0..count).map(|_| self.next_order()).collect();
-        let records: Vec<_> =
-            orders.iter().map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes()))).collect();
+        let records: Vec<_> = orders
+            .iter()
+            .map(|(key, value)| (Some(key.as_bytes()), Some(value.as_bytes())))
+            .collect();
         Kafka::shared().produce(&self.source, None, &records);
     }
 
@@ -162,14 +211,22 @@ impl Pipeline {
 
     /// Sends `rate` orders per second, evenly spaced, while `scenario` runs.
     pub(super) fn under_load(&self, rate: usize, scenario: impl FnOnce() + Send) {
-        let producer: ThreadedProducer<DefaultProducerContext> =
-            Kafka::shared().config().set("enable.idempotence", "true").create().unwrap();
-        let (clock, interval) = (Stopwatch::start(), 1.0 / f64::from(u32::try_from(rate).unwrap()));
+        let producer: ThreadedProducer<DefaultProducerContext> = Kafka::shared()
+            .config()
+            .set("enable.idempotence", "true")
+            .create()
+            .unwrap();
+        let (clock, interval) = (
+            Stopwatch::start(),
+            1.0 / f64::from(u32::try_from(rate).unwrap()),
+        );
         thread::scope(|scope| {
             let (scenario, mut due) = (scope.spawn(scenario), 0.0);
             while !scenario.is_finished() {
                 let (key, value) = self.next_order();
-                producer.send(BaseRecord::to(&self.source).key(&key).payload(&value)).unwrap();
+                producer
+                    .send(BaseRecord::to(&self.source).key(&key).payload(&value))
+                    .unwrap();
                 due += interval;
                 thread::sleep(Duration::from_secs_f64((due - clock.seconds()).max(0.0)));
             }
@@ -208,21 +265,33 @@ impl Pipeline {
 
     /// Waits for all orders, stops the workers, and checks that each order has exactly one result, `{"accepted": id}`.
     /// Returns the number of orders.
-    pub(super) fn assert_one_result_each(&self, workers: impl IntoIterator<Item = Worker>) -> usize {
+    pub(super) fn assert_one_result_each(
+        &self,
+        workers: impl IntoIterator<Item = Worker>,
+    ) -> usize {
         self.await_fates();
         workers.into_iter().for_each(Worker::stop);
         self.assert_no_dead_letters();
         let id = |result: &Found| {
             let value: Value = serde_json::from_slice(result.value.as_deref().unwrap()).unwrap();
-            let id = value["accepted"].as_u64().unwrap_or_else(|| panic!("wrong result: {value}"));
+            let id = value["accepted"]
+                .as_u64()
+                .unwrap_or_else(|| panic!("wrong result: {value}"));
             assert_eq!(value, json!({ "accepted": id }));
             usize::try_from(id).unwrap()
         };
         let mut ids: Vec<_> = self.results().iter().map(id).collect();
         ids.sort_unstable();
         let sent = self.sent.load(Ordering::SeqCst);
-        let wrong = ids.iter().enumerate().find(|(expected, id)| expected != *id);
-        assert_eq!((ids.len(), wrong), (sent, None), "the number of results, and the first unexpected id");
+        let wrong = ids
+            .iter()
+            .enumerate()
+            .find(|(expected, id)| expected != *id);
+        assert_eq!(
+            (ids.len(), wrong),
+            (sent, None),
+            "the number of results, and the first unexpected id"
+        );
         sent
     }
 
@@ -234,7 +303,11 @@ impl Pipeline {
                 .or_insert_with(|| (0_usize, letter.text("redrive-history")));
             *count += 1;
         }
-        assert!(causes.is_empty(), "dead letters of {:?} orders: {causes:?}", self.sent);
+        assert!(
+            causes.is_empty(),
+            "dead letters of {:?} orders: {causes:?}",
+            self.sent
+        );
     }
 
     fn next_order(&self) -> (String, String) {
@@ -307,7 +380,9 @@ impl Fates {
     fn poll(&mut self) -> &[String] {
         while let Some(polled) = self.reader.poll(Duration::ZERO) {
             match polled {
-                Ok(record) => self.keys.push(String::from_utf8_lossy(record.key().unwrap()).into_owned()),
+                Ok(record) => self
+                    .keys
+                    .push(String::from_utf8_lossy(record.key().unwrap()).into_owned()),
                 Err(KafkaError::PartitionEOF(_)) => {}
                 Err(error) => panic!("reading results and dead letters: {error}"),
             }
@@ -318,7 +393,9 @@ impl Fates {
 
 /// The first code block of the README in this language.
 pub(super) fn readme_block(language: &str) -> &'static str {
-    let (_, rest) = include_str!("../../../README.md").split_once(&format!("```{language}\n")).unwrap();
+    let (_, rest) = include_str!("../../../README.md")
+        .split_once(&format!("```{language}\n"))
+        .unwrap();
     rest.split_once("```").unwrap().0
 }
 
@@ -332,11 +409,14 @@ fn key_of(id: usize) -> String {
 }
 
 fn assigns(line: &str, key: &str) -> bool {
-    line.split_once('=').is_some_and(|(name, _)| name.trim() == key)
+    line.split_once('=')
+        .is_some_and(|(name, _)| name.trim() == key)
 }
 
 fn count_calls(metrics: &str, label: &str) -> usize {
-    let series = metrics.lines().filter(|line| line.starts_with("redrive_executions_seconds_count"));
+    let series = metrics
+        .lines()
+        .filter(|line| line.starts_with("redrive_executions_seconds_count"));
     let value = |line: &str| line.rsplit(' ').next().unwrap().parse::<usize>().unwrap();
     series.filter(|line| line.contains(label)).map(value).sum()
 }

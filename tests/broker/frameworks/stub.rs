@@ -19,7 +19,10 @@ impl Stub {
         R: Future<Output = Reply> + Send + 'static,
     {
         let runtime = Runtime::new().unwrap();
-        Self { server: runtime.block_on(Server::start(reply)), _runtime: runtime }
+        Self {
+            server: runtime.block_on(Server::start(reply)),
+            _runtime: runtime,
+        }
     }
 
     pub(super) fn url(&self) -> &str {
@@ -33,7 +36,10 @@ pub(super) fn order_id(request: &Seen) -> usize {
 }
 
 pub(super) fn idempotency_key(request: &Seen) -> String {
-    request.header("idempotency-key").expect("an idempotency key").to_owned()
+    request
+        .header("idempotency-key")
+        .expect("an idempotency key")
+        .to_owned()
 }
 
 /// The successful response to an order.

@@ -29,13 +29,17 @@ struct Seen(BTreeMap<i64, (i64, i64)>);
 
 impl Seen {
     fn at(&self, time: i64) -> (i64, i64) {
-        self.0.range(..=time).next_back().map_or((0, 0), |(_, counts)| *counts)
+        self.0
+            .range(..=time)
+            .next_back()
+            .map_or((0, 0), |(_, counts)| *counts)
     }
 
     /// Arrivals and calls per second.
     fn rates(&self, from: i64, to: i64) -> [f64; 2] {
         let (before, after) = (self.at(from), self.at(to));
-        [after.0 - before.0, after.1 - before.1].map(|count| count as f64 * 1e3 / (to - from) as f64)
+        [after.0 - before.0, after.1 - before.1]
+            .map(|count| count as f64 * 1e3 / (to - from) as f64)
     }
 
     /// Whether the machine kept up with these rates all the while: no forecast knows that it will not.
@@ -52,9 +56,12 @@ impl Seen {
     fn assert_true(&self, samples: &Samples, source: &str) {
         let mut ratios = [Vec::new(), Vec::new()];
         for (at, sample) in samples {
-            let Some((_, (sent, calls))) = self.0.range(sample.asked().1..).next() else { continue };
-            let written: i64 =
-                (0..PARTITIONS).map(|at| whole(&sample.partition(source, at)["last_stable"])).sum();
+            let Some((_, (sent, calls))) = self.0.range(sample.asked().1..).next() else {
+                continue;
+            };
+            let written: i64 = (0..PARTITIONS)
+                .map(|at| whole(&sample.partition(source, at)["last_stable"]))
+                .sum();
             assert!(
                 written <= *sent && sample.total("due") >= written - calls - 1,
                 "{sent}, {calls}: {}",
@@ -63,13 +70,21 @@ impl Seen {
             let rates = ["arrivals_per_second", "completions_per_second"]
                 .into_iter()
                 .zip(self.rates(at - WINDOW, *at));
-            for (ratios, (name, seen)) in ratios.iter_mut().zip(rates).filter(|(_, (_, seen))| *seen > 0.0) {
+            for (ratios, (name, seen)) in ratios
+                .iter_mut()
+                .zip(rates)
+                .filter(|(_, (_, seen))| *seen > 0.0)
+            {
                 ratios.extend(sample.0["forecast"][name].as_f64().map(|told| told / seen));
             }
         }
         let ratios = ratios.map(median);
         println!("λ and μ were told as {ratios:.2?} times what was seen");
-        assert!(ratios.iter().all(|ratio| is_near(ratio.unwrap(), 1, size::either(0.7, 0.05))));
+        assert!(
+            ratios
+                .iter()
+                .all(|ratio| is_near(ratio.unwrap(), 1, size::either(0.7, 0.05)))
+        );
     }
 }
 
@@ -78,10 +93,17 @@ type Samples = BTreeMap<i64, Sample>;
 
 /// The forecasts of a span of time, each as a multiple of what it then took; infinite where there was none.
 fn forecasts(samples: &Samples, span: Range<i64>, drained: i64) -> Vec<f64> {
-    let told = |sample: &Sample| sample.0["forecast"]["drain_seconds"].as_f64().unwrap_or(f64::INFINITY);
-    let within =
-        samples.values().filter(|sample| span.contains(&sample.at()) && sample.0["forecast"].is_object());
-    within.map(|sample| told(sample) / -sample.since(drained)).collect()
+    let told = |sample: &Sample| {
+        sample.0["forecast"]["drain_seconds"]
+            .as_f64()
+            .unwrap_or(f64::INFINITY)
+    };
+    let within = samples
+        .values()
+        .filter(|sample| span.contains(&sample.at()) && sample.0["forecast"].is_object());
+    within
+        .map(|sample| told(sample) / -sample.since(drained))
+        .collect()
 }
 
 fn median(mut numbers: Vec<f64>) -> Option<f64> {
@@ -97,13 +119,22 @@ fn is_near(found: f64, expected: i64, part: f64) -> bool {
 fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
     let (rate, lasts) = size::either((250, 15_000), (1_000, 60_000));
     let (kafka, runtime) = (Kafka::shared(), tokio::runtime::Runtime::new().unwrap());
-    let handler =
-        runtime.block_on(HttpHandler::start("/work", |_, value| told(StatusCode::OK, value))).unwrap();
+    let handler = runtime
+        .block_on(HttpHandler::start("/work", |_, value| {
+            told(StatusCode::OK, value)
+        }))
+        .unwrap();
     let [slow, fast] = [rate, 3 * rate].map(|rate| format!("\"{rate}/s\""));
-    let draft = Draft::new(kafka, PARTITIONS).http(&handler.url).key("decode", "\"json\"");
+    let draft = Draft::new(kafka, PARTITIONS)
+        .http(&handler.url)
+        .key("decode", "\"json\"");
     let it = Observed::on(kafka, draft.key("limits.rate", &slow));
     let worker = it.run(0);
-    let writer: Writer = kafka.config().set("enable.idempotence", "true").create().unwrap();
+    let writer: Writer = kafka
+        .config()
+        .set("enable.idempotence", "true")
+        .create()
+        .unwrap();
     eventually("it is ready", || worker.probes.are_good());
 
     let (began, mut sent, mut seen) = (now(), 0, Seen(BTreeMap::new()));
@@ -111,10 +142,16 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
     let mut step = |asked: &[&Served]| {
         // Arrivals end, so that a machine that cannot keep up with them drains too.
         while sent < (now() - began).min(lasts * 5 / 2) * 2 * rate / 1_000 {
-            let (key, value) = (sent.to_string(), if sent == UNDECODABLE { "{" } else { "{}" });
+            let (key, value) = (
+                sent.to_string(),
+                if sent == UNDECODABLE { "{" } else { "{}" },
+            );
             writer
                 .send(
-                    BaseRecord::to(it.source()).partition(sent as i32 % PARTITIONS).key(&key).payload(value),
+                    BaseRecord::to(it.source())
+                        .partition(sent as i32 % PARTITIONS)
+                        .key(&key)
+                        .payload(value),
                 )
                 .expect("send");
             sent += 1;
@@ -122,42 +159,74 @@ fn a_backlog_is_told_as_it_grows_and_drains_when_the_forecast_says() {
         let calls = handler.calls() as i64;
         seen.0.insert(now(), (sent, calls));
         for (samples, served) in samples.iter_mut().zip(asked) {
-            samples.extend(served.shown().filter(Sample::is_known).map(|sample| (sample.at(), sample)));
+            samples.extend(
+                served
+                    .shown()
+                    .filter(Sample::is_known)
+                    .map(|sample| (sample.at(), sample)),
+            );
         }
         sent - calls
     };
-    eventually("the backlog has grown", || step(&[&worker]) > 0 && now() >= began + lasts);
-    worker.process.reload(&it.text(&worker.probes).replace(&slow, &fast));
+    eventually("the backlog has grown", || {
+        step(&[&worker]) > 0 && now() >= began + lasts
+    });
+    worker
+        .process
+        .reload(&it.text(&worker.probes).replace(&slow, &fast));
     // Its rates know nothing of the old limit.
     let (raised, page) = (now(), it.page());
-    eventually("it has drained to what one step sends", || step(&[&worker, &page]) < rate / 4);
+    eventually("it has drained to what one step sends", || {
+        step(&[&worker, &page]) < rate / 4
+    });
     let drained = now();
     writer.flush(PATIENCE).expect("flush");
     eventually("all others have their output", || {
         kafka.read(&it.draft.output_topic()).len() as i64 == sent - 1
     });
     let dead = kafka.read(it.pipeline.dead_letter.name.as_str());
-    assert_eq!(dead.into_iter().map(|found| found.value.unwrap()).collect::<Vec<_>>(), [b"{"]);
+    assert_eq!(
+        dead.into_iter()
+            .map(|found| found.value.unwrap())
+            .collect::<Vec<_>>(),
+        [b"{"]
+    );
 
     page.latest();
     let [of_worker, of_page] = samples;
     seen.assert_true(&of_worker, it.source());
-    let most = of_worker.values().map(|sample| sample.total("due")).max().unwrap();
+    let most = of_worker
+        .values()
+        .map(|sample| sample.total("due"))
+        .max()
+        .unwrap();
     // Forecasts are whole seconds, which is too coarse for the last ones.
     let until = drained - lasts / 4;
     let early = median(forecasts(&of_page, raised..until, drained));
     let settled = forecasts(&of_worker, raised + WINDOW + 3_000..until, drained);
     let is_steady = seen.is_steady(raised + 1_000, drained, [2 * rate, 3 * rate]);
-    println!("{most} were due at most, and drained in {} ms; steadily: {is_steady}", drained - raised);
+    println!(
+        "{most} were due at most, and drained in {} ms; steadily: {is_steady}",
+        drained - raised
+    );
     println!("forecast by what happened: {early:.2?} of the page, {settled:.2?} of the worker");
     assert_eq!(
-        median(forecasts(&of_worker, began + lasts / 3..raised, drained)).filter(|ratio| ratio.is_finite()),
+        median(forecasts(&of_worker, began + lasts / 3..raised, drained))
+            .filter(|ratio| ratio.is_finite()),
         None,
         "what grows does not drain"
     );
     assert!(!is_steady || early.is_none_or(|ratio| is_near(ratio, 1, 0.6)));
     if size::is_full() {
-        assert!(is_near(most as f64, 60_000, 0.1) && is_near((drained - raised) as f64, 60_000, 0.2));
-        assert!(settled.len() >= 5 && settled.into_iter().chain(early).all(|ratio| is_near(ratio, 1, 0.2)));
+        assert!(
+            is_near(most as f64, 60_000, 0.1) && is_near((drained - raised) as f64, 60_000, 0.2)
+        );
+        assert!(
+            settled.len() >= 5
+                && settled
+                    .into_iter()
+                    .chain(early)
+                    .all(|ratio| is_near(ratio, 1, 0.2))
+        );
     }
 }

@@ -17,7 +17,9 @@ pub(super) type Place<'a> = (&'a str, i32);
 /// A producer whose transactions may stay open for as long as any test lasts.
 pub(super) fn transactional(kafka: &Kafka) -> Writer {
     let mut config = kafka.config();
-    config.set("transactional.id", kafka.name("book")).set("transaction.timeout.ms", "600000");
+    config
+        .set("transactional.id", kafka.name("book"))
+        .set("transaction.timeout.ms", "600000");
     let writer: Writer = config.create().unwrap();
     writer.init_transactions(PATIENCE).expect("an identity");
     writer
@@ -51,8 +53,18 @@ pub(super) struct Book<'a> {
 
 impl<'a> Book<'a> {
     pub(super) fn of(of: &'a Observed) -> Self {
-        let plain = of.kafka.config().set("enable.idempotence", "true").create().unwrap();
-        Self { of, logs: BTreeMap::new(), plain, transactional: None }
+        let plain = of
+            .kafka
+            .config()
+            .set("enable.idempotence", "true")
+            .create()
+            .unwrap();
+        Self {
+            of,
+            logs: BTreeMap::new(),
+            plain,
+            transactional: None,
+        }
     }
 
     pub(super) fn log(&mut self, place: Place<'a>) -> &mut Log {
@@ -67,9 +79,14 @@ impl<'a> Book<'a> {
 
     /// The same in a transaction.
     pub(super) fn transact(&mut self, place: Place<'a>, ages: Range<i64>, end: End) {
-        let writer = self.transactional.get_or_insert_with(|| transactional(self.of.kafka));
+        let writer = self
+            .transactional
+            .get_or_insert_with(|| transactional(self.of.kafka));
         writer.begin_transaction().expect("begin");
-        let (mut times, log) = (send(writer, place, "key", ages), self.logs.entry(place).or_default());
+        let (mut times, log) = (
+            send(writer, place, "key", ages),
+            self.logs.entry(place).or_default(),
+        );
         match end {
             End::Commit => {
                 writer.commit_transaction(PATIENCE).expect("commit");
@@ -86,14 +103,20 @@ impl<'a> Book<'a> {
 
     /// Commits the transaction that was left open there.
     pub(super) fn close(&mut self, place: Place<'a>) {
-        self.transactional.as_ref().unwrap().commit_transaction(PATIENCE).expect("commit");
+        self.transactional
+            .as_ref()
+            .unwrap()
+            .commit_transaction(PATIENCE)
+            .expect("commit");
         self.log(place).open = None;
         self.log(place).times.push(None);
     }
 
     /// Commits offsets in place of a worker.
     pub(super) fn commit(&mut self, offsets: &[(Place<'a>, usize)]) {
-        let flat = offsets.iter().map(|((topic, partition), offset)| (*topic, *partition, *offset as i64));
+        let flat = offsets
+            .iter()
+            .map(|((topic, partition), offset)| (*topic, *partition, *offset as i64));
         commit(self.of.kafka.bootstrap(), &self.of.pipeline.group, flat);
         for (place, offset) in offsets {
             self.log(*place).committed = Some(*offset);
@@ -102,19 +125,39 @@ impl<'a> Book<'a> {
 
     /// Every number of every partition of this lane is as the book has it.
     pub(super) fn assert_true(&self, sample: &Sample, topic: &str, retention: Option<f64>) {
-        let tier = self.of.pipeline.tiers.iter().find(|tier| tier.topic.name.as_str() == topic);
+        let tier = self
+            .of
+            .pipeline
+            .tiers
+            .iter()
+            .find(|tier| tier.topic.name.as_str() == topic);
         let delay = tier.map_or(0.0, |tier| tier.delay.as_secs_f64());
         assert!(sample.is_known(), "{}", sample.0);
         for partition in 0..whole(&sample.0["tasks"]) as i32 {
-            let log = self.logs.get(&(topic, partition)).cloned().unwrap_or_default();
+            let log = self
+                .logs
+                .get(&(topic, partition))
+                .cloned()
+                .unwrap_or_default();
             let told = sample.partition(topic, partition);
             let counts = log.counts(|time| sample.since(time) < delay);
             for (name, count) in counts.as_object().unwrap() {
                 assert_eq!(&told[name], count, "`{name}` of {topic}: {told}");
             }
-            let age = log.unread().iter().flatten().next().map(|time| sample.since(*time));
-            assert_seconds(told, "due_lag_seconds", Some(age.map_or(0.0, |age| (age - delay).max(0.0))));
-            let next = age.filter(|_| counts["waiting"] != 0).map(|age| (delay - age).max(0.0));
+            let age = log
+                .unread()
+                .iter()
+                .flatten()
+                .next()
+                .map(|time| sample.since(*time));
+            assert_seconds(
+                told,
+                "due_lag_seconds",
+                Some(age.map_or(0.0, |age| (age - delay).max(0.0))),
+            );
+            let next = age
+                .filter(|_| counts["waiting"] != 0)
+                .map(|age| (delay - age).max(0.0));
             assert_seconds(told, "next_due_seconds", next);
             assert_seconds(
                 told,
@@ -138,7 +181,13 @@ impl Log {
         let (unread, committed) = (self.unread(), self.committed.unwrap_or(self.start));
         // An offset without a record goes with the next record.
         let waiting = (0..unread.len())
-            .filter(|at| unread[*at..].iter().flatten().next().is_some_and(|time| waits(*time)))
+            .filter(|at| {
+                unread[*at..]
+                    .iter()
+                    .flatten()
+                    .next()
+                    .is_some_and(|time| waits(*time))
+            })
             .count();
         json!({
             "log_start": self.start,
@@ -155,11 +204,22 @@ impl Log {
     }
 }
 
-fn send(writer: &Writer, (topic, partition): Place<'_>, key: &str, ages: Range<i64>) -> Vec<Option<i64>> {
+fn send(
+    writer: &Writer,
+    (topic, partition): Place<'_>,
+    key: &str,
+    ages: Range<i64>,
+) -> Vec<Option<i64>> {
     let times: Vec<_> = ages.rev().map(|age| Some(now() - age * 1_000)).collect();
     for time in times.iter().flatten() {
         writer
-            .send(BaseRecord::to(topic).partition(partition).key(key).payload("succeeds").timestamp(*time))
+            .send(
+                BaseRecord::to(topic)
+                    .partition(partition)
+                    .key(key)
+                    .payload("succeeds")
+                    .timestamp(*time),
+            )
             .expect("send");
     }
     writer.flush(PATIENCE).expect("flush");

@@ -26,7 +26,10 @@ const RECORDS: i64 = 20;
 #[test]
 fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are() {
     let proxy = Proxy::shared();
-    let mut it = Observed::on(&proxy.kafka, Draft::new(&proxy.kafka, 5).tiers(&["10m", "30m"]));
+    let mut it = Observed::on(
+        &proxy.kafka,
+        Draft::new(&proxy.kafka, 5).tiers(&["10m", "30m"]),
+    );
     let id = proxy.kafka.name("counted");
     it.draft = it.draft.property("client.id", &format!("\"{id}\""));
     let mut book = Book::of(&it);
@@ -42,7 +45,9 @@ fn a_refresh_asks_a_broker_for_offsets_four_times_however_many_lanes_there_are()
         // Each begins with the group's offsets.
         let asked = proxy.asked(&id);
         let refreshes = asked[before..].split(|api| *api == OFFSET_FETCH);
-        counts = refreshes.map(|apis| apis.iter().filter(|api| **api == LIST_OFFSETS).count()).collect();
+        counts = refreshes
+            .map(|apis| apis.iter().filter(|api| **api == LIST_OFFSETS).count())
+            .collect();
         counts.len() > 3
     });
     // No worker runs, so one broker is also asked for both ends of the silent topic of bulletins.
@@ -58,37 +63,65 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
         let heap = ["env", "REDRIVE_KAFKA_JVM=-Xmx1g"].map(str::to_owned);
         Kafka::start_within(
             heap.to_vec(),
-            &["log.index.size.max.bytes=4096", "log.retention.check.interval.ms=300000"],
+            &[
+                "log.index.size.max.bytes=4096",
+                "log.retention.check.interval.ms=300000",
+            ],
         )
     });
-    let bootstrap =
-        real.as_ref().map_or_else(|| stub.bootstrap_servers(), |kafka| kafka.bootstrap().to_owned());
-    let text = Draft::new(Kafka::shared(), PARTITIONS).tiers(&["10m"]).text_for(&bootstrap);
-    let topology =
-        Topology::compile(&text, "test.toml", &Process).unwrap_or_else(|problems| panic!("{problems}"));
+    let bootstrap = real.as_ref().map_or_else(
+        || stub.bootstrap_servers(),
+        |kafka| kafka.bootstrap().to_owned(),
+    );
+    let text = Draft::new(Kafka::shared(), PARTITIONS)
+        .tiers(&["10m"])
+        .text_for(&bootstrap);
+    let topology = Topology::compile(&text, "test.toml", &Process)
+        .unwrap_or_else(|problems| panic!("{problems}"));
     let pipeline = &topology.pipelines[0];
     let create = |topic: &str, partitions| match &real {
         Some(kafka) => kafka.create(topic, partitions, &[]),
         None => stub.create_topic(topic, partitions, 1).unwrap(),
     };
     create(topology.bulletins.name.as_str(), 1);
-    let writer: Writer = client(&bootstrap).set("enable.idempotence", "true").create().unwrap();
-    for topic in pipeline.policy.lanes().map(|lane| pipeline.lane_topic(lane).as_str()) {
+    let writer: Writer = client(&bootstrap)
+        .set("enable.idempotence", "true")
+        .create()
+        .unwrap();
+    for topic in pipeline
+        .policy
+        .lanes()
+        .map(|lane| pipeline.lane_topic(lane).as_str())
+    {
         create(topic, PARTITIONS);
         eventually("the broker has made the logs", || {
-            writer.client().fetch_watermarks(topic, PARTITIONS - 1, PATIENCE).is_ok()
+            writer
+                .client()
+                .fetch_watermarks(topic, PARTITIONS - 1, PATIENCE)
+                .is_ok()
         });
-        let is_idle = [&pipeline.control, &pipeline.replay].iter().any(|idle| idle.name.as_str() == topic);
+        let is_idle = [&pipeline.control, &pipeline.replay]
+            .iter()
+            .any(|idle| idle.name.as_str() == topic);
         let is_behind = |partition: &i32| partition % 10 == 0 && !is_idle;
         for partition in (0..PARTITIONS).filter(is_behind) {
             for _ in 0..RECORDS {
                 writer
-                    .send(BaseRecord::to(topic).partition(partition).key("key").payload(&[0; 1_000]))
+                    .send(
+                        BaseRecord::to(topic)
+                            .partition(partition)
+                            .key("key")
+                            .payload(&[0; 1_000]),
+                    )
                     .expect("send");
             }
         }
         writer.flush(size::patience()).expect("flush");
-        commit(&bootstrap, &pipeline.group, (0..PARTITIONS).map(|at| (topic, at, is_behind(&at).into())));
+        commit(
+            &bootstrap,
+            &pipeline.group,
+            (0..PARTITIONS).map(|at| (topic, at, is_behind(&at).into())),
+        );
     }
     drop(writer);
 
@@ -100,7 +133,13 @@ fn two_thousand_partitions_of_four_lanes_take_two_seconds_and_sixty_megabytes_at
             sample.total("due") + sample.total("waiting"),
             2 * i64::from(PARTITIONS / 10) * (RECORDS - 1)
         );
-        assert_eq!(page.scrape().iter().filter(|series| series.name == "redrive_due_records").count(), 8_000);
+        assert_eq!(
+            page.scrape()
+                .iter()
+                .filter(|series| series.name == "redrive_due_records")
+                .count(),
+            8_000
+        );
         took.push(sample.took());
         memory = memory.max(page.process.allocated());
     }

@@ -23,9 +23,13 @@ fn a_broker_that_is_down_is_asked_with_pauses() {
     let draft = Draft::new(&kafka, 1);
     draft.made(&kafka);
     let _page = Binary::page(&draft.text(&kafka), probes.address());
-    eventually("lag is measured", || probes.says("/lag", 200, "\"committed\""));
+    eventually("lag is measured", || {
+        probes.says("/lag", 200, "\"committed\"")
+    });
     kafka.kill();
-    eventually("it is known that no broker answers", || probes.says("/lag", 200, "\"UNKNOWN\""));
+    eventually("it is known that no broker answers", || {
+        probes.says("/lag", 200, "\"UNKNOWN\"")
+    });
 
     let door = TcpListener::bind(kafka.bootstrap()).expect("the port of the broker");
     door.set_nonblocking(true).unwrap();
@@ -44,10 +48,15 @@ fn a_broker_that_is_down_is_asked_with_pauses() {
 fn a_tier_that_has_no_leader_at_all_hides_no_other_lane() {
     let host = stub::host();
     let brokers = host.client().mock_cluster().unwrap();
-    let text = Draft::new(Kafka::shared(), 1).tiers(&["10m"]).text_for(&brokers.bootstrap_servers());
+    let text = Draft::new(Kafka::shared(), 1)
+        .tiers(&["10m"])
+        .text_for(&brokers.bootstrap_servers());
     let topology = Topology::compile(&text, "test.toml", &Process).unwrap();
     let pipeline = &topology.pipelines[0];
-    let lanes = pipeline.policy.lanes().map(|lane| pipeline.lane_topic(lane));
+    let lanes = pipeline
+        .policy
+        .lanes()
+        .map(|lane| pipeline.lane_topic(lane));
     for topic in lanes.chain([&topology.bulletins.name]) {
         brokers.create_topic(topic.as_str(), 1, 1).unwrap();
     }
@@ -57,11 +66,21 @@ fn a_tier_that_has_no_leader_at_all_hides_no_other_lane() {
     let page = Served::page(&text);
     let sample = page.latest();
     assert_eq!(sample.partitions().count(), 3, "{}", sample.0);
-    assert!(sample.finds("BLOCKED") && sample.0.to_string().contains("have no leader"), "{}", sample.0);
+    assert!(
+        sample.finds("BLOCKED") && sample.0.to_string().contains("have no leader"),
+        "{}",
+        sample.0
+    );
     brokers.partition_leader(tier, 0, Some(1)).unwrap();
-    page.until("the tier is measured", |sample| sample.partitions().count() == 4 && !sample.finds("BLOCKED"));
+    page.until("the tier is measured", |sample| {
+        sample.partitions().count() == 4 && !sample.finds("BLOCKED")
+    });
     for lane in pipeline.policy.lanes() {
-        brokers.partition_leader(pipeline.lane_topic(lane).as_str(), 0, None).unwrap();
+        brokers
+            .partition_leader(pipeline.lane_topic(lane).as_str(), 0, None)
+            .unwrap();
     }
-    eventually("nothing is known", || page.shown().is_some_and(|sample| !sample.is_known()));
+    eventually("nothing is known", || {
+        page.shown().is_some_and(|sample| !sample.is_known())
+    });
 }

@@ -1,5 +1,8 @@
 //! What the binary tells of lag, against what the tests know to be so.
-#![allow(clippy::as_conversions, reason = "counts and milliseconds are far below where a float loses digits")]
+#![allow(
+    clippy::as_conversions,
+    reason = "counts and milliseconds are far below where a float loses digits"
+)]
 
 mod book;
 mod lost_broker;

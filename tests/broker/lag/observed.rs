@@ -30,7 +30,12 @@ pub(super) struct Observed {
 impl Observed {
     pub(super) fn on(kafka: &'static Kafka, draft: Draft) -> Self {
         let topology = draft.made(kafka);
-        Self { kafka, pipeline: topology.pipelines[0].clone(), topology, draft }
+        Self {
+            kafka,
+            pipeline: topology.pipelines[0].clone(),
+            topology,
+            draft,
+        }
     }
 
     pub(super) fn source(&self) -> &str {
@@ -49,7 +54,10 @@ impl Observed {
 
     pub(super) fn run(&self, instance: u32) -> Served {
         let probes = Probes::somewhere();
-        Served { process: Binary::run(&self.text(&probes), instance), probes }
+        Served {
+            process: Binary::run(&self.text(&probes), instance),
+            probes,
+        }
     }
 
     pub(super) fn page(&self) -> Served {
@@ -59,7 +67,8 @@ impl Observed {
     /// What `redrive lag` tells, once it is so.
     pub(super) fn until(&self, what: &str, is: impl Fn(&Sample) -> bool) -> Sample {
         Sample::first(what, is, || {
-            let (code, stdout, stderr) = redrive(&self.draft.text(self.kafka), &["lag", "--output", "json"]);
+            let (code, stdout, stderr) =
+                redrive(&self.draft.text(self.kafka), &["lag", "--output", "json"]);
             eprint!("{stderr}");
             let sample = Sample::of(&stdout);
             assert_eq!(sample.0["exit_code"], json!(code));
@@ -83,21 +92,33 @@ impl Observed {
     /// Kafka's own tool has a row for every partition with an offset, and its lag is the classic one. Gives their number.
     pub(super) fn assert_kafka_agrees(&self, sample: &Sample) -> usize {
         let output = Command::new(concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/kafka"))
-            .args(["groups", "--bootstrap-server", self.kafka.bootstrap(), "--timeout", "60000"])
+            .args([
+                "groups",
+                "--bootstrap-server",
+                self.kafka.bootstrap(),
+                "--timeout",
+                "60000",
+            ])
             .args(["--describe", "--group", &self.pipeline.group])
             .output()
             .expect("run scripts/kafka");
         let said = String::from_utf8([output.stdout, output.stderr].concat()).unwrap();
-        let rows = said.lines().filter(|line| line.starts_with(&self.pipeline.group));
-        let mut theirs: Vec<_> =
-            rows.map(|row| row.split_whitespace().collect::<Vec<_>>()[1..6].join(" ")).collect();
+        let rows = said
+            .lines()
+            .filter(|line| line.starts_with(&self.pipeline.group));
+        let mut theirs: Vec<_> = rows
+            .map(|row| row.split_whitespace().collect::<Vec<_>>()[1..6].join(" "))
+            .collect();
         let row = |(lane, told): (&Value, &Value)| {
-            let numbers =
-                ["partition", "committed", "high_watermark", "classic"].map(|name| told[name].to_string());
+            let numbers = ["partition", "committed", "high_watermark", "classic"]
+                .map(|name| told[name].to_string());
             format!("{} {}", lane["topic"].as_str().unwrap(), numbers.join(" "))
         };
-        let mut ours: Vec<_> =
-            sample.partitions().filter(|(_, told)| !told["committed"].is_null()).map(row).collect();
+        let mut ours: Vec<_> = sample
+            .partitions()
+            .filter(|(_, told)| !told["committed"].is_null())
+            .map(row)
+            .collect();
         theirs.sort();
         ours.sort();
         assert_eq!(ours, theirs, "{said}");
@@ -114,9 +135,13 @@ pub(super) fn commit<'a>(
     let consumer: BaseConsumer = client(bootstrap).set("group.id", group).create().unwrap();
     let mut list = TopicPartitionList::new();
     for (topic, partition, offset) in offsets {
-        list.add_partition(topic, partition).set_offset(Offset::Offset(offset)).unwrap();
+        list.add_partition(topic, partition)
+            .set_offset(Offset::Offset(offset))
+            .unwrap();
     }
-    eventually("the coordinator takes the offsets", || consumer.commit(&list, CommitMode::Sync).is_ok());
+    eventually("the coordinator takes the offsets", || {
+        consumer.commit(&list, CommitMode::Sync).is_ok()
+    });
 }
 
 /// One pipeline at one moment. Its numbers add up, or there is none.
@@ -129,12 +154,22 @@ impl Sample {
         for (_, told) in sample.partitions() {
             let [start, stable, end] =
                 ["log_start", "last_stable", "high_watermark"].map(|name| whole(&told[name]));
-            let done = told["committed"].as_i64().unwrap_or(start).min(stable).max(start) - start;
+            let done = told["committed"]
+                .as_i64()
+                .unwrap_or(start)
+                .min(stable)
+                .max(start)
+                - start;
             let [due, waiting, uncommitted, ..] = COUNTS.map(|name| whole(&told[name]));
             assert_eq!(done + due + waiting + uncommitted, end - start, "{told}");
         }
         for name in COUNTS.into_iter().filter(|_| sample.is_known()) {
-            let sum = |parts: &Value| list(parts).iter().map(|part| whole(&part[name])).sum::<i64>();
+            let sum = |parts: &Value| {
+                list(parts)
+                    .iter()
+                    .map(|part| whole(&part[name]))
+                    .sum::<i64>()
+            };
             assert_eq!(sample.total(name), sum(&sample.0["lanes"]), "{name}");
             for lane in list(&sample.0["lanes"]) {
                 assert_eq!(lane[name], sum(&lane["partitions"]), "{name}");
@@ -144,14 +179,19 @@ impl Sample {
     }
 
     /// The first that is so, of those that lack nothing: a busy broker may not give a record in time.
-    pub(super) fn first(what: &str, is: impl Fn(&Self) -> bool, next: impl Fn() -> Option<Self>) -> Self {
+    pub(super) fn first(
+        what: &str,
+        is: impl Fn(&Self) -> bool,
+        next: impl Fn() -> Option<Self>,
+    ) -> Self {
         let is_dated = |(_, told): (&Value, &Value)| {
             told["due_lag_seconds"].is_number()
                 && (told["waiting"] == 0 || told["next_due_seconds"].is_number())
         };
         let mut last: Option<Self> = None;
         eventually(what, || {
-            let Some(sample) = next().filter(|sample| Some(sample.at()) != last.as_ref().map(Self::at))
+            let Some(sample) =
+                next().filter(|sample| Some(sample.at()) != last.as_ref().map(Self::at))
             else {
                 return false;
             };
@@ -201,7 +241,9 @@ impl Sample {
 
     /// Whether a state holds, first or not.
     pub(super) fn finds(&self, state: &str) -> bool {
-        list(&self.0["findings"]).iter().any(|finding| finding["state"] == state)
+        list(&self.0["findings"])
+            .iter()
+            .any(|finding| finding["state"] == state)
     }
 
     pub(super) fn total(&self, name: &str) -> i64 {
@@ -210,15 +252,20 @@ impl Sample {
 
     /// Each with its lane.
     pub(super) fn partitions(&self) -> impl Iterator<Item = (&Value, &Value)> {
-        list(&self.0["lanes"])
-            .iter()
-            .flat_map(|lane| list(&lane["partitions"]).iter().map(move |told| (lane, told)))
+        list(&self.0["lanes"]).iter().flat_map(|lane| {
+            list(&lane["partitions"])
+                .iter()
+                .map(move |told| (lane, told))
+        })
     }
 
     pub(super) fn partition(&self, topic: &str, partition: i32) -> &Value {
-        let found =
-            self.partitions().find(|(lane, told)| lane["topic"] == topic && told["partition"] == partition);
-        found.unwrap_or_else(|| panic!("no {topic}/{partition} in {}", self.0)).1
+        let found = self
+            .partitions()
+            .find(|(lane, told)| lane["topic"] == topic && told["partition"] == partition);
+        found
+            .unwrap_or_else(|| panic!("no {topic}/{partition} in {}", self.0))
+            .1
     }
 }
 

@@ -25,10 +25,14 @@ const GAUGES: [(&str, &str); 8] = [
     ("redrive_next_due_seconds", "next_due_seconds"),
     ("redrive_expires_in_seconds", "expires_in_seconds"),
 ];
-const COMPAT: [(&str, &str); 2] =
-    [("kafka_consumergroup_group_lag", "due"), ("kafka_consumergroup_group_lag_seconds", "due_lag_seconds")];
-const HELD: [(&str, &str); 2] =
-    [("redrive_held_records", "records"), ("redrive_held_oldest_seconds", "oldest_seconds")];
+const COMPAT: [(&str, &str); 2] = [
+    ("kafka_consumergroup_group_lag", "due"),
+    ("kafka_consumergroup_group_lag_seconds", "due_lag_seconds"),
+];
+const HELD: [(&str, &str); 2] = [
+    ("redrive_held_records", "records"),
+    ("redrive_held_oldest_seconds", "oldest_seconds"),
+];
 
 /// A running `redrive run` or `redrive page`.
 pub(super) struct Served {
@@ -39,7 +43,10 @@ pub(super) struct Served {
 impl Served {
     pub(super) fn page(topology: &str) -> Self {
         let probes = Probes::somewhere();
-        Self { process: Binary::page(topology, probes.address()), probes }
+        Self {
+            process: Binary::page(topology, probes.address()),
+            probes,
+        }
     }
 
     /// The last refresh, once there is one that the brokers have answered.
@@ -68,10 +75,17 @@ impl Served {
         let mut stream = TcpStream::connect(self.probes.address()).expect("connect");
         stream.set_read_timeout(Some(PATIENCE)).unwrap();
         // The answer to this version has no chunks.
-        write!(stream, "GET /events HTTP/1.0\r\nHost: {}\r\n\r\n", self.probes.address()).unwrap();
-        BufReader::new(stream)
-            .lines()
-            .filter_map(|line| line.expect("an event").strip_prefix("data:").map(Sample::of))
+        write!(
+            stream,
+            "GET /events HTTP/1.0\r\nHost: {}\r\n\r\n",
+            self.probes.address()
+        )
+        .unwrap();
+        BufReader::new(stream).lines().filter_map(|line| {
+            line.expect("an event")
+                .strip_prefix("data:")
+                .map(Sample::of)
+        })
     }
 
     pub(super) fn scrape(&self) -> Vec<Series> {
@@ -80,7 +94,12 @@ impl Served {
             said = self.probes.ask("/metrics");
             said.is_some()
         });
-        said.unwrap().text.lines().filter(|line| !line.starts_with('#')).filter_map(Series::of).collect()
+        said.unwrap()
+            .text
+            .lines()
+            .filter(|line| !line.starts_with('#'))
+            .filter_map(Series::of)
+            .collect()
     }
 
     /// `/metrics` has the very numbers of `/lag`, for all partitions.
@@ -93,7 +112,9 @@ impl Served {
         });
         let agree = |gauges: &[(&str, &str)], labels: &[(&str, &Value)], told: &Value| {
             for (gauge, name) in gauges {
-                let found = scraped.iter().find(|series| series.name == *gauge && series.has(labels));
+                let found = scraped
+                    .iter()
+                    .find(|series| series.name == *gauge && series.has(labels));
                 let millis = |value: f64| (value * 1e3).round();
                 assert_eq!(
                     found.map(|series| millis(series.value)),
@@ -105,24 +126,52 @@ impl Served {
         let pipeline = ("pipeline", &sample.0["pipeline"]);
         for (lane, told) in sample.partitions() {
             let partition = ("partition", &told["partition"]);
-            agree(&GAUGES, &[pipeline, ("lane", &lane["lane"]), partition], told);
-            agree(&COMPAT, &[("group", &sample.0["group"]), ("topic", &lane["topic"]), partition], told);
+            agree(
+                &GAUGES,
+                &[pipeline, ("lane", &lane["lane"]), partition],
+                told,
+            );
+            agree(
+                &COMPAT,
+                &[
+                    ("group", &sample.0["group"]),
+                    ("topic", &lane["topic"]),
+                    partition,
+                ],
+                told,
+            );
         }
         for held in list(&sample.0["held"]) {
             agree(&HELD, &[pipeline, ("partition", &held["partition"])], held);
         }
         let cases = &sample.0["cases"];
-        agree(&[("redrive_case_evidence_expires_seconds", "evidence_expires_seconds")], &[pipeline], cases);
+        agree(
+            &[(
+                "redrive_case_evidence_expires_seconds",
+                "evidence_expires_seconds",
+            )],
+            &[pipeline],
+            cases,
+        );
         for state in State::ALL.map(State::as_str) {
             let labels = [pipeline, ("state", &json!(state))];
             agree(&[("redrive_cases", state)], &labels, &cases["states"]);
-            agree(&[("redrive_case_oldest_seconds", state)], &labels, &cases["oldest_seconds"]);
+            agree(
+                &[("redrive_case_oldest_seconds", state)],
+                &labels,
+                &cases["oldest_seconds"],
+            );
         }
         let states = |name: &str| -> Vec<&str> {
-            let set = scraped.iter().filter(|series| series.name == name && series.value == 1.0);
+            let set = scraped
+                .iter()
+                .filter(|series| series.name == name && series.value == 1.0);
             set.map(|series| series.labels["state"].as_str()).collect()
         };
-        assert_eq!(states("redrive_pipeline_state"), [sample.0["state"].as_str().unwrap()]);
+        assert_eq!(
+            states("redrive_pipeline_state"),
+            [sample.0["state"].as_str().unwrap()]
+        );
         for finding in list(&sample.0["findings"]) {
             assert!(
                 states("redrive_pipeline_condition").contains(&finding["state"].as_str().unwrap()),
@@ -148,14 +197,24 @@ impl Series {
     fn of(line: &str) -> Option<Self> {
         let (name, rest) = line.split_once('{')?;
         let (labels, value) = rest.rsplit_once("\"} ").expect(line);
-        let labels = labels.split("\",").map(|label| label.split_once("=\"").expect(line));
-        let labels = labels.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
-        Some(Self { name: name.to_owned(), labels, value: value.parse().expect(line) })
+        let labels = labels
+            .split("\",")
+            .map(|label| label.split_once("=\"").expect(line));
+        let labels = labels
+            .map(|(name, value)| (name.to_owned(), value.to_owned()))
+            .collect();
+        Some(Self {
+            name: name.to_owned(),
+            labels,
+            value: value.parse().expect(line),
+        })
     }
 
     fn has(&self, labels: &[(&str, &Value)]) -> bool {
         labels.iter().all(|(name, value)| {
-            self.labels.get(*name).is_some_and(|ours| ours == value.to_string().trim_matches('"'))
+            self.labels
+                .get(*name)
+                .is_some_and(|ours| ours == value.to_string().trim_matches('"'))
         })
     }
 }

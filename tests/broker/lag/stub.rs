@@ -8,7 +8,10 @@ use super::book::Writer;
 /// A client with stub brokers of its own. They name broker 0 as their controller, but are numbered from 1: so it is added.
 #[expect(unsafe_code, reason = "the safe interface adds no broker")]
 pub(super) fn host() -> Writer {
-    let host: Writer = ClientConfig::new().set("test.mock.num.brokers", "1").create().unwrap();
+    let host: Writer = ClientConfig::new()
+        .set("test.mock.num.brokers", "1")
+        .create()
+        .unwrap();
     // SAFETY: the client lives, and owns the cluster.
     let added = unsafe {
         bindings::rd_kafka_mock_broker_add(
@@ -16,6 +19,9 @@ pub(super) fn host() -> Writer {
             0,
         )
     };
-    assert_eq!(added, bindings::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR);
+    assert_eq!(
+        added,
+        bindings::rd_kafka_resp_err_t::RD_KAFKA_RESP_ERR_NO_ERROR
+    );
     host
 }

@@ -32,7 +32,12 @@ fn look(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Look {
     }
     for element in all.committed_offsets(list, PATIENCE).unwrap().elements() {
         let (topic, partition) = (element.topic(), element.partition());
-        let end = |client: &BaseConsumer| client.fetch_watermarks(topic, partition, PATIENCE).unwrap().1;
+        let end = |client: &BaseConsumer| {
+            client
+                .fetch_watermarks(topic, partition, PATIENCE)
+                .unwrap()
+                .1
+        };
         let found = [
             ("committed", element.offset().to_raw().unwrap()),
             ("last_stable", end(stable)),
@@ -40,18 +45,32 @@ fn look(it: &Observed, [stable, all]: &[BaseConsumer; 2]) -> Look {
         ];
         offsets.extend(found.map(|(name, offset)| ((topic.to_owned(), partition, name), offset)));
     }
-    Look { began, offsets, ended: now() }
+    Look {
+        began,
+        offsets,
+        ended: now(),
+    }
 }
 
 /// Whether it lies between two looks; then its offsets do too.
 fn is_judged(sample: &Sample, looks: &[Look]) -> bool {
     let (from, to) = sample.asked();
-    let around = (looks.iter().rfind(|look| look.ended < from), looks.iter().find(|look| look.began > to));
-    let (Some(before), Some(after)) = around else { return false };
+    let around = (
+        looks.iter().rfind(|look| look.ended < from),
+        looks.iter().find(|look| look.began > to),
+    );
+    let (Some(before), Some(after)) = around else {
+        return false;
+    };
     for (place @ (topic, partition, name), least) in &before.offsets {
-        let (told, range) =
-            (whole(&sample.partition(topic, *partition)[name]), *least..=after.offsets[place]);
-        assert!(range.contains(&told), "{place:?} is {told}, not in {range:?}");
+        let (told, range) = (
+            whole(&sample.partition(topic, *partition)[name]),
+            *least..=after.offsets[place],
+        );
+        assert!(
+            range.contains(&told),
+            "{place:?} is {told}, not in {range:?}"
+        );
     }
     true
 }
@@ -59,37 +78,75 @@ fn is_judged(sample: &Sample, looks: &[Look]) -> bool {
 #[test]
 fn offsets_are_those_of_their_refresh_and_after_the_drain_nothing_lags_for_anybody() {
     let kafka = Kafka::shared();
-    let it =
-        Observed::on(kafka, Draft::new(kafka, PARTITIONS).tiers(&["1s"]).fail("1", Some(1), "transient"));
+    let it = Observed::on(
+        kafka,
+        Draft::new(kafka, PARTITIONS)
+            .tiers(&["1s"])
+            .fail("1", Some(1), "transient"),
+    );
     let (worker, writer) = (it.run(0), transactional(kafka));
     let clients = ["read_committed", "read_uncommitted"].map(|level| {
-        kafka.config().set("group.id", &it.pipeline.group).set("isolation.level", level).create().unwrap()
+        kafka
+            .config()
+            .set("group.id", &it.pipeline.group)
+            .set("isolation.level", level)
+            .create()
+            .unwrap()
     });
-    worker.until("it has begun", |sample| sample.partitions().all(|(_, told)| told["committed"] == 0));
+    worker.until("it has begun", |sample| {
+        sample.partitions().all(|(_, told)| told["committed"] == 0)
+    });
 
     let (mut looks, mut samples, mut sent) = (Vec::new(), BTreeMap::new(), 0);
     eventually("enough samples under load", || {
         for commits in [true, false] {
             writer.begin_transaction().expect("begin");
             for number in 0..BATCH {
-                writer.send(BaseRecord::to(it.source()).key(&number.to_string()).payload("")).expect("send");
+                writer
+                    .send(
+                        BaseRecord::to(it.source())
+                            .key(&number.to_string())
+                            .payload(""),
+                    )
+                    .expect("send");
             }
             writer.flush(PATIENCE).expect("flush");
             looks.push(look(&it, &clients));
-            if commits { writer.commit_transaction(PATIENCE) } else { writer.abort_transaction(PATIENCE) }
-                .expect("end");
+            if commits {
+                writer.commit_transaction(PATIENCE)
+            } else {
+                writer.abort_transaction(PATIENCE)
+            }
+            .expect("end");
         }
         sent += BATCH;
-        samples.extend(worker.shown().filter(Sample::is_known).map(|sample| (sample.at(), sample)));
-        samples.values().filter(|sample| is_judged(sample, &looks)).count() >= size::either(3, 20)
+        samples.extend(
+            worker
+                .shown()
+                .filter(Sample::is_known)
+                .map(|sample| (sample.at(), sample)),
+        );
+        samples
+            .values()
+            .filter(|sample| is_judged(sample, &looks))
+            .count()
+            >= size::either(3, 20)
     });
 
-    eventually("all are handled", || kafka.read(&it.draft.output_topic()).len() == sent);
+    eventually("all are handled", || {
+        kafka.read(&it.draft.output_topic()).len() == sent
+    });
     let done = now();
     let drained = worker.until("every count is 0", |sample| {
-        sample.asked().0 > done && COUNTS.iter().all(|name| sample.total(name) == 0) && sample.is("OK")
+        sample.asked().0 > done
+            && COUNTS.iter().all(|name| sample.total(name) == 0)
+            && sample.is("OK")
     });
-    println!("{} samples of {sent} records; all was 0 after {} s", samples.len(), drained.since(done));
+    println!(
+        "{} samples of {sent} records; all was 0 after {} s",
+        samples.len(),
+        drained.since(done)
+    );
     assert!(drained.since(done) <= size::either(30.0, 5.0));
     assert_eq!(drained.0["total"]["due_lag_seconds"], 0.0);
     assert!(

@@ -103,35 +103,68 @@ const A_DAY_OF_WAITING: Changes = &[
 fn each_alert_fires_alone_in_its_case_and_a_day_of_waiting_fires_none() {
     let (scrape, rules) = (at_peace(), read(RULES));
     let mut cases = vec![case(&scrape, "a day of waiting", 24 * 60, A_DAY_OF_WAITING)];
-    cases.extend(SILENT.iter().map(|(name, changes)| case(&scrape, name, MINUTES, changes)));
+    cases.extend(
+        SILENT
+            .iter()
+            .map(|(name, changes)| case(&scrape, name, MINUTES, changes)),
+    );
     for (name, rule) in alerts_of(&rules) {
         let before = cases.len();
         // It must have the labels that its texts name.
-        let labels: String = between(rule, "$labels.", " ").flat_map(|label| [",", label, "!=''"]).collect();
+        let labels: String = between(rule, "$labels.", " ")
+            .flat_map(|label| [",", label, "!=''"])
+            .collect();
         let fires = format!("count(ALERTS{{alertstate='firing',alertname='{name}'{labels}}})");
-        for (_, from, changes) in FIRING.iter().filter(|(of, ..)| name.strip_prefix("Redrive") == Some(of)) {
+        for (_, from, changes) in FIRING
+            .iter()
+            .filter(|(of, ..)| name.strip_prefix("Redrive") == Some(of))
+        {
             let mut case = case(&scrape, name, MINUTES, changes);
             let checks = case["promql_expr_test"].as_array_mut().unwrap();
-            checks.push(check(&fires, *from, &[json!({ "labels": "{}", "value": 1 })]));
+            checks.push(check(
+                &fires,
+                *from,
+                &[json!({ "labels": "{}", "value": 1 })],
+            ));
             checks.extend(from.checked_sub(1).map(|minute| check(&fires, minute, &[])));
             cases.push(case);
         }
         assert!(cases.len() > before, "{name} has no case in which it fires");
     }
-    assert_eq!(cases.len(), 1 + SILENT.len() + FIRING.len(), "a case names no alert");
+    assert_eq!(
+        cases.len(),
+        1 + SILENT.len() + FIRING.len(),
+        "a case names no alert"
+    );
 
     for (name, changes) in BRIDGED {
         let mut case = case(&scrape, &format!("Redrive{name}"), MINUTES, changes);
-        let (checks, fires) =
-            (case["promql_expr_test"].as_array_mut().unwrap(), "count(ALERTS{alertstate='firing'})");
-        checks.extend((0..9).map(|minute| check(fires, minute, &[json!({ "labels": "{}", "value": 1 })])));
+        let (checks, fires) = (
+            case["promql_expr_test"].as_array_mut().unwrap(),
+            "count(ALERTS{alertstate='firing'})",
+        );
+        checks.extend(
+            (0..9).map(|minute| check(fires, minute, &[json!({ "labels": "{}", "value": 1 })])),
+        );
         checks.push(check(fires, MINUTES, &[]));
         cases.push(case);
     }
 
     let file = NamedTempFile::new().unwrap();
-    std::fs::write(&file, json!({ "rule_files": [path(RULES)], "tests": cases }).to_string()).unwrap();
-    promtool(&["check", "rules", "--lint-fatal", path(RULES).to_str().unwrap()], "");
+    std::fs::write(
+        &file,
+        json!({ "rule_files": [path(RULES)], "tests": cases }).to_string(),
+    )
+    .unwrap();
+    promtool(
+        &[
+            "check",
+            "rules",
+            "--lint-fatal",
+            path(RULES).to_str().unwrap(),
+        ],
+        "",
+    );
     promtool(&["test", "rules", file.path().to_str().unwrap()], "");
 }
 
@@ -155,10 +188,16 @@ fn at_peace() -> String {
 /// A test in which nothing ever fires but an alert of its name.
 fn case(scrape: &str, name: &str, minutes: u32, changes: Changes) -> Value {
     let clock = format!("0+60x{minutes}");
-    let mut changes: Vec<_> = changes.iter().map(|change| change.split_once(' ').unwrap()).collect();
+    let mut changes: Vec<_> = changes
+        .iter()
+        .map(|change| change.split_once(' ').unwrap())
+        .collect();
     changes.push(("lag_refreshed_timestamp_seconds", &clock));
     for (selector, _) in &changes {
-        assert!(samples(scrape).any(|(series, _)| series.is(selector)), "{name}: a worker has no {selector}");
+        assert!(
+            samples(scrape).any(|(series, _)| series.is(selector)),
+            "{name}: a worker has no {selector}"
+        );
     }
     let rules = read(RULES);
     let input = samples(scrape).filter(|(series, _)| rules.contains(series.name)).map(|(series, value)| {

@@ -66,7 +66,8 @@ enum Kind {
 /// The dashboard of this name.
 pub(super) fn dashboard(name: &str) -> Value {
     let file = format!("helm/dashboards/{name}.toml");
-    let source: Dashboard = toml::from_str(&read(&file)).unwrap_or_else(|error| panic!("{file}: {error}"));
+    let source: Dashboard =
+        toml::from_str(&read(&file)).unwrap_or_else(|error| panic!("{file}: {error}"));
     let (mut panels, mut y) = (Vec::new(), 0);
     for row in &source.row {
         panels.push(json!({
@@ -74,7 +75,11 @@ pub(super) fn dashboard(name: &str) -> Value {
             "gridPos": { "x": 0, "y": y, "w": WIDTH, "h": 1 },
         }));
         let width = WIDTH / row.panel.len();
-        let height = if row.panel.iter().any(|panel| panel.kind == Kind::Lines) { 8 } else { 4 };
+        let height = if row.panel.iter().any(|panel| panel.kind == Kind::Lines) {
+            8
+        } else {
+            4
+        };
         for (place, panel) in row.panel.iter().enumerate() {
             let at = json!({ "x": place * width, "y": y + 1, "w": width, "h": height });
             panels.push(panel.json(panels.len() + 1, &at));
@@ -93,7 +98,11 @@ pub(super) fn dashboard(name: &str) -> Value {
 
 /// The panels of a dashboard, without the headings of its rows.
 pub(super) fn panels(dashboard: &Value) -> impl Iterator<Item = &Value> {
-    dashboard["panels"].as_array().unwrap().iter().filter(|panel| panel["type"] != "row")
+    dashboard["panels"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .filter(|panel| panel["type"] != "row")
 }
 
 fn datasource() -> Value {
@@ -101,15 +110,22 @@ fn datasource() -> Value {
 }
 
 fn matchers(variables: &[&str]) -> String {
-    variables.iter().map(|name| format!("{name}=~\"${name}\"")).collect::<Vec<_>>().join(", ")
+    variables
+        .iter()
+        .map(|name| format!("{name}=~\"${name}\""))
+        .collect::<Vec<_>>()
+        .join(", ")
 }
 
 fn variables(pipelines: Pipelines) -> Vec<Value> {
-    let mut all = vec![json!({ "name": "datasource", "type": "datasource", "query": "prometheus" })];
+    let mut all =
+        vec![json!({ "name": "datasource", "type": "datasource", "query": "prometheus" })];
     for (place, name) in VARIABLES.into_iter().enumerate() {
         let many = pipelines == Pipelines::Many || matches!(name, "job" | "namespace");
-        let query =
-            format!("label_values(redrive_pipeline_state{{{}}}, {name})", matchers(&VARIABLES[..place]));
+        let query = format!(
+            "label_values(redrive_pipeline_state{{{}}}, {name})",
+            matchers(&VARIABLES[..place])
+        );
         all.push(json!({
             "name": name, "type": "query", "datasource": datasource(), "query": query, "refresh": 2, "sort": 1,
             // `.*` also matches where there is no such label.
@@ -149,8 +165,14 @@ impl Panel {
             }
             Kind::Stat => {
                 let mut steps = vec![json!({ "color": "text", "value": null })];
-                steps.extend(self.orange.map(|from| json!({ "color": "orange", "value": from })));
-                steps.extend(self.red.map(|from| json!({ "color": "red", "value": from })));
+                steps.extend(
+                    self.orange
+                        .map(|from| json!({ "color": "orange", "value": from })),
+                );
+                steps.extend(
+                    self.red
+                        .map(|from| json!({ "color": "red", "value": from })),
+                );
                 defaults["color"] = json!({ "mode": "thresholds" });
                 defaults["thresholds"] = json!({ "mode": "absolute", "steps": steps });
                 stat("value", "value")
@@ -158,7 +180,10 @@ impl Panel {
             Kind::State => {
                 let fixed = |colour| json!({ "mode": "fixed", "fixedColor": colour });
                 defaults["color"] = fixed("red");
-                for (states, colour) in [("OK|WAITING", "green"), ("BEHIND|PAUSED|DEAD_LETTERS", "orange")] {
+                for (states, colour) in [
+                    ("OK|WAITING", "green"),
+                    ("BEHIND|PAUSED|DEAD_LETTERS", "orange"),
+                ] {
                     overrides.push(json!({
                         "matcher": { "id": "byRegexp", "options": format!("/({states})$/") },
                         "properties": [{ "id": "color", "value": fixed(colour) }],

@@ -15,11 +15,20 @@ use crate::process::eventually;
 /// Runs `promtool` on this input; it must have no finding.
 pub(super) fn promtool(arguments: &[&str], input: &str) {
     let mut file = tempfile::tempfile().unwrap();
-    file.write_all(input.as_bytes()).and_then(|()| file.rewind()).unwrap();
-    let told = Command::new("promtool").args(arguments).stdin(file).output();
+    file.write_all(input.as_bytes())
+        .and_then(|()| file.rewind())
+        .unwrap();
+    let told = Command::new("promtool")
+        .args(arguments)
+        .stdin(file)
+        .output();
     let told = told.expect("run promtool; `make test` installs it");
     let words = [told.stdout, told.stderr].concat();
-    assert!(told.status.success(), "promtool {arguments:?}: {}", String::from_utf8_lossy(&words));
+    assert!(
+        told.status.success(),
+        "promtool {arguments:?}: {}",
+        String::from_utf8_lossy(&words)
+    );
 }
 
 /// A name with labels: `name{label="value"}`.
@@ -31,15 +40,27 @@ pub(super) struct Series<'a> {
 impl<'a> Series<'a> {
     /// The quotes may be left out.
     pub(super) fn parse(text: &'a str) -> Self {
-        let (name, labels) = text.trim_end_matches('}').split_once('{').unwrap_or((text, ""));
+        let (name, labels) = text
+            .trim_end_matches('}')
+            .split_once('{')
+            .unwrap_or((text, ""));
         let labels = labels.split(',').filter_map(|label| label.split_once('='));
-        Self { name, labels: labels.map(|(name, value)| (name, value.trim_matches('"'))).collect() }
+        Self {
+            name,
+            labels: labels
+                .map(|(name, value)| (name, value.trim_matches('"')))
+                .collect(),
+        }
     }
 
     /// Whether it has the name of a selector, behind `redrive_`, and its labels; `a|b` is either value.
     pub(super) fn is(&self, selector: &str) -> bool {
         let Series { name, labels } = Series::parse(selector);
-        let has = |label, values: &str| values.split('|').any(|value| self.labels.get(label) == Some(&value));
+        let has = |label, values: &str| {
+            values
+                .split('|')
+                .any(|value| self.labels.get(label) == Some(&value))
+        };
         self.name.strip_prefix("redrive_") == Some(name)
             && labels.into_iter().all(|(label, values)| has(label, values))
     }
@@ -47,13 +68,19 @@ impl<'a> Series<'a> {
 
 /// The samples of a scrape.
 pub(super) fn samples(scrape: &str) -> impl Iterator<Item = (Series<'_>, f64)> {
-    let lines = scrape.lines().filter(|line| !line.starts_with('#')).filter_map(|line| line.rsplit_once(' '));
+    let lines = scrape
+        .lines()
+        .filter(|line| !line.starts_with('#'))
+        .filter_map(|line| line.rsplit_once(' '));
     lines.map(|(series, value)| (Series::parse(series), value.parse().unwrap()))
 }
 
 /// All samples of a selector together.
 pub(super) fn sum(scrape: &str, selector: &str) -> f64 {
-    samples(scrape).filter(|(series, _)| series.is(selector)).map(|(_, value)| value).sum()
+    samples(scrape)
+        .filter(|(series, _)| series.is(selector))
+        .map(|(_, value)| value)
+        .sum()
 }
 
 /// A server. Dropped, it is killed.
@@ -74,25 +101,41 @@ impl Prometheus {
         std::fs::write(&config, json!({ "scrape_configs": [job] }).to_string()).unwrap();
         promtool(&["check", "config", config.to_str().unwrap()], "");
         let mut command = Command::new("prometheus");
-        command.current_dir(&folder).args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
-        let process =
-            Binary::spawn(command.args(["--log.level=error", "--web.listen-address", at.address()]), None);
+        command
+            .current_dir(&folder)
+            .args(["--config.file=prometheus.yml", "--storage.tsdb.path=data"]);
+        let process = Binary::spawn(
+            command.args(["--log.level=error", "--web.listen-address", at.address()]),
+            None,
+        );
         eventually("Prometheus is ready", || at.says("/-/ready", 200, ""));
         // reqwest wants one even for plain HTTP.
         let _ = rustls::crypto::ring::default_provider().install_default();
         let client = reqwest::Client::builder().no_proxy().build().unwrap();
-        Self { at, client, runtime: Runtime::new().unwrap(), _process: process, _folder: folder }
+        Self {
+            at,
+            client,
+            runtime: Runtime::new().unwrap(),
+            _process: process,
+            _folder: folder,
+        }
     }
 
     /// Labels and value of each series that an expression gives now, where that is a number.
     pub(super) fn query(&self, expr: &str) -> Vec<(Value, f64)> {
         let url = format!("http://{}/api/v1/query", self.at.address());
         let url = reqwest::Url::parse_with_params(&url, [("query", expr)]).unwrap();
-        let body = self.runtime.block_on(async { self.client.get(url).send().await?.bytes().await });
+        let body = self
+            .runtime
+            .block_on(async { self.client.get(url).send().await?.bytes().await });
         let answer: Value = serde_json::from_slice(&body.unwrap()).unwrap();
-        let found = answer["data"]["result"].as_array().unwrap_or_else(|| panic!("{expr}: {answer}"));
+        let found = answer["data"]["result"]
+            .as_array()
+            .unwrap_or_else(|| panic!("{expr}: {answer}"));
         let number = |series: &Value| series["value"][1].as_str().unwrap().parse::<f64>().unwrap();
-        let found = found.iter().map(|series| (series["metric"].clone(), number(series)));
+        let found = found
+            .iter()
+            .map(|series| (series["metric"].clone(), number(series)));
         found.filter(|(_, value)| value.is_finite()).collect()
     }
 }

@@ -13,10 +13,12 @@ use crate::process::eventually;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-const ORDER: &str = "guard = 'contiguous'\nversion = { header = 'rev' }\ngap-timeout = '50m'\nfirst = 1\n";
+const ORDER: &str =
+    "guard = 'contiguous'\nversion = { header = 'rev' }\ngap-timeout = '50m'\nfirst = 1\n";
 
 /// What adds families. No span is made, so no collector is needed.
-const OPTIONS: &str = "[tracing]\nendpoint = 'http://127.0.0.1:9'\nsample = 'off'\n[http]\ncompat = true\n";
+const OPTIONS: &str =
+    "[tracing]\nendpoint = 'http://127.0.0.1:9'\nsample = 'off'\n[http]\ncompat = true\n";
 
 /// Keys that begin with `once` fail once, with `down` until they wait in the long tier, and with `bad` for good.
 pub(super) struct Run {
@@ -41,13 +43,20 @@ impl Run {
         draft.made(kafka);
         let file = NamedTempFile::new().unwrap();
         std::fs::write(&file, draft.text(kafka).replace("[http]\n", OPTIONS)).unwrap();
-        Self { probes, source: draft.source_topic(), file }
+        Self {
+            probes,
+            source: draft.source_topic(),
+            file,
+        }
     }
 
     /// Starts a command that goes on.
     pub(super) fn start(&self, arguments: &[&str]) -> Binary {
         let mut command = Command::new(env!("CARGO_BIN_EXE_redrive"));
-        Binary::spawn(command.args(arguments).arg("-f").arg(self.file.path()), None)
+        Binary::spawn(
+            command.args(arguments).arg("-f").arg(self.file.path()),
+            None,
+        )
     }
 
     /// Starts the worker.
@@ -57,12 +66,19 @@ impl Run {
 
     /// Starts a worker with a defect: it gives up keys that begin with `mended`, in place of `bad`.
     pub(super) fn work_badly(&self) -> Binary {
-        Binary::run(&self.text().replace("key-prefix = \"bad\"", "key-prefix = \"mended\""), 0)
+        Binary::run(
+            &self
+                .text()
+                .replace("key-prefix = \"bad\"", "key-prefix = \"mended\""),
+            0,
+        )
     }
 
     /// Replays all open cases, which must have these results.
     pub(super) fn replay(&self, expect: &str) {
-        let arguments = ["dlq", "replay", "--all", "--ticket", "OPS-1", "--expect", expect, "--yes"];
+        let arguments = [
+            "dlq", "replay", "--all", "--ticket", "OPS-1", "--expect", expect, "--yes",
+        ];
         let (code, stdout, stderr) = redrive(&self.text(), &arguments);
         assert_eq!(code, Some(0), "{stdout}{stderr}");
     }
@@ -70,7 +86,10 @@ impl Run {
     /// Writes records: key, version, value.
     pub(super) fn send<'a>(&self, records: impl IntoIterator<Item = (&'a str, &'a str, &'a str)>) {
         let records = records.into_iter().map(|(key, version, value)| {
-            let headers = OwnedHeaders::new().insert(Header { key: "rev", value: Some(version) });
+            let headers = OwnedHeaders::new().insert(Header {
+                key: "rev",
+                value: Some(version),
+            });
             (Some(key.as_bytes()), Some(value.as_bytes()), headers)
         });
         Kafka::shared().produce_with_headers(&self.source, None, records);
@@ -78,7 +97,10 @@ impl Run {
 
     /// What the worker exports; nothing where it does not answer.
     pub(super) fn scrape(&self) -> String {
-        self.probes.ask("/metrics").map(|said| said.text).unwrap_or_default()
+        self.probes
+            .ask("/metrics")
+            .map(|said| said.text)
+            .unwrap_or_default()
     }
 
     /// The first scrape in which all these are above 0.
@@ -86,7 +108,9 @@ impl Run {
         let mut scrape = String::new();
         eventually(&format!("{selectors:?} are above 0"), || {
             scrape = self.scrape();
-            selectors.iter().all(|selector| sum(&scrape, selector) > 0.0)
+            selectors
+                .iter()
+                .all(|selector| sum(&scrape, selector) > 0.0)
         });
         scrape
     }

@@ -17,7 +17,9 @@ use crate::topology::Draft;
 #[test]
 fn verdicts_clients_and_the_topology_are_told() {
     let run = Run::new();
-    let versions = ["1", "2", "3", "4", "5", "1", "2", "3", "0", "0", "7", "8", "9", "10"];
+    let versions = [
+        "1", "2", "3", "4", "5", "1", "2", "3", "0", "0", "7", "8", "9", "10",
+    ];
     run.send(versions.map(|version| ("key", version, "a")));
     run.send([("bad", "1", "a"), ("key", "7", "another")]);
     let _worker = run.work();
@@ -29,13 +31,28 @@ fn verdicts_clients_and_the_topology_are_told() {
         "client_responses_total{client=producer-1}",
         "client_queued_requests{client=lanes}",
     ]);
-    let hash =
-        String::from_utf8(Command::new("sha256sum").arg(run.file.path()).output().unwrap().stdout).unwrap();
-    assert_eq!(sum(&scrape, &format!("topology_info{{sha256={}}}", &hash[..64])), 1.0);
+    let hash = String::from_utf8(
+        Command::new("sha256sum")
+            .arg(run.file.path())
+            .output()
+            .unwrap()
+            .stdout,
+    )
+    .unwrap();
+    assert_eq!(
+        sum(&scrape, &format!("topology_info{{sha256={}}}", &hash[..64])),
+        1.0
+    );
     eventually("each verdict is counted exactly", || {
         let scrape = run.scrape();
-        let count = |verdict| sum(&scrape, &format!("guard_verdicts_total{{verdict={verdict}}}"));
-        ["applied", "deferred", "duplicate", "stale", "quarantined"].map(count) == [5.0, 4.0, 3.0, 2.0, 1.0]
+        let count = |verdict| {
+            sum(
+                &scrape,
+                &format!("guard_verdicts_total{{verdict={verdict}}}"),
+            )
+        };
+        ["applied", "deferred", "duplicate", "stale", "quarantined"].map(count)
+            == [5.0, 4.0, 3.0, 2.0, 1.0]
     });
 }
 
@@ -46,13 +63,23 @@ fn every_query_has_data_and_every_family_is_documented() {
     let (http, _http_worker) = idle_http_pipeline();
     let prometheus = Prometheus::start(&[run.probes.address(), page.address(), http.address()]);
     give_up_a_record_and_lose_one(&run);
-    run.send([("down", "1", "waits"), ("gap", "3", "is held"), ("bad", "1", "is a dead letter")]);
+    run.send([
+        ("down", "1", "waits"),
+        ("gap", "3", "is held"),
+        ("bad", "1", "is a dead letter"),
+    ]);
     // For minutes at its rate: a backlog that drains, however slow the machine is.
-    let keys: Vec<_> =
-        (0..20_000).map(|n| format!("{}-{n}", if n % 10 == 0 { "once" } else { "fine" })).collect();
+    let keys: Vec<_> = (0..20_000)
+        .map(|n| format!("{}-{n}", if n % 10 == 0 { "once" } else { "fine" }))
+        .collect();
     run.send(keys.iter().map(|key| (key.as_str(), "1", "a")));
     let _worker = run.work();
-    let is = |expr: &str, count| prometheus.query(expr).first().is_some_and(|(_, value)| *value == count);
+    let is = |expr: &str, count| {
+        prometheus
+            .query(expr)
+            .first()
+            .is_some_and(|(_, value)| *value == count)
+    };
     // A rate needs a sample from before.
     eventually("both processes tell of two open cases", || {
         is("count(redrive_cases{state='open'} == 2)", 2.0)
@@ -60,31 +87,59 @@ fn every_query_has_data_and_every_family_is_documented() {
     run.replay("recovered=1,failed=1");
 
     let mut open = queries();
-    until_none("queries without data, or without the labels of their legend", || {
-        open.retain(|(expr, legend)| {
-            let mut found = prometheus.query(expr).into_iter();
-            !found.any(|(labels, _)| between(legend, "{{", "}}").all(|label| labels[label].is_string()))
-        });
-        open.iter().map(|(expr, _)| expr.clone()).collect()
-    });
-    let panel = |name: &str| queries().into_iter().find(|(_, legend)| legend == name).unwrap().0;
+    until_none(
+        "queries without data, or without the labels of their legend",
+        || {
+            open.retain(|(expr, legend)| {
+                let mut found = prometheus.query(expr).into_iter();
+                !found.any(|(labels, _)| {
+                    between(legend, "{{", "}}").all(|label| labels[label].is_string())
+                })
+            });
+            open.iter().map(|(expr, _)| expr.clone()).collect()
+        },
+    );
+    let panel = |name: &str| {
+        queries()
+            .into_iter()
+            .find(|(_, legend)| legend == name)
+            .unwrap()
+            .0
+    };
     eventually("what both processes tell is counted once", || {
         is("sum(redrive_held_records)", 2.0) && is(&panel("held"), 1.0)
     });
-    eventually("one case is recovered, and one has failed and is open anew", || {
-        let of_both = |state| is(&format!("sum(redrive_cases{{state='{state}'}})"), 2.0);
-        ["recovered", "failed", "open"].into_iter().all(of_both) && is(&panel("open"), 1.0)
-    });
-    let results =
-        ["{result=recovered}", "{result=failed}", ""].map(|result| format!("replay_records_total{result}"));
-    assert_eq!(results.map(|selector| sum(&run.scrape(), &selector)), [1.0, 1.0, 2.0]);
+    eventually(
+        "one case is recovered, and one has failed and is open anew",
+        || {
+            let of_both = |state| is(&format!("sum(redrive_cases{{state='{state}'}})"), 2.0);
+            ["recovered", "failed", "open"].into_iter().all(of_both) && is(&panel("open"), 1.0)
+        },
+    );
+    let results = ["{result=recovered}", "{result=failed}", ""]
+        .map(|result| format!("replay_records_total{result}"));
+    assert_eq!(
+        results.map(|selector| sum(&run.scrape(), &selector)),
+        [1.0, 1.0, 2.0]
+    );
 
     let mut scrape = String::new();
-    until_none("families that only one of /metrics and docs/metrics.md has", || {
-        scrape = run.scrape();
-        let of_http = exported(&http.ask("/metrics").map(|said| said.text).unwrap_or_default());
-        (&exported(&scrape) | &of_http).symmetric_difference(&documented()).cloned().collect()
-    });
+    until_none(
+        "families that only one of /metrics and docs/metrics.md has",
+        || {
+            scrape = run.scrape();
+            let of_http = exported(
+                &http
+                    .ask("/metrics")
+                    .map(|said| said.text)
+                    .unwrap_or_default(),
+            );
+            (&exported(&scrape) | &of_http)
+                .symmetric_difference(&documented())
+                .cloned()
+                .collect()
+        },
+    );
     promtool(&["check", "metrics"], &scrape);
     let of_page = page.ask("/metrics").unwrap().text;
     assert!(exported(&of_page).is_subset(&documented()), "{of_page}");
@@ -101,9 +156,15 @@ fn idle_http_pipeline() -> (Probes, Binary) {
 }
 
 fn give_up_a_record_and_lose_one(run: &Run) {
-    run.send([("first", "1", "is handled"), ("mended", "1", "is recovered by the replay")]);
+    run.send([
+        ("first", "1", "is handled"),
+        ("mended", "1", "is recovered by the replay"),
+    ]);
     let worker = run.work_badly();
-    run.scrape_with(&["records_total{fate=emit}", "records_total{fate=dead-letter}"]);
+    run.scrape_with(&[
+        "records_total{fate=emit}",
+        "records_total{fate=dead-letter}",
+    ]);
     worker.end();
     run.send([("second", "1", "is lost")]);
     delete_before(Kafka::shared(), &run.source, 0, 3);
@@ -127,7 +188,9 @@ fn queries() -> Vec<(String, String)> {
     let filled = |expr: &str| {
         let chosen = VARIABLES.into_iter().zip(["redrive", ".*", "test", ".+"]);
         let expr = expr.replace("$__rate_interval", "1m");
-        chosen.fold(expr, |expr, (name, value)| expr.replace(&format!("${name}"), value))
+        chosen.fold(expr, |expr, (name, value)| {
+            expr.replace(&format!("${name}"), value)
+        })
     };
     let mut queries = Vec::new();
     for dashboard in DASHBOARDS.map(dashboard) {
@@ -138,16 +201,21 @@ fn queries() -> Vec<(String, String)> {
         for variable in dashboard["templating"]["list"].as_array().unwrap() {
             let asked = between(variable["query"].as_str().unwrap(), "label_values(", ")");
             // A plain Prometheus, as this one, has no namespaces.
-            let asked =
-                asked.filter_map(|asked| asked.rsplit_once(", ")).filter(|(_, label)| *label != "namespace");
-            queries.extend(asked.map(|(series, label)| (filled(series), ["{{", label, "}}"].concat())));
+            let asked = asked
+                .filter_map(|asked| asked.rsplit_once(", "))
+                .filter(|(_, label)| *label != "namespace");
+            queries.extend(
+                asked.map(|(series, label)| (filled(series), ["{{", label, "}}"].concat())),
+            );
         }
     }
     queries
 }
 
 fn family<'a>(name: &str, kind: &str, labels: impl Iterator<Item = &'a str>) -> String {
-    let labels: BTreeSet<_> = labels.filter(|label| !matches!(*label, "" | "app")).collect();
+    let labels: BTreeSet<_> = labels
+        .filter(|label| !matches!(*label, "" | "app"))
+        .collect();
     format!("{name} {kind} {labels:?}")
 }
 
@@ -163,9 +231,15 @@ fn exported(scrape: &str) -> BTreeSet<String> {
 
 fn documented() -> BTreeSet<String> {
     let text = read("docs/metrics.md");
-    let rows = text.lines().filter(|line| line.starts_with("| `")).map(|row| {
-        let cells: Vec<_> = row.split('|').map(|cell| cell.trim_matches([' ', '`'])).collect();
-        family(cells[1], cells[2], cells[3].split(", "))
-    });
+    let rows = text
+        .lines()
+        .filter(|line| line.starts_with("| `"))
+        .map(|row| {
+            let cells: Vec<_> = row
+                .split('|')
+                .map(|cell| cell.trim_matches([' ', '`']))
+                .collect();
+            family(cells[1], cells[2], cells[3].split(", "))
+        });
     rows.collect()
 }

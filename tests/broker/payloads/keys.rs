@@ -13,7 +13,9 @@ use crate::topology::Draft;
 #[test]
 fn avro_keys_are_shown_and_matched_decoded() {
     let (kafka, registry) = (Kafka::shared(), Stub::start());
-    [7, 8].into_iter().for_each(|id| registry.has(id, r#""string""#));
+    [7, 8]
+        .into_iter()
+        .for_each(|id| registry.has(id, r#""string""#));
     let draft = Draft::new(kafka, 1)
         .registry(&registry.url, "")
         .key("decode", "\"json\"")
@@ -23,12 +25,22 @@ fn avro_keys_are_shown_and_matched_decoded() {
         .order("guard = \"contiguous\"\nversion.json = \"/v\"\nfirst = 1\ngap-timeout = \"1h\"");
     let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
     // `c` has two schemas, and `b` waits for version 2.
-    let records =
-        [(7, "b", r#"{"v":1}"#), (7, "b", r#"{"v":3}"#), (7, "c", r#"{"v":1}"#), (8, "c", r#"{"v":1}"#)];
-    let records = records.into_iter().chain([(7, "b", "no JSON"), (7, "d", "no JSON")]);
-    let records: Vec<_> = records.map(|(id, key, value)| (framed(id, &counted(key)), value)).collect();
-    let records: Vec<_> =
-        records.iter().map(|(key, value)| (Some(key.as_slice()), Some(value.as_bytes()))).collect();
+    let records = [
+        (7, "b", r#"{"v":1}"#),
+        (7, "b", r#"{"v":3}"#),
+        (7, "c", r#"{"v":1}"#),
+        (8, "c", r#"{"v":1}"#),
+    ];
+    let records = records
+        .into_iter()
+        .chain([(7, "b", "no JSON"), (7, "d", "no JSON")]);
+    let records: Vec<_> = records
+        .map(|(id, key, value)| (framed(id, &counted(key)), value))
+        .collect();
+    let records: Vec<_> = records
+        .iter()
+        .map(|(key, value)| (Some(key.as_slice()), Some(value.as_bytes())))
+        .collect();
     kafka.produce(&draft.source_topic(), Some(0), &records);
     let _process = Binary::run(&text, 0);
     at_least(3, &draft.output_topic());
@@ -37,19 +49,42 @@ fn avro_keys_are_shown_and_matched_decoded() {
     let versions = |code, arguments: &str| ends(&text, code, &format!("versions {arguments}"));
     eventually("`b` is held", || versions(0, "ls --held").0.contains("`b`"));
     let shown: Value = serde_json::from_str(&versions(0, "b c --output json").0).unwrap();
-    let keys: Vec<_> = shown["keys"].as_array().unwrap().iter().map(|key| &key["key"]).collect();
+    let keys: Vec<_> = shown["keys"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|key| &key["key"])
+        .collect();
     assert_eq!(keys, ["b", "c", "c"]);
     assert!(versions(1, "e").0.contains("nothing is known"));
-    assert!(versions(0, "skip b --to 2 --by someone").0.contains("skip --base64 'AAAAAAcCYg=='"));
-    assert!(versions(2, "skip c --to 2 --by someone").1.contains("2 stored keys decode to `c`"));
+    assert!(
+        versions(0, "skip b --to 2 --by someone")
+            .0
+            .contains("skip --base64 'AAAAAAcCYg=='")
+    );
+    assert!(
+        versions(2, "skip c --to 2 --by someone")
+            .1
+            .contains("2 stored keys decode to `c`")
+    );
 
     assert!(ends(&text, 0, "dlq ls").0.contains(r#""d""#));
     for key in ["b", "base64:AAAAAAcCYg=="] {
         let found = lines(&text, 0, &format!("dlq ls --key {key}"));
-        assert_eq!(found.iter().map(|line| &line["decoded_key"]).collect::<Vec<_>>(), [r#""b""#]);
+        assert_eq!(
+            found
+                .iter()
+                .map(|line| &line["decoded_key"])
+                .collect::<Vec<_>>(),
+            [r#""b""#]
+        );
     }
 
     registry.fails(Fault::Status(503));
-    assert!(ends(&text, 1, "dlq ls --key b").1.contains("cannot decode keys"));
+    assert!(
+        ends(&text, 1, "dlq ls --key b")
+            .1
+            .contains("cannot decode keys")
+    );
     assert!(versions(1, "b").1.contains("cannot decode keys"));
 }

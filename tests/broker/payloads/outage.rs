@@ -19,16 +19,17 @@ use crate::stopwatch::Stopwatch;
 use crate::support::Kafka;
 use crate::topology::Draft;
 
-const SCHEMA: &str =
-    r#"{"type":"record","name":"R","fields":[{"name":"id","type":"string"},{"name":"rev","type":"long"}]}"#;
+const SCHEMA: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"string"},{"name":"rev","type":"long"}]}"#;
 
 fn send(draft: &Draft, records: impl IntoIterator<Item = (u32, String, i64)>) {
     let all: Vec<_> = records
         .into_iter()
         .map(|(id, key, rev)| (framed(id, &[counted(&key), long(rev)].concat()), key))
         .collect();
-    let records: Vec<_> =
-        all.iter().map(|(value, key)| (Some(key.as_bytes()), Some(value.as_slice()))).collect();
+    let records: Vec<_> = all
+        .iter()
+        .map(|(value, key)| (Some(key.as_bytes()), Some(value.as_slice())))
+        .collect();
     Kafka::shared().produce(&draft.source_topic(), None, &records);
 }
 
@@ -38,41 +39,73 @@ fn ten_thousand_records_of_schemas_not_yet_known_outlast_an_outage_and_a_restart
     let (kafka, registry, probes) = (Kafka::shared(), Stub::start(), Probes::somewhere());
     (0..20).for_each(|id| registry.has(id, SCHEMA));
     registry.fails(Fault::Status(503));
-    let draft =
-        Draft::new(kafka, 4).registry(&registry.url, "timeout = \"2s\"\nunknown-schema-after = \"1s\"");
+    let draft = Draft::new(kafka, 4).registry(
+        &registry.url,
+        "timeout = \"2s\"\nunknown-schema-after = \"1s\"",
+    );
     let draft = draft
         .key("decode", "\"avro\"")
         .order("guard = \"latest\"\nversion.avro = \"rev\"")
         .listen(probes.address());
     let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
-    send(&draft, (0..RECORDS).map(|number| (number % 20, number.to_string(), 1)));
-    let waits =
-        || eventually("it says why it waits", || probes.says("/ready", 200, "wait for the schema registry"));
+    send(
+        &draft,
+        (0..RECORDS).map(|number| (number % 20, number.to_string(), 1)),
+    );
+    let waits = || {
+        eventually("it says why it waits", || {
+            probes.says("/ready", 200, "wait for the schema registry")
+        })
+    };
     let process = Binary::run(&text, 0);
     waits();
     assert_eq!(process.end().code(), Some(0));
     let _process = Binary::run(&text, 0);
     waits();
-    eventually("lag says it", || redrive(&text, &["status"]).1.contains("wait for schemas"));
+    eventually("lag says it", || {
+        redrive(&text, &["status"]).1.contains("wait for schemas")
+    });
     for fault in Fault::OUTAGES {
         registry.fails(fault);
         sleep(Duration::from_secs(either(15, 120)) / Fault::OUTAGES.len().try_into().unwrap());
     }
     let metrics = probes.ask("/metrics").unwrap().text;
-    let blocked = metrics
-        .lines()
-        .find(|line| line.starts_with("redrive_blocked_seconds_total") && line.contains("registry"));
-    assert!(blocked.unwrap().rsplit(' ').next().unwrap().parse::<f64>().unwrap() > 10.0, "{blocked:?}");
+    let blocked = metrics.lines().find(|line| {
+        line.starts_with("redrive_blocked_seconds_total") && line.contains("registry")
+    });
+    assert!(
+        blocked
+            .unwrap()
+            .rsplit(' ')
+            .next()
+            .unwrap()
+            .parse::<f64>()
+            .unwrap()
+            > 10.0,
+        "{blocked:?}"
+    );
     assert_eq!(kafka.read(&draft.output_topic()), []);
 
     registry.heals();
     let healed = Stopwatch::start();
     let outputs = at_least(RECORDS.try_into().unwrap(), &draft.output_topic());
-    println!("all were handled {:.1} s after the outage", healed.seconds());
+    println!(
+        "all were handled {:.1} s after the outage",
+        healed.seconds()
+    );
     assert!(healed.seconds() <= either(50.0, 10.0));
-    assert_eq!(outputs.iter().map(|found| &found.key).collect::<BTreeSet<_>>().len(), outputs.len());
+    assert_eq!(
+        outputs
+            .iter()
+            .map(|found| &found.key)
+            .collect::<BTreeSet<_>>()
+            .len(),
+        outputs.len()
+    );
     assert_eq!(kafka.read(pipeline.dead_letter.name.as_str()), []);
-    eventually("it waits no longer", || !probes.says("/ready", 200, "registry"));
+    eventually("it waits no longer", || {
+        !probes.says("/ready", 200, "registry")
+    });
     ends(&text, 0, "versions verify");
 }
 
@@ -85,13 +118,17 @@ fn no_gap_ends_while_what_fills_it_waits_and_held_records_wait_for_their_own_sch
         .tiers(&["1s"])
         .key("decode", "\"avro\"")
         .listen(probes.address());
-    let draft =
-        draft.order("guard = \"contiguous\"\nversion.avro = \"rev\"\nfirst = 1\ngap-timeout = \"6s\"");
+    let draft = draft
+        .order("guard = \"contiguous\"\nversion.avro = \"rev\"\nfirst = 1\ngap-timeout = \"6s\"");
     let pipeline = draft.made(kafka).pipelines.remove(0);
-    let text = draft.text(kafka).replace("passthrough = {", "passthrough = { body = \"json\",");
+    let text = draft
+        .text(kafka)
+        .replace("passthrough = {", "passthrough = { body = \"json\",");
     let process = Binary::run(&text, 0);
     send(&draft, [(2, "a".to_owned(), 2), (3, "a".to_owned(), 1)]);
-    eventually("the second is held", || committed_of(kafka, &pipeline, Lane::Source) == 1);
+    eventually("the second is held", || {
+        committed_of(kafka, &pipeline, Lane::Source) == 1
+    });
     sleep(Duration::from_secs(8));
     assert_eq!(process.end().code(), Some(0));
 
@@ -100,10 +137,14 @@ fn no_gap_ends_while_what_fills_it_waits_and_held_records_wait_for_their_own_sch
     registry.answers("/schemas/ids/2", serde_json::json!({}));
     let _process = Binary::run(&text, 0);
     at_least(1, &draft.output_topic());
-    eventually("the held one waits", || probes.says("/ready", 200, "does not give schema `2`"));
+    eventually("the held one waits", || {
+        probes.says("/ready", 200, "does not give schema `2`")
+    });
     registry.has(2, SCHEMA);
-    let values: Vec<_> =
-        at_least(2, &draft.output_topic()).into_iter().filter_map(|found| found.value).collect();
+    let values: Vec<_> = at_least(2, &draft.output_topic())
+        .into_iter()
+        .filter_map(|found| found.value)
+        .collect();
     assert_eq!(values, [br#"{"id":"a","rev":1}"#, br#"{"id":"a","rev":2}"#]);
     assert_eq!(kafka.read(pipeline.dead_letter.name.as_str()), []);
     assert_eq!(kafka.read(pipeline.tiers[0].topic.name.as_str()), []);

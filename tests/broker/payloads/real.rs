@@ -23,19 +23,36 @@ const RECEIPT: &str = r#"{"type":"record","name":"Receipt","namespace":"shop","f
     {"name":"order","type":"string"},{"name":"paid","type":"boolean","default":true}]}"#;
 
 fn order(id: &str, buyer: &str, micros: i64) -> Vec<u8> {
-    [counted(id), long(1), counted(buyer), long(987_654), long(micros), counted([4, 0xe2])].concat()
+    [
+        counted(id),
+        long(1),
+        counted(buyer),
+        long(987_654),
+        long(micros),
+        counted([4, 0xe2]),
+    ]
+    .concat()
 }
 
 /// Does with an order what its id says.
 fn handler(runtime: &Runtime) -> Server {
     runtime.block_on(Server::start(|seen: Seen| {
         let order: Value = serde_json::from_slice(&seen.body).unwrap();
-        std::future::ready(match (order["id"].as_str().unwrap(), seen.header("redrive-attempt")) {
-            ("flaky", Some("1")) => answer(503, &[], b""),
-            ("refused", _) => answer(422, &[], format!("pin {} is wrong", order["buyer"]["pin"]).as_bytes()),
-            ("unfit", _) => answer(200, &[], br#"{"order":7}"#),
-            (id, _) => answer(200, &[], json!({ "order": id }).to_string().as_bytes()),
-        })
+        std::future::ready(
+            match (
+                order["id"].as_str().unwrap(),
+                seen.header("redrive-attempt"),
+            ) {
+                ("flaky", Some("1")) => answer(503, &[], b""),
+                ("refused", _) => answer(
+                    422,
+                    &[],
+                    format!("pin {} is wrong", order["buyer"]["pin"]).as_bytes(),
+                ),
+                ("unfit", _) => answer(200, &[], br#"{"order":7}"#),
+                (id, _) => answer(200, &[], json!({ "order": id }).to_string().as_bytes()),
+            },
+        )
     }))
 }
 
@@ -45,8 +62,13 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
     registry.register("buyer", "AVRO", BUYER, &[]);
     let id = registry.register("orders-value", "AVRO", ORDER, &[("shop.Buyer", "buyer")]);
     let key = framed(registry.register("orders-key", "AVRO", KEY, &[]), &long(3));
-    let (receipt, handler) = (registry.register("receipts", "AVRO", RECEIPT, &[]), handler(&runtime));
-    let draft = Draft::new(kafka, 1).registry(&registry.url, "unknown-schema-after = \"2s\"").tiers(&["1s"]);
+    let (receipt, handler) = (
+        registry.register("receipts", "AVRO", RECEIPT, &[]),
+        handler(&runtime),
+    );
+    let draft = Draft::new(kafka, 1)
+        .registry(&registry.url, "unknown-schema-after = \"2s\"")
+        .tiers(&["1s"]);
     let draft = draft
         .http_with(&handler.url, "1m", &["body = \"json\""])
         .key("decode", "\"avro\"")
@@ -56,12 +78,20 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
         .key("subject", "\"receipts\"")
         .key("identity.operation-id.avro", "\"id\"");
     let draft = draft.key("dead-letter.mask", "[\"/buyer/pin\"]");
-    let draft = draft
-        .order("guard = \"latest\"\nversion.avro = \"at\"\nkey.avro = \"buyer.id\"\nco-partitioned = true");
+    let draft = draft.order(
+        "guard = \"latest\"\nversion.avro = \"at\"\nkey.avro = \"buyer.id\"\nco-partitioned = true",
+    );
     let (pipeline, text) = (draft.made(kafka).pipelines.remove(0), draft.text(kafka));
-    let orders =
-        [("new", "a", 9_999), ("old", "a", 8_999), ("flaky", "b", 0), ("refused", "c", 0), ("unfit", "d", 0)];
-    let mut values = orders.map(|(name, buyer, at)| framed(id, &order(name, buyer, at))).to_vec();
+    let orders = [
+        ("new", "a", 9_999),
+        ("old", "a", 8_999),
+        ("flaky", "b", 0),
+        ("refused", "c", 0),
+        ("unfit", "d", 0),
+    ];
+    let mut values = orders
+        .map(|(name, buyer, at)| framed(id, &order(name, buyer, at)))
+        .to_vec();
     values.extend([
         framed(id, &counted("cut")),
         framed(999_999, &order("unknown", "e", 0)),
@@ -69,7 +99,10 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
     ]);
     let named = framed(id, &[]);
     let headers = |place| match place {
-        7 => OwnedHeaders::new().insert(Header { key: "__value_schema_id", value: Some(&named) }),
+        7 => OwnedHeaders::new().insert(Header {
+            key: "__value_schema_id",
+            value: Some(&named),
+        }),
         _ => OwnedHeaders::new(),
     };
     let records = values
@@ -81,35 +114,84 @@ fn avro_is_ordered_handled_as_json_written_as_avro_and_kept_as_it_was() {
 
     let mut outputs = at_least(3, &draft.output_topic());
     outputs.sort_by_key(|found| found.text("redrive-operation-id"));
-    let receipts = ["flaky", "headed", "new"]
-        .map(|name| (Some(key.clone()), Some(framed(receipt, &[counted(name), vec![1]].concat()))));
+    let receipts = ["flaky", "headed", "new"].map(|name| {
+        (
+            Some(key.clone()),
+            Some(framed(receipt, &[counted(name), vec![1]].concat())),
+        )
+    });
     assert_eq!(
-        outputs.iter().map(|found| (found.key.clone(), found.value.clone())).collect::<Vec<_>>(),
+        outputs
+            .iter()
+            .map(|found| (found.key.clone(), found.value.clone()))
+            .collect::<Vec<_>>(),
         receipts
     );
-    assert!(outputs[1].headers.iter().all(|(name, _)| name != "__value_schema_id"));
-    let call = handler.seen().into_iter().find(|seen| seen.header("idempotency-key") == Some("new")).unwrap();
-    assert_eq!(call.body, br#"{"id":"new","buyer":{"id":"a","pin":987654},"at":9999,"sum":"12.50"}"#);
-    let told = ["content-type", "redrive-version", "redrive-key-json", "redrive-schema-id"]
-        .map(|name| call.header(name).unwrap());
-    assert_eq!(told, ["application/json", "9", "{%22shop%22:3}", &id.to_string()]);
+    assert!(
+        outputs[1]
+            .headers
+            .iter()
+            .all(|(name, _)| name != "__value_schema_id")
+    );
+    let call = handler
+        .seen()
+        .into_iter()
+        .find(|seen| seen.header("idempotency-key") == Some("new"))
+        .unwrap();
+    assert_eq!(
+        call.body,
+        br#"{"id":"new","buyer":{"id":"a","pin":987654},"at":9999,"sum":"12.50"}"#
+    );
+    let told = [
+        "content-type",
+        "redrive-version",
+        "redrive-key-json",
+        "redrive-schema-id",
+    ]
+    .map(|name| call.header(name).unwrap());
+    assert_eq!(
+        told,
+        ["application/json", "9", "{%22shop%22:3}", &id.to_string()]
+    );
     let copy = kafka.read(pipeline.tiers[0].topic.name.as_str()).remove(0);
-    assert_eq!((copy.value.as_ref(), copy.number("redrive-schema-id")), (Some(&values[2]), id.into()));
+    assert_eq!(
+        (copy.value.as_ref(), copy.number("redrive-schema-id")),
+        (Some(&values[2]), id.into())
+    );
     let mut letters = at_least(4, pipeline.dead_letter.name.as_str());
     letters.sort_by_key(|letter| letter.number("redrive-origin-offset"));
-    let reasons =
-        [("http-422", id), ("encode-failed", id), ("decode-failed", id), ("unknown-schema", 999_999)];
+    let reasons = [
+        ("http-422", id),
+        ("encode-failed", id),
+        ("decode-failed", id),
+        ("unknown-schema", 999_999),
+    ];
     for ((letter, value), (reason, id)) in letters.iter().zip(&values[3..]).zip(reasons) {
-        assert_eq!((letter.value.as_ref(), letter.number("redrive-schema-id")), (Some(value), id.into()));
+        assert_eq!(
+            (letter.value.as_ref(), letter.number("redrive-schema-id")),
+            (Some(value), id.into())
+        );
         assert_eq!(letter.text("redrive-reason"), reason);
-        assert!(!letter.text("redrive-detail").contains("987654"), "{letter:?}");
+        assert!(
+            !letter.text("redrive-detail").contains("987654"),
+            "{letter:?}"
+        );
     }
 
-    let show = |flags: &str| ends(&text, 0, &format!("dlq show {}/0/3#1{flags}", pipeline.source)).0;
+    let show = |flags: &str| {
+        ends(
+            &text,
+            0,
+            &format!("dlq show {}/0/3#1{flags}", pipeline.source),
+        )
+        .0
+    };
     assert!(!show("").contains("12.50"));
     let shown = show(" --show-values");
     assert!(
-        shown.contains(r#""pin":"***""#) && shown.contains(r#"{"shop":3}"#) && !shown.contains("base64"),
+        shown.contains(r#""pin":"***""#)
+            && shown.contains(r#"{"shop":3}"#)
+            && !shown.contains("base64"),
         "{shown}"
     );
     assert!(show(" --show-values --unmask --by someone").contains(r#""pin":987654"#));
@@ -135,40 +217,58 @@ fn a_dead_letter_of_an_unknown_schema_is_replayed_with_its_bytes_once_that_is_th
     registry.has(7, r#""string""#);
     assert_eq!(line()["decoded_value"], r#""o-1""#);
     let _process = Binary::run(&text, 0);
-    ends(&text, 0, "dlq replay --reason unknown-schema --ticket T-1 --by someone --yes");
+    ends(
+        &text,
+        0,
+        "dlq replay --reason unknown-schema --ticket T-1 --by someone --yes",
+    );
     let output = at_least(1, &draft.output_topic()).remove(0);
-    assert_eq!((output.text("redrive-operation-id"), output.value), ("o-1".to_owned(), Some(value)));
+    assert_eq!(
+        (output.text("redrive-operation-id"), output.value),
+        ("o-1".to_owned(), Some(value))
+    );
 }
 
 #[test]
 fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
     let (kafka, registry) = (Kafka::shared(), Real::shared());
     let proto = r#"syntax = "proto3"; message Order { string order_id = 1; int64 rev = 2; bool paid = 3; }"#;
-    let in_protobuf =
-        framed(registry.register("in-protobuf", "PROTOBUF", proto, &[]), b"\x00\x0a\x01o\x10\x07");
+    let in_protobuf = framed(
+        registry.register("in-protobuf", "PROTOBUF", proto, &[]),
+        b"\x00\x0a\x01o\x10\x07",
+    );
     let document = br#"{"order_id":"o","rev":"7","paid":false}"#;
     // Apicurio tells the type by the text.
-    let schema =
-        r#"{"$schema":"http://json-schema.org/draft-07/schema#","type":"object","required":["rev"]}"#;
+    let schema = r#"{"$schema":"http://json-schema.org/draft-07/schema#","type":"object","required":["rev"]}"#;
     let in_json = framed(registry.register("in-json", "JSON", schema, &[]), document);
-    for (format, value, other) in
-        [("protobuf", &in_protobuf, &in_json), ("json-schema", &in_json, &in_protobuf)]
-    {
-        let draft = Draft::new(kafka, 1).registry(&registry.url, "").key("decode", &format!("{format:?}"));
+    for (format, value, other) in [
+        ("protobuf", &in_protobuf, &in_json),
+        ("json-schema", &in_json, &in_protobuf),
+    ] {
+        let draft = Draft::new(kafka, 1)
+            .registry(&registry.url, "")
+            .key("decode", &format!("{format:?}"));
         let pipeline = draft.clone().key("identity.event-id.json", "\"/order_id\"");
         let dead_letters = pipeline.made(kafka).pipelines.remove(0).dead_letter.name;
         send(&draft, &[value.clone(), other.clone()]);
         let _process = Binary::run(
-            &pipeline.text(kafka).replace("passthrough = {", "passthrough = { body = \"json\","),
+            &pipeline
+                .text(kafka)
+                .replace("passthrough = {", "passthrough = { body = \"json\","),
             0,
         );
         let output = at_least(1, &draft.output_topic()).remove(0);
         assert_eq!(
-            (output.text("redrive-event-id").as_str(), output.value.unwrap().as_slice()),
+            (
+                output.text("redrive-event-id").as_str(),
+                output.value.unwrap().as_slice()
+            ),
             ("o", document.as_slice())
         );
         assert!(
-            at_least(1, dead_letters.as_str())[0].text("redrive-detail").ends_with(&format!("not {format}"))
+            at_least(1, dead_letters.as_str())[0]
+                .text("redrive-detail")
+                .ends_with(&format!("not {format}"))
         );
     }
 }
@@ -176,7 +276,9 @@ fn protobuf_and_json_with_a_schema_reach_the_handler_as_json() {
 #[test]
 fn the_schema_of_an_output_is_registered_only_where_that_is_allowed_and_is_found_by_its_id() {
     let (kafka, registry) = (Kafka::shared(), Real::shared());
-    let base = Draft::new(kafka, 1).registry(&registry.url, "").key("encode", "\"avro\"");
+    let base = Draft::new(kafka, 1)
+        .registry(&registry.url, "")
+        .key("encode", "\"avro\"");
     let draft = base
         .clone()
         .key("encode-schema", &format!("{RECEIPT:?}"))
@@ -185,17 +287,38 @@ fn the_schema_of_an_output_is_registered_only_where_that_is_allowed_and_is_found
     let answer = [br#"{"order":"o"}"#.to_vec()];
     send(&draft, &answer);
     let subject = format!("{}-shop.Receipt", draft.output_topic());
-    let latest = || registry.call("GET", &format!("/subjects/{subject}/versions/latest"), "")["id"].as_u64();
+    let latest =
+        || registry.call("GET", &format!("/subjects/{subject}/versions/latest"), "")["id"].as_u64();
     let (process, words) = Binary::heard(&draft.text(kafka), 0);
-    eventually("it waits", || words.said().contains(&format!("register it under subject `{subject}`")));
-    assert_eq!((process.end().code(), latest(), kafka.read(&draft.output_topic()).len()), (Some(0), None, 0));
+    eventually("it waits", || {
+        words
+            .said()
+            .contains(&format!("register it under subject `{subject}`"))
+    });
+    assert_eq!(
+        (
+            process.end().code(),
+            latest(),
+            kafka.read(&draft.output_topic()).len()
+        ),
+        (Some(0), None, 0)
+    );
 
-    let process = Binary::run(&draft.clone().registry(&registry.url, "auto-register = true").text(kafka), 0);
+    let process = Binary::run(
+        &draft
+            .clone()
+            .registry(&registry.url, "auto-register = true")
+            .text(kafka),
+        0,
+    );
     at_least(1, &draft.output_topic());
     assert_eq!(process.end().code(), Some(0));
     let id = u32::try_from(latest().unwrap()).unwrap();
     send(&draft, &answer);
-    let _process = Binary::run(&base.key("encode-schema.id", &id.to_string()).text(kafka), 0);
+    let _process = Binary::run(
+        &base.key("encode-schema.id", &id.to_string()).text(kafka),
+        0,
+    );
     for output in at_least(2, &draft.output_topic()) {
         assert_eq!(output.value, Some(framed(id, b"\x02o\x01")));
     }

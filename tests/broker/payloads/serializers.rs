@@ -26,31 +26,53 @@ struct Sample {
 #[test]
 fn what_the_python_serializers_write_reaches_the_handler_as_the_same_json() {
     let (kafka, registry) = (Kafka::shared(), Real::shared());
-    let drafts = ["avro", "json-schema", "protobuf"]
-        .map(|format| Draft::new(kafka, 1).registry(&registry.url, "").key("decode", &format!("{format:?}")));
+    let drafts = ["avro", "json-schema", "protobuf"].map(|format| {
+        Draft::new(kafka, 1)
+            .registry(&registry.url, "")
+            .key("decode", &format!("{format:?}"))
+    });
     let script = Command::new(format!("{FOLDER}/.venv/bin/python"))
         .args([&format!("{FOLDER}/serialize.py"), &registry.url])
         .args(drafts.iter().map(Draft::source_topic))
         .output()
         .expect("the serializers are not installed; run `scripts/setup test`");
-    assert!(script.status.success(), "{}", String::from_utf8_lossy(&script.stderr));
-    let samples: Vec<Sample> =
-        serde_json::Deserializer::from_slice(&script.stdout).into_iter().map(Result::unwrap).collect();
+    assert!(
+        script.status.success(),
+        "{}",
+        String::from_utf8_lossy(&script.stderr)
+    );
+    let samples: Vec<Sample> = serde_json::Deserializer::from_slice(&script.stdout)
+        .into_iter()
+        .map(Result::unwrap)
+        .collect();
     let running = drafts.each_ref().map(|draft| {
         let dead_letters = draft.made(kafka).pipelines.remove(0).dead_letter.name;
-        let text = draft.text(kafka).replace("passthrough = {", "passthrough = { body = \"json\",");
+        let text = draft
+            .text(kafka)
+            .replace("passthrough = {", "passthrough = { body = \"json\",");
         (draft, dead_letters, Binary::run(&text, 0))
     });
     for (draft, dead_letters, _process) in running {
-        let own = samples.iter().filter(|sample| sample.topic == draft.source_topic());
-        let (values, expected): (Vec<_>, Vec<_>) =
-            own.map(|sample| (BASE64_STANDARD.decode(&sample.value).unwrap(), &sample.expected)).unzip();
+        let own = samples
+            .iter()
+            .filter(|sample| sample.topic == draft.source_topic());
+        let (values, expected): (Vec<_>, Vec<_>) = own
+            .map(|sample| {
+                (
+                    BASE64_STANDARD.decode(&sample.value).unwrap(),
+                    &sample.expected,
+                )
+            })
+            .unzip();
         assert!(!values.is_empty());
         send(draft, &values);
         let mut outputs = Vec::new();
         eventually("every record has an output", || {
             assert_eq!(
-                kafka.read(dead_letters.as_str()).first().map(|letter| letter.text("redrive-detail")),
+                kafka
+                    .read(dead_letters.as_str())
+                    .first()
+                    .map(|letter| letter.text("redrive-detail")),
                 None
             );
             outputs = kafka.read(&draft.output_topic());

@@ -23,7 +23,10 @@ use super::tls::fixture;
 const LARGE: usize = 32 << 20;
 
 /// Reads the start of one request, writes `response`, and hands the connection back.
-fn interrupting(response: &'static [u8], then: impl FnOnce(std::net::TcpStream) + Send + 'static) -> String {
+fn interrupting(
+    response: &'static [u8],
+    then: impl FnOnce(std::net::TcpStream) + Send + 'static,
+) -> String {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("http://{}/", listener.local_addr().unwrap());
     std::thread::spawn(move || {
@@ -36,16 +39,26 @@ fn interrupting(response: &'static [u8], then: impl FnOnce(std::net::TcpStream) 
 }
 
 async fn cause_of_large_request(spec: HttpHandler) -> Cause {
-    let Outcome::Failed(failure) = deliver(&writing(spec), &vec![0; LARGE]).await else { panic!("done") };
+    let Outcome::Failed(failure) = deliver(&writing(spec), &vec![0; LARGE]).await else {
+        panic!("done")
+    };
     failure.cause
 }
 
 #[tokio::test]
 async fn a_request_that_is_reset_or_times_out_before_its_end_is_transient() {
-    let incomplete = Cause::Named { class: Class::Transient, reason: "incomplete-request".parse().unwrap() };
-    assert_eq!(cause_of_large_request(http(&interrupting(b"", drop))).await, incomplete);
-    let stalled =
-        HttpHandler { timeout: Duration::from_millis(500), ..http(&interrupting(b"", std::mem::forget)) };
+    let incomplete = Cause::Named {
+        class: Class::Transient,
+        reason: "incomplete-request".parse().unwrap(),
+    };
+    assert_eq!(
+        cause_of_large_request(http(&interrupting(b"", drop))).await,
+        incomplete
+    );
+    let stalled = HttpHandler {
+        timeout: Duration::from_millis(500),
+        ..http(&interrupting(b"", std::mem::forget))
+    };
     assert_eq!(cause_of_large_request(stalled).await, incomplete);
 }
 
@@ -54,7 +67,10 @@ async fn a_response_that_arrives_before_the_request_is_sent_counts() {
     const TOO_LARGE: &[u8] = b"HTTP/1.1 413 Too Large\r\ncontent-length: 0\r\n\r\n";
     let endings: [fn(_); 2] = [drop, std::mem::forget];
     for then in endings.repeat(10) {
-        assert_eq!(cause_of_large_request(http(&interrupting(TOO_LARGE, then))).await, Cause::status(413));
+        assert_eq!(
+            cause_of_large_request(http(&interrupting(TOO_LARGE, then))).await,
+            Cause::status(413)
+        );
     }
 }
 
@@ -63,13 +79,23 @@ async fn a_handler_that_acknowledges_before_it_reads_gets_the_whole_request() {
     const ACCEPTED: &[u8] = b"HTTP/1.1 204 No Content\r\n\r\n";
     let (sender, received) = std::sync::mpsc::channel();
     let url = interrupting(ACCEPTED, move |stream| {
-        sender.send(std::io::copy(&mut &stream, &mut std::io::sink()).unwrap()).unwrap();
+        sender
+            .send(std::io::copy(&mut &stream, &mut std::io::sink()).unwrap())
+            .unwrap();
     });
-    assert_eq!(deliver(&writing(http(&url)), &vec![0; LARGE]).await, Outcome::done());
+    assert_eq!(
+        deliver(&writing(http(&url)), &vec![0; LARGE]).await,
+        Outcome::done()
+    );
     let received =
-        tokio::task::spawn_blocking(move || received.recv_timeout(Duration::from_secs(20))).await.unwrap();
+        tokio::task::spawn_blocking(move || received.recv_timeout(Duration::from_secs(20)))
+            .await
+            .unwrap();
     let received = received.expect("the connection is closed");
-    assert!(usize::try_from(received).unwrap() + 1_000 > LARGE, "{received}");
+    assert!(
+        usize::try_from(received).unwrap() + 1_000 > LARGE,
+        "{received}"
+    );
 
     let unread = HttpHandler {
         timeout: Duration::from_millis(500),
@@ -80,7 +106,10 @@ async fn a_handler_that_acknowledges_before_it_reads_gets_the_whole_request() {
 
 #[tokio::test]
 async fn a_refusal_that_is_cut_by_a_reset_amid_the_request_keeps_its_status() {
-    let url = interrupting(b"HTTP/1.1 413 Too Large\r\ncontent-length: 9\r\n\r\ntoo", drop);
+    let url = interrupting(
+        b"HTTP/1.1 413 Too Large\r\ncontent-length: 9\r\n\r\ntoo",
+        drop,
+    );
     assert_eq!(cause_of_large_request(http(&url)).await, Cause::status(413));
 }
 
@@ -88,21 +117,36 @@ async fn a_refusal_that_is_cut_by_a_reset_amid_the_request_keeps_its_status() {
 async fn a_server_that_requires_a_client_certificate_was_sent_nothing() {
     let provider = Arc::new(rustls::crypto::ring::default_provider());
     let mut roots = RootCertStore::empty();
-    roots.add(CertificateDer::from_pem_file(fixture("ca.pem")).unwrap()).unwrap();
+    roots
+        .add(CertificateDer::from_pem_file(fixture("ca.pem")).unwrap())
+        .unwrap();
     let certificate = CertificateDer::from_pem_file(fixture("server.pem")).unwrap();
     let config = ServerConfig::builder_with_provider(Arc::clone(&provider))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()
         .with_client_cert_verifier(
-            WebPkiClientVerifier::builder_with_provider(roots.into(), provider).build().unwrap(),
+            WebPkiClientVerifier::builder_with_provider(roots.into(), provider)
+                .build()
+                .unwrap(),
         )
-        .with_single_cert(vec![certificate], PrivateKeyDer::from_pem_file(fixture("server.key")).unwrap());
-    let (config, listener) = (Arc::new(config.unwrap()), TcpListener::bind("127.0.0.1:0").unwrap());
-    let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port());
+        .with_single_cert(
+            vec![certificate],
+            PrivateKeyDer::from_pem_file(fixture("server.key")).unwrap(),
+        );
+    let (config, listener) = (
+        Arc::new(config.unwrap()),
+        TcpListener::bind("127.0.0.1:0").unwrap(),
+    );
+    let url = format!(
+        "https://localhost:{}/",
+        listener.local_addr().unwrap().port()
+    );
     std::thread::spawn(move || {
         for mut socket in listener.incoming().flatten() {
             let mut connection = ServerConnection::new(Arc::clone(&config)).unwrap();
-            Stream::new(&mut connection, &mut socket).read_exact(&mut [0]).unwrap_err();
+            Stream::new(&mut connection, &mut socket)
+                .read_exact(&mut [0])
+                .unwrap_err();
         }
     });
     for protocol in ["http1", "http2"].repeat(5) {
@@ -111,8 +155,17 @@ async fn a_server_that_requires_a_client_certificate_was_sent_nothing() {
             fixture("ca.pem").display()
         );
         let failure = failure(&declared(&url, &keys)).await;
-        assert_eq!(failure.cause, Cause::NotSent, "{protocol}: {}", failure.detail);
-        assert!(failure.detail.contains("CertificateRequired"), "{protocol}: {}", failure.detail);
+        assert_eq!(
+            failure.cause,
+            Cause::NotSent,
+            "{protocol}: {}",
+            failure.detail
+        );
+        assert!(
+            failure.detail.contains("CertificateRequired"),
+            "{protocol}: {}",
+            failure.detail
+        );
     }
 }
 
@@ -120,14 +173,21 @@ async fn a_server_that_requires_a_client_certificate_was_sent_nothing() {
 async fn a_busy_connection_is_replaced_at_its_maximum_age() {
     for (age, is_replaced) in [("100ms", true), ("off", false)] {
         let server = Server::saying(bytes(204, &[], b"")).await;
-        let handler = declared(&server.url, &format!("handler.http.max-connection-age = '{age}'"));
+        let handler = declared(
+            &server.url,
+            &format!("handler.http.max-connection-age = '{age}'"),
+        );
         let calls = async {
             while server.seen().last().is_none_or(|seen| seen.connection < 3) {
                 assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
             }
         };
         let wait = Duration::from_millis(if is_replaced { 20_000 } else { 500 });
-        assert_eq!(tokio::time::timeout(wait, calls).await.is_ok(), is_replaced, "{age}");
+        assert_eq!(
+            tokio::time::timeout(wait, calls).await.is_ok(),
+            is_replaced,
+            "{age}"
+        );
     }
 }
 
@@ -140,8 +200,10 @@ async fn a_call_that_cannot_connect_takes_a_connection_that_has_become_free() {
     socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
     let listener = socket.listen(0).unwrap();
     let address = listener.local_addr().unwrap();
-    let handler =
-        writing(HttpHandler { timeout: Duration::from_secs(4), ..http(&format!("http://{address}/")) });
+    let handler = writing(HttpHandler {
+        timeout: Duration::from_secs(4),
+        ..http(&format!("http://{address}/"))
+    });
     let first = tokio::spawn(handler.handle(delivery(envelope(Some(b"{}")))));
     let (mut stream, _) = listener.accept().await.unwrap();
     let _fills_the_backlog = tokio::net::TcpStream::connect(address).await.unwrap();
@@ -161,6 +223,9 @@ async fn a_burst_of_quick_calls_opens_only_a_few_connections_at_once() {
     let handler = writing(http(&server.url));
     let outcomes = join_all((0..64).map(|_| deliver(&handler, b"{}"))).await;
     assert!(outcomes.iter().all(|outcome| *outcome == Outcome::done()));
-    let first: BTreeSet<_> = server.seen()[..16].iter().map(|seen| seen.connection).collect();
+    let first: BTreeSet<_> = server.seen()[..16]
+        .iter()
+        .map(|seen| seen.connection)
+        .collect();
     assert!(first.len() < 16, "{first:?}");
 }

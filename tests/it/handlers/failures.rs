@@ -15,8 +15,8 @@ const SHORT: Duration = Duration::from_millis(800);
 #[tokio::test]
 async fn every_status_but_2xx_is_reported_as_it_is_and_never_followed() {
     let statuses = [
-        300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 408, 409, 410, 422, 425, 429, 500, 501, 502, 503,
-        504, 599,
+        300, 301, 302, 303, 307, 308, 400, 401, 403, 404, 408, 409, 410, 422, 425, 429, 500, 501,
+        502, 503, 504, 599,
     ];
     let server = Server::start(|seen| async move {
         let status = String::from_utf8(seen.body).unwrap().parse().unwrap();
@@ -29,16 +29,28 @@ async fn every_status_but_2xx_is_reported_as_it_is_and_never_followed() {
             panic!("{code} is no success")
         };
         assert_eq!(failure.cause, status(code));
-        assert!(failure.detail.starts_with(&code.to_string()), "{}", failure.detail);
+        assert!(
+            failure.detail.starts_with(&code.to_string()),
+            "{}",
+            failure.detail
+        );
     }
     let seen = server.seen();
     assert_eq!(seen.len(), statuses.len(), "one request each");
-    assert!(seen.iter().all(|seen| seen.connection == 0), "the connection is used again");
+    assert!(
+        seen.iter().all(|seen| seen.connection == 0),
+        "the connection is used again"
+    );
 }
 
 #[tokio::test]
 async fn an_answer_may_name_a_reason_and_a_wait() {
-    let server = Server::saying(bytes(503, &["redrive-reason: no-stock", "retry-after: 7"], b"")).await;
+    let server = Server::saying(bytes(
+        503,
+        &["redrive-reason: no-stock", "retry-after: 7"],
+        b"",
+    ))
+    .await;
     let failure = failure(&writing(http(&server.url))).await;
     assert_eq!(
         failure.cause,
@@ -62,9 +74,10 @@ async fn a_reason_that_is_no_name_is_passed_over() {
 async fn only_text_for_people_is_told() {
     let plain = bytes(422, &["content-type: text/plain"], b"no stock");
     let json = bytes(422, &["content-type: application/json"], b"{\"card\":4111}");
-    for (answer, detail) in
-        [(plain, "422 Unprocessable Entity: no stock"), (json, "422 Unprocessable Entity")]
-    {
+    for (answer, detail) in [
+        (plain, "422 Unprocessable Entity: no stock"),
+        (json, "422 Unprocessable Entity"),
+    ] {
         let server = Server::saying(answer).await;
         assert_eq!(failure(&writing(http(&server.url))).await.detail, detail);
     }
@@ -82,7 +95,10 @@ async fn where_nobody_listens_nothing_was_sent() {
 
 #[tokio::test]
 async fn a_name_that_does_not_resolve_was_sent_nothing() {
-    assert_eq!(cause(&writing(http("http://nobody.invalid/"))).await, Cause::NotSent);
+    assert_eq!(
+        cause(&writing(http("http://nobody.invalid/"))).await,
+        Cause::NotSent
+    );
 }
 
 /// A listener whose queue is full drops what asks to connect, as a host that is gone does.
@@ -94,17 +110,25 @@ async fn a_host_that_never_answers_was_sent_nothing() {
     let listener = socket.listen(0).unwrap();
     let address = listener.local_addr().unwrap();
     let mut queued = Vec::new();
-    while let Ok(stream) = tokio::time::timeout(SHORT, tokio::net::TcpStream::connect(address)).await {
+    while let Ok(stream) =
+        tokio::time::timeout(SHORT, tokio::net::TcpStream::connect(address)).await
+    {
         queued.push(stream.unwrap());
     }
-    let spec = HttpHandler { timeout: SHORT, ..http(&format!("http://{address}/")) };
+    let spec = HttpHandler {
+        timeout: SHORT,
+        ..http(&format!("http://{address}/"))
+    };
     assert_eq!(cause(&writing(spec)).await, Cause::NotSent);
 }
 
 #[tokio::test]
 async fn no_answer_in_time_is_a_timeout() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
-    let spec = HttpHandler { timeout: SHORT, ..http(&server.url) };
+    let spec = HttpHandler {
+        timeout: SHORT,
+        ..http(&server.url)
+    };
     assert_eq!(cause(&writing(spec)).await, Cause::TimedOut);
     assert_eq!(server.seen().len(), 1);
 }
@@ -113,7 +137,10 @@ async fn no_answer_in_time_is_a_timeout() {
 async fn half_an_answer_in_time_is_a_timeout() {
     let half = b"HTTP/1.1 200 OK\r\ncontent-length: 10\r\n\r\nhalf".to_vec();
     let server = Server::start(move |_| std::future::ready(Reply::SendAndHang(half.clone()))).await;
-    let spec = || HttpHandler { timeout: SHORT, ..http(&server.url) };
+    let spec = || HttpHandler {
+        timeout: SHORT,
+        ..http(&server.url)
+    };
     assert_eq!(cause(&writing(spec())).await, Cause::TimedOut);
     assert_eq!(cause(&silent(spec())).await, Cause::TimedOut);
 }
@@ -141,18 +168,34 @@ async fn a_reset_amid_the_request_is_a_cut() {
 #[tokio::test]
 async fn a_cut_body_is_a_cut_whatever_the_head_said() {
     let heads = ["200 OK", "201 Created", "400 No", "500 Broken"];
-    let bodies =
-        ["content-length: 10\r\n\r\nhalf", "transfer-encoding: chunked\r\n\r\n4\r\nhalf\r\n", "content-le"];
-    for (head, body) in heads.into_iter().flat_map(|head| bodies.map(|body| (head, body))) {
+    let bodies = [
+        "content-length: 10\r\n\r\nhalf",
+        "transfer-encoding: chunked\r\n\r\n4\r\nhalf\r\n",
+        "content-le",
+    ];
+    for (head, body) in heads
+        .into_iter()
+        .flat_map(|head| bodies.map(|body| (head, body)))
+    {
         let half = format!("HTTP/1.1 {head}\r\n{body}").into_bytes();
-        let server = Server::start(move |_| std::future::ready(Reply::SendAndClose(half.clone()))).await;
-        assert_eq!(cause(&writing(http(&server.url))).await, Cause::Cut, "{head} {body}");
-        assert_eq!(cause(&silent(http(&server.url))).await, Cause::Cut, "{head} {body}");
+        let server =
+            Server::start(move |_| std::future::ready(Reply::SendAndClose(half.clone()))).await;
+        assert_eq!(
+            cause(&writing(http(&server.url))).await,
+            Cause::Cut,
+            "{head} {body}"
+        );
+        assert_eq!(
+            cause(&silent(http(&server.url))).await,
+            Cause::Cut,
+            "{head} {body}"
+        );
     }
 }
 
 #[tokio::test]
 async fn what_is_no_http_is_a_cut() {
-    let server = Server::start(|_| async { Reply::SendAndClose(b"SSH-2.0-OpenSSH_9.9\r\n".into()) }).await;
+    let server =
+        Server::start(|_| async { Reply::SendAndClose(b"SSH-2.0-OpenSSH_9.9\r\n".into()) }).await;
     assert_eq!(cause(&writing(http(&server.url))).await, Cause::Cut);
 }

@@ -37,11 +37,19 @@ type Seen = Arc<Mutex<Vec<usize>>>;
 /// A server that goes by the number of each request, from 1.
 async fn server(does: fn(usize) -> Does) -> (String, Seen) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let (url, seen) = (format!("http://{}/pay", listener.local_addr().unwrap()), Seen::default());
+    let (url, seen) = (
+        format!("http://{}/pay", listener.local_addr().unwrap()),
+        Seen::default(),
+    );
     let shared = Arc::clone(&seen);
     tokio::spawn(async move {
         for number in 0.. {
-            tokio::spawn(serve(listener.accept().await.unwrap().0, number, does, Arc::clone(&shared)));
+            tokio::spawn(serve(
+                listener.accept().await.unwrap().0,
+                number,
+                does,
+                Arc::clone(&shared),
+            ));
         }
     });
     (url, seen)
@@ -49,7 +57,9 @@ async fn server(does: fn(usize) -> Does) -> (String, Seen) {
 
 async fn serve(mut socket: TcpStream, number: usize, does: fn(usize) -> Does, seen: Seen) {
     socket.set_nodelay(true).unwrap();
-    let Ok(mut connection) = h2::server::handshake(&mut socket).await else { return };
+    let Ok(mut connection) = h2::server::handshake(&mut socket).await else {
+        return;
+    };
     while let Some(Ok((request, mut respond))) = connection.accept().await {
         let count = seen
             .lock()
@@ -89,7 +99,11 @@ async fn echo(request: Request<RecvStream>, mut respond: SendResponse<Bytes>) {
         body.flow_control().release_capacity(piece.len()).unwrap();
         all.extend(piece);
     }
-    respond.send_response(Response::new(()), false).unwrap().send_data(all.into(), true).unwrap();
+    respond
+        .send_response(Response::new(()), false)
+        .unwrap()
+        .send_data(all.into(), true)
+        .unwrap();
 }
 
 fn handler(url: &str) -> AnyHandler {
@@ -102,11 +116,18 @@ async fn all_are_done(handler: &AnyHandler, callers: usize, calls: usize) {
         let handler = handler.clone();
         async move {
             for value in (0..calls).map(|call| Bytes::from(format!("{caller}/{call}"))) {
-                assert_eq!(deliver(&handler, &value).await, Outcome::output(&envelope(None), Some(value)));
+                assert_eq!(
+                    deliver(&handler, &value).await,
+                    Outcome::output(&envelope(None), Some(value))
+                );
             }
         }
     };
-    (0..callers).map(caller).collect::<JoinSet<_>>().join_all().await;
+    (0..callers)
+        .map(caller)
+        .collect::<JoinSet<_>>()
+        .join_all()
+        .await;
 }
 
 #[tokio::test]
@@ -122,22 +143,38 @@ async fn a_large_head_has_a_connection_of_its_own() {
     let (handler, mut large) = (handler(&url), envelope(None));
     large.key = Some(vec![b'k'; 7_000].into());
     for envelope in [envelope(None), large.clone(), large] {
-        assert!(matches!(handler.handle(delivery(envelope)).await, Outcome::Done(_)));
+        assert!(matches!(
+            handler.handle(delivery(envelope)).await,
+            Outcome::Done(_)
+        ));
     }
     assert_eq!(*seen.lock().unwrap(), [0, 1, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread")]
 async fn connections_that_end_in_order_under_load_fail_no_call_and_double_none() {
-    let (url, seen) = server(|count| if count % 200 == 0 { Does::EchoAndGoAway } else { Does::Echo }).await;
+    let (url, seen) = server(|count| {
+        if count % 200 == 0 {
+            Does::EchoAndGoAway
+        } else {
+            Does::Echo
+        }
+    })
+    .await;
     all_are_done(&handler(&url), 16, 500).await;
     assert_eq!(seen.lock().unwrap().len(), 8_000);
 }
 
 #[tokio::test]
 async fn a_refused_stream_is_sent_again_and_at_last_counts_as_not_sent() {
-    let (url, seen) =
-        server(|count| if count == 2 { Does::Echo } else { Does::Reset(Reason::REFUSED_STREAM) }).await;
+    let (url, seen) = server(|count| {
+        if count == 2 {
+            Does::Echo
+        } else {
+            Does::Reset(Reason::REFUSED_STREAM)
+        }
+    })
+    .await;
     all_are_done(&handler(&url), 1, 1).await;
     assert_eq!(cause(&handler(&url)).await, Cause::NotSent);
     assert_eq!(seen.lock().unwrap().len(), 2 + 3);
@@ -161,10 +198,17 @@ async fn a_request_that_may_have_been_processed_is_never_sent_again() {
 async fn a_connection_that_has_gone_silent_is_given_up() {
     let (url, _) = server(|count| if count == 1 { Does::Freeze } else { Does::Echo }).await;
     let timeout = Duration::from_millis(300);
-    let handler = writing(HttpHandler { protocol: HttpProtocol::Http2, timeout, ..http(&url) });
+    let handler = writing(HttpHandler {
+        protocol: HttpProtocol::Http2,
+        timeout,
+        ..http(&url)
+    });
     let mut tries = 0..50;
     while matches!(deliver(&handler, b"{}").await, Outcome::Failed(_)) {
-        assert!(tries.next().is_some(), "all calls go to the dead connection");
+        assert!(
+            tries.next().is_some(),
+            "all calls go to the dead connection"
+        );
     }
 }
 
@@ -176,9 +220,16 @@ async fn the_connection_is_replaced_at_its_maximum_age_and_no_call_fails() {
         "output = 'out'\nhandler.http.protocol = 'http2'\nhandler.http.max-connection-age = '50ms'",
     );
     let calls = async {
-        while seen.lock().unwrap().iter().all(|connection| *connection < 3) {
+        while seen
+            .lock()
+            .unwrap()
+            .iter()
+            .all(|connection| *connection < 3)
+        {
             all_are_done(&handler, 8, 20).await;
         }
     };
-    tokio::time::timeout(Duration::from_secs(20), calls).await.expect("the connection is never replaced");
+    tokio::time::timeout(Duration::from_secs(20), calls)
+        .await
+        .expect("the connection is never replaced");
 }

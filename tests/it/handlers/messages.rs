@@ -11,8 +11,12 @@ use super::server::{Seen, Server, bytes};
 
 type Headers<'a> = &'a [(&'a str, &'a str)];
 
-const EVENT: Headers<'_> =
-    &[("ce_id", "e-1"), ("ce_type", "order.placed"), ("ce_source", "/shop"), ("ce_subject", "Zoë 1")];
+const EVENT: Headers<'_> = &[
+    ("ce_id", "e-1"),
+    ("ce_type", "order.placed"),
+    ("ce_source", "/shop"),
+    ("ce_subject", "Zoë 1"),
+];
 
 /// Delivers one record to a server that sends `response`.
 async fn exchange(
@@ -24,25 +28,38 @@ async fn exchange(
 ) -> (Seen, Outcome) {
     let server = Server::saying(response).await;
     let mut envelope = envelope(Some(value));
-    envelope.foreign = headers.iter().map(|(name, value)| header(name, Some(value.as_bytes()))).collect();
+    envelope.foreign = headers
+        .iter()
+        .map(|(name, value)| header(name, Some(value.as_bytes())))
+        .collect();
     let handler = in_edition(edition, &server.url, &format!("output = 'out'\n{keys}"));
     let outcome = handler.handle(delivery(envelope)).await;
     (server.only(), outcome)
 }
 
 async fn request(edition: u8, keys: &str, value: &[u8], headers: Headers<'_>) -> Seen {
-    exchange(edition, keys, value, headers, bytes(204, &[], b"")).await.0
+    exchange(edition, keys, value, headers, bytes(204, &[], b""))
+        .await
+        .0
 }
 
 fn only(outcome: Outcome) -> Output {
-    let Outcome::Done(mut outputs) = outcome else { panic!("{outcome:?}") };
+    let Outcome::Done(mut outputs) = outcome else {
+        panic!("{outcome:?}")
+    };
     outputs.remove(0)
 }
 
 fn headers_of(outcome: Outcome) -> Vec<String> {
     let headers = only(outcome).headers.into_iter();
     headers
-        .map(|header| format!("{}={}", header.name.as_str(), String::from_utf8_lossy(&header.value.unwrap())))
+        .map(|header| {
+            format!(
+                "{}={}",
+                header.name.as_str(),
+                String::from_utf8_lossy(&header.value.unwrap())
+            )
+        })
         .collect()
 }
 
@@ -56,18 +73,30 @@ fn gzip(plain: &[u8]) -> Vec<u8> {
 async fn the_content_type_is_the_configured_one_then_the_records_then_found_from_the_value() {
     let configured = "handler.http.headers.Content-Type = 'text/csv'";
     let cases: [(&str, &[u8], Headers<'_>, &str); 8] = [
-        (configured, b"{}", &[("content-type", "text/xml")], "text/csv"),
+        (
+            configured,
+            b"{}",
+            &[("content-type", "text/xml")],
+            "text/csv",
+        ),
         ("", b"{}", &[("Content-Type", "text/xml")], "text/xml"),
         ("", b"{}", &[("content-type", "json")], "application/json"),
         ("", b" {\"id\": 1}\n", &[], "application/json"),
         ("", b"\xef\xbb\xbf[1]", &[], "application/json"),
         ("", b"{\"id\": 1", &[], "application/octet-stream"),
         ("", b"\"\xff\"", &[], "application/octet-stream"),
-        ("handler.http.forward-headers = ['*']", b"{}", &[("content-type", "text/xml")], "text/xml"),
+        (
+            "handler.http.forward-headers = ['*']",
+            b"{}",
+            &[("content-type", "text/xml")],
+            "text/xml",
+        ),
     ];
     for (keys, value, headers, expected) in cases {
         assert_eq!(
-            request(1, keys, value, headers).await.header("content-type"),
+            request(1, keys, value, headers)
+                .await
+                .header("content-type"),
             Some(expected),
             "{value:?}"
         );
@@ -77,7 +106,10 @@ async fn the_content_type_is_the_configured_one_then_the_records_then_found_from
 #[tokio::test]
 async fn a_request_names_redrive_and_asks_for_no_content_coding() {
     let seen = request(1, "", b"{}", &[]).await;
-    assert_eq!(seen.header("user-agent"), Some(concat!("redrive/", env!("CARGO_PKG_VERSION"))));
+    assert_eq!(
+        seen.header("user-agent"),
+        Some(concat!("redrive/", env!("CARGO_PKG_VERSION")))
+    );
     assert_eq!(seen.header("accept-encoding"), Some("identity"));
     let seen = request(1, "handler.http.headers.User-Agent = 'shop'", b"{}", &[]).await;
     assert_eq!(seen.header("user-agent"), Some("shop"));
@@ -91,8 +123,18 @@ async fn headers_are_forwarded_in_any_case_and_by_pattern() {
         ("'X-*'", [Some("1"), Some("2"), None]),
         ("'x-*', 'x-tenant', '*'", [Some("1"), Some("2"), Some("3")]),
     ] {
-        let seen = request(1, &format!("handler.http.forward-headers = [{list}]"), b"{}", &headers).await;
-        assert_eq!(["x-request-id", "x-tenant", "other"].map(|name| seen.header(name)), expected, "{list}");
+        let seen = request(
+            1,
+            &format!("handler.http.forward-headers = [{list}]"),
+            b"{}",
+            &headers,
+        )
+        .await;
+        assert_eq!(
+            ["x-request-id", "x-tenant", "other"].map(|name| seen.header(name)),
+            expected,
+            "{list}"
+        );
     }
 }
 
@@ -110,36 +152,74 @@ async fn a_pattern_forwards_nothing_that_frames_the_request_or_is_set_by_redrive
     ];
     let keys = "handler.http.forward-headers = ['*']\nhandler.http.headers.x-api = 'ours'";
     let seen = request(1, keys, b"{}", &names.map(|name| (name, "77"))).await;
-    assert!(seen.headers.iter().all(|(_, value)| value != b"77"), "{seen:?}");
+    assert!(
+        seen.headers.iter().all(|(_, value)| value != b"77"),
+        "{seen:?}"
+    );
     assert_eq!(seen.body, b"{}");
 }
 
 #[tokio::test]
 async fn a_record_with_very_many_headers_does_not_crash_the_process() {
     let names: Vec<_> = (0..40_000).map(|number| format!("ce_h{number}")).collect();
-    let headers: Vec<_> =
-        EVENT.iter().copied().chain(names.iter().map(|name| (name.as_str(), "1"))).collect();
+    let headers: Vec<_> = EVENT
+        .iter()
+        .copied()
+        .chain(names.iter().map(|name| (name.as_str(), "1")))
+        .collect();
     let seen = request(2, "handler.http.forward-headers = ['*']", b"{}", &headers).await;
     assert_eq!(seen.header("ce-id"), Some("e-1"));
 }
 
 #[tokio::test]
 async fn edition_2_sends_a_record_that_is_a_cloud_event_as_that_event() {
-    let names =
-        ["ce-specversion", "ce-id", "ce-type", "ce-source", "ce-subject", "ce-time", "idempotency-key"];
+    let names = [
+        "ce-specversion",
+        "ce-id",
+        "ce-type",
+        "ce-source",
+        "ce-subject",
+        "ce-time",
+        "idempotency-key",
+    ];
     let seen = request(2, "", b"{}", EVENT).await;
-    let expected = ["1.0", "e-1", "order.placed", "/shop", "Zo%C3%AB%201", "", "payments.in/3/42"];
-    assert_eq!(names.map(|name| seen.header(name).unwrap_or_default()), expected);
-
-    let structured = request(2, "", b"{}", &[("content-type", "application/cloudevents+json")]).await;
+    let expected = [
+        "1.0",
+        "e-1",
+        "order.placed",
+        "/shop",
+        "Zo%C3%AB%201",
+        "",
+        "payments.in/3/42",
+    ];
     assert_eq!(
-        (structured.header("ce-id"), structured.header("content-type")),
+        names.map(|name| seen.header(name).unwrap_or_default()),
+        expected
+    );
+
+    let structured = request(
+        2,
+        "",
+        b"{}",
+        &[("content-type", "application/cloudevents+json")],
+    )
+    .await;
+    assert_eq!(
+        (
+            structured.header("ce-id"),
+            structured.header("content-type")
+        ),
         (None, Some("application/cloudevents+json"))
     );
-    for (edition, keys, headers) in
-        [(1, "", EVENT), (2, "handler.http.cloudevents = 'wrap'", EVENT), (2, "", &EVENT[1..])]
-    {
-        assert_eq!(request(edition, keys, b"{}", headers).await.header("ce-id"), Some("payments.in/3/42"));
+    for (edition, keys, headers) in [
+        (1, "", EVENT),
+        (2, "handler.http.cloudevents = 'wrap'", EVENT),
+        (2, "", &EVENT[1..]),
+    ] {
+        assert_eq!(
+            request(edition, keys, b"{}", headers).await.header("ce-id"),
+            Some("payments.in/3/42")
+        );
     }
 }
 
@@ -153,37 +233,75 @@ async fn edition_2_gives_an_output_the_headers_that_describe_the_response() {
         ("tenant", "t"),
     ];
     let output = async |edition, headers: &[&str], body: &[u8]| {
-        headers_of(exchange(edition, "", b"in", &source, bytes(200, headers, body)).await.1)
+        headers_of(
+            exchange(edition, "", b"in", &source, bytes(200, headers, body))
+                .await
+                .1,
+        )
     };
-    let (json, copied) =
-        ("content-type: application/json", source.map(|(name, value)| format!("{name}={value}")));
+    let (json, copied) = (
+        "content-type: application/json",
+        source.map(|(name, value)| format!("{name}={value}")),
+    );
     assert_eq!(output(1, &[json], b"out").await, copied);
     assert_eq!(
         output(2, &[json], b"out").await,
-        ["__key_schema_id=8", "tenant=t", "content-type=application/json"]
+        [
+            "__key_schema_id=8",
+            "tenant=t",
+            "content-type=application/json"
+        ]
     );
     assert_eq!(
         output(2, &["ce-type: Zo%C3%AB"], b"out").await,
         ["__key_schema_id=8", "tenant=t", "ce_type=Zoë"]
     );
-    assert_eq!(output(2, &[], b"in").await, copied, "an unchanged value keeps its schema id");
+    assert_eq!(
+        output(2, &[], b"in").await,
+        copied,
+        "an unchanged value keeps its schema id"
+    );
 }
 
 #[tokio::test]
 async fn the_detail_has_the_message_fields_of_a_json_body_and_nothing_else() {
     let fastapi = r#"{"detail":[{"type":"missing","loc":["body","items",0],"msg":"Field required","input":{"card":"4111"}}]}"#;
     for (media_type, body, message) in [
-        ("application/json", r#"{"error": "no tax rate", "card": "4111"}"#, ": no tax rate"),
-        ("Application/JSON; charset=utf-8", fastapi, ": body.items.0: Field required"),
-        ("application/json", r#"{"error": {"message": "declined", "source": "4111"}}"#, ": declined"),
-        ("application/json", r#"{"message": ["a", "b", "c", "d"], "error": "Bad"}"#, ": Bad: a; b; c"),
-        ("application/problem+json", r#"{"detail": "3 left", "title": "No stock"}"#, ": No stock: 3 left"),
+        (
+            "application/json",
+            r#"{"error": "no tax rate", "card": "4111"}"#,
+            ": no tax rate",
+        ),
+        (
+            "Application/JSON; charset=utf-8",
+            fastapi,
+            ": body.items.0: Field required",
+        ),
+        (
+            "application/json",
+            r#"{"error": {"message": "declined", "source": "4111"}}"#,
+            ": declined",
+        ),
+        (
+            "application/json",
+            r#"{"message": ["a", "b", "c", "d"], "error": "Bad"}"#,
+            ": Bad: a; b; c",
+        ),
+        (
+            "application/problem+json",
+            r#"{"detail": "3 left", "title": "No stock"}"#,
+            ": No stock: 3 left",
+        ),
         ("application/json", r#"["4111"]"#, ""),
         ("application/json", r#"{"error": "#, ""),
         ("text/html", "<p>4111</p>", ""),
     ] {
-        let server =
-            Server::saying(bytes(422, &[&format!("content-type: {media_type}")], body.as_bytes())).await;
+        let server = Server::saying(bytes(
+            422,
+            &[&format!("content-type: {media_type}")],
+            body.as_bytes(),
+        ))
+        .await;
         assert_eq!(
             failure(&declared(&server.url, "")).await.detail,
             format!("422 Unprocessable Entity{message}")
@@ -193,11 +311,17 @@ async fn the_detail_has_the_message_fields_of_a_json_body_and_nothing_else() {
 
 #[tokio::test]
 async fn a_redirect_names_its_target_without_secrets() {
-    let server =
-        Server::saying(bytes(307, &["location: http://me:s3cret@shop/orders/?key=s3cret"], b"")).await;
+    let server = Server::saying(bytes(
+        307,
+        &["location: http://me:s3cret@shop/orders/?key=s3cret"],
+        b"",
+    ))
+    .await;
     let detail = failure(&declared(&server.url, "")).await.detail;
     assert!(
-        detail.contains("not followed") && detail.ends_with("shop/orders/") && !detail.contains("s3cret"),
+        detail.contains("not followed")
+            && detail.ends_with("shop/orders/")
+            && !detail.contains("s3cret"),
         "{detail}"
     );
 }
@@ -208,13 +332,29 @@ async fn a_content_coding_is_removed_unless_the_topology_asks_for_it() {
     zlib.write_all(b"plain").unwrap();
     let cases = [
         ("", "gzip", gzip(b"plain"), b"plain".to_vec()),
-        ("", "deflate, GZIP", gzip(&zlib.finish().unwrap()), b"plain".to_vec()),
+        (
+            "",
+            "deflate, GZIP",
+            gzip(&zlib.finish().unwrap()),
+            b"plain".to_vec(),
+        ),
         ("", "utf-8", b"plain".to_vec(), b"plain".to_vec()),
-        ("handler.http.headers.accept-encoding = 'gzip'", "gzip", gzip(b"plain"), gzip(b"plain")),
+        (
+            "handler.http.headers.accept-encoding = 'gzip'",
+            "gzip",
+            gzip(b"plain"),
+            gzip(b"plain"),
+        ),
     ];
     for (keys, coding, body, expected) in cases {
         let response = bytes(200, &[&format!("content-encoding: {coding}")], &body);
-        assert_eq!(only(exchange(1, keys, b"", &[], response).await.1).value.unwrap(), expected, "{coding}");
+        assert_eq!(
+            only(exchange(1, keys, b"", &[], response).await.1)
+                .value
+                .unwrap(),
+            expected,
+            "{coding}"
+        );
     }
 }
 
@@ -225,10 +365,18 @@ async fn a_body_that_cannot_be_decoded_or_expands_beyond_the_limit_is_not_writte
         ("gzip", b"x".to_vec(), "cannot be decoded"),
         ("gzip", gzip(&[0; 2_000]), "1024 bytes"),
     ] {
-        let server = Server::saying(bytes(200, &[&format!("content-encoding: {coding}")], &body)).await;
-        let handler = declared(&server.url, "output = 'out'\nhandler.http.max-response-size = '1KiB'");
+        let server =
+            Server::saying(bytes(200, &[&format!("content-encoding: {coding}")], &body)).await;
+        let handler = declared(
+            &server.url,
+            "output = 'out'\nhandler.http.max-response-size = '1KiB'",
+        );
         let failure = failure(&handler).await;
         assert!(failure.detail.contains(detail), "{}", failure.detail);
-        assert_eq!(deliver(&declared(&server.url, ""), b"").await, Outcome::done(), "no output needs it");
+        assert_eq!(
+            deliver(&declared(&server.url, ""), b"").await,
+            Outcome::done(),
+            "no output needs it"
+        );
     }
 }

@@ -25,7 +25,10 @@ use redrive::topology::model::{
 const LONG: Duration = Duration::from_secs(20);
 
 pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
-    let topic = |name: &str| OwnTopic { name: TopicName::new(name), cleanup: Cleanup::Compact };
+    let topic = |name: &str| OwnTopic {
+        name: TopicName::new(name),
+        cleanup: Cleanup::Compact,
+    };
     Pipeline {
         name: "payments".into(),
         group: "shop.payments".into(),
@@ -46,8 +49,15 @@ pub(crate) fn pipeline(handler: HandlerSpec) -> Pipeline {
         control: topic("shop.payments.control"),
         cases: topic("shop.payments.cases"),
         replay: topic("shop.payments.replay"),
-        topics: TopicSettings { replication: None, min_isr: None },
-        workers: Workers { threads: 1, session_timeout: LONG, membership: Membership::Dynamic },
+        topics: TopicSettings {
+            replication: None,
+            min_isr: None,
+        },
+        workers: Workers {
+            threads: 1,
+            session_timeout: LONG,
+            membership: Membership::Dynamic,
+        },
     }
 }
 
@@ -63,8 +73,16 @@ fn policy() -> Policy {
         outputs: Outputs::default(),
         identity: IdentityPolicy::default(),
         order: OrderPolicy::default(),
-        in_place: InPlace { executions: 1, base: LONG, cap: LONG, budget: LONG },
-        ladder: Ladder { delays: Vec::new(), last_tier_repeats: 1 },
+        in_place: InPlace {
+            executions: 1,
+            base: LONG,
+            cap: LONG,
+            budget: LONG,
+        },
+        ladder: Ladder {
+            delays: Vec::new(),
+            last_tier_repeats: 1,
+        },
         deadline: LONG,
         unknown: UnknownOutcome::DeadLetter,
         handler_timeout: LONG,
@@ -108,7 +126,10 @@ pub(crate) fn writing(spec: HttpHandler) -> AnyHandler {
 
 /// The handler of a pipeline without an output.
 pub(crate) fn silent(spec: HttpHandler) -> AnyHandler {
-    built(&Pipeline { output: None, ..pipeline(HandlerSpec::Http(Box::new(spec))) })
+    built(&Pipeline {
+        output: None,
+        ..pipeline(HandlerSpec::Http(Box::new(spec)))
+    })
 }
 
 /// The HTTP handler of a pipeline that has these keys in its topology.
@@ -121,9 +142,16 @@ pub(crate) fn in_edition(edition: u8, url: &str, keys: &str) -> AnyHandler {
         "edition = {edition}\napp = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.payments]\nsource = 'in'\nstart = 'latest'\n\
          retry.tiers = ['5s']\nhandler.http.url = '{url}'\nhandler.http.timeout = '20s'\n{keys}"
     );
-    let topology = Topology::compile(&text, "t.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
+    let topology =
+        Topology::compile(&text, "t.toml", &Process).unwrap_or_else(|told| panic!("{told}"));
     let pipeline = &topology.pipelines[0];
-    build_with("shop", pipeline, topology.settings(pipeline).http, &Handlers::new()).unwrap()
+    build_with(
+        "shop",
+        pipeline,
+        topology.settings(pipeline).http,
+        &Handlers::new(),
+    )
+    .unwrap()
 }
 
 pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {
@@ -132,7 +160,13 @@ pub(crate) fn built(pipeline: &Pipeline) -> AnyHandler {
 
 /// Why the handler is not built.
 pub(crate) fn refused(spec: HttpHandler) -> String {
-    build("shop", &pipeline(HandlerSpec::Http(Box::new(spec))), &Handlers::new()).unwrap_err().to_string()
+    build(
+        "shop",
+        &pipeline(HandlerSpec::Http(Box::new(spec))),
+        &Handlers::new(),
+    )
+    .unwrap_err()
+    .to_string()
 }
 
 pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
@@ -142,7 +176,11 @@ pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
         value: value.map(Bytes::copy_from_slice),
         foreign: vec![header("trace", Some(b"abc"))],
         identity: Identity::default(),
-        origin: Origin { topic, partition, offset },
+        origin: Origin {
+            topic,
+            partition,
+            offset,
+        },
         origin_timestamp: Timestamp::from_millis(1_700_000_000_123),
         version: None,
         gap_due: None,
@@ -153,13 +191,21 @@ pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
 }
 
 pub(crate) fn header(name: &str, value: Option<&[u8]>) -> Header {
-    Header { name: HeaderName::new(name), value: value.map(Bytes::copy_from_slice) }
+    Header {
+        name: HeaderName::new(name),
+        value: value.map(Bytes::copy_from_slice),
+    }
 }
 
 pub(crate) fn delivery(envelope: Envelope) -> Delivery {
     let (partition, epoch) = (envelope.origin.partition, Epoch(1));
     Delivery {
-        id: DeliveryId { partition, epoch, lane: Lane::Source, offset: envelope.origin.offset },
+        id: DeliveryId {
+            partition,
+            epoch,
+            lane: Lane::Source,
+            offset: envelope.origin.offset,
+        },
         envelope: Arc::new(envelope),
         attempt: 2,
         execution: 3,

@@ -9,7 +9,10 @@ use super::place::{cause, declared, deliver, failure};
 use super::server::{Server, answer, bytes};
 
 fn ruled(server: &Server, rules: &str) -> AnyHandler {
-    declared(&server.url, &format!("handler.http.code = '/error/code'\nfailure = [{rules}]"))
+    declared(
+        &server.url,
+        &format!("handler.http.code = '/error/code'\nfailure = [{rules}]"),
+    )
 }
 
 async fn echoing(status: u16) -> Server {
@@ -27,32 +30,66 @@ async fn the_business_code_is_a_string_or_a_number_at_its_pointer() {
         (r#"{"code":"limit"}"#, None),
         ("<html>", None),
     ] {
-        let Outcome::Failed(failure) = deliver(&handler, body.as_bytes()).await else { panic!("{body}") };
+        let Outcome::Failed(failure) = deliver(&handler, body.as_bytes()).await else {
+            panic!("{body}")
+        };
         let code = expected.map(str::to_owned);
-        assert_eq!(failure.cause, Cause::Status { status: 409, reason: None, code, headers: Vec::new() });
+        assert_eq!(
+            failure.cause,
+            Cause::Status {
+                status: 409,
+                reason: None,
+                code,
+                headers: Vec::new()
+            }
+        );
     }
 }
 
 #[tokio::test]
 async fn only_the_headers_that_rules_name_are_kept_with_all_their_values() {
-    let server = Server::saying(bytes(204, &["X-STATE: old", "set-cookie: a", "x-state: busy"], b"")).await;
+    let server = Server::saying(bytes(
+        204,
+        &["X-STATE: old", "set-cookie: a", "x-state: busy"],
+        b"",
+    ))
+    .await;
     let handler = ruled(&server, "{ header.X-State = 'busy', class = 'throttled' }");
-    let headers = ["old", "busy"].map(|value| ("x-state".to_owned(), value.to_owned())).to_vec();
-    assert_eq!(cause(&handler).await, Cause::Status { status: 204, reason: None, code: None, headers });
+    let headers = ["old", "busy"]
+        .map(|value| ("x-state".to_owned(), value.to_owned()))
+        .to_vec();
+    assert_eq!(
+        cause(&handler).await,
+        Cause::Status {
+            status: 204,
+            reason: None,
+            code: None,
+            headers
+        }
+    );
 }
 
 #[tokio::test]
 async fn a_2xx_answer_is_a_failure_only_where_a_rule_matches_what_it_says() {
     let server = echoing(200).await;
-    let handler = ruled(&server, "{ code = 51, class = 'permanent' }, { sent = true, class = 'unknown' }");
-    assert_eq!(deliver(&handler, br#"{"error":{"code":0}}"#).await, Outcome::done());
-    let Outcome::Failed(failure) = deliver(&handler, br#"{"error":{"code":51}}"#).await else { panic!() };
+    let handler = ruled(
+        &server,
+        "{ code = 51, class = 'permanent' }, { sent = true, class = 'unknown' }",
+    );
+    assert_eq!(
+        deliver(&handler, br#"{"error":{"code":0}}"#).await,
+        Outcome::done()
+    );
+    let Outcome::Failed(failure) = deliver(&handler, br#"{"error":{"code":51}}"#).await else {
+        panic!()
+    };
     assert_eq!(failure.detail, "200 OK, code `51`");
 }
 
 #[tokio::test]
 async fn a_2xx_answer_too_long_to_show_its_code_is_no_success() {
-    let server = Server::saying(b"HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\n\r\n".to_vec()).await;
+    let server =
+        Server::saying(b"HTTP/1.1 200 OK\r\ncontent-length: 2000000\r\n\r\n".to_vec()).await;
     let told = failure(&ruled(&server, "{ code = 51, class = 'permanent' }")).await;
     assert!(told.detail.contains("more than 1048576 bytes"), "{told:?}");
     let others = ruled(&server, "{ status = 409, code = 51, class = 'permanent' }");
@@ -61,7 +98,13 @@ async fn a_2xx_answer_too_long_to_show_its_code_is_no_success() {
 
 #[tokio::test]
 async fn a_wait_may_be_asked_for_by_a_date() {
-    let headers = ["date: Wed, 21 Oct 2015 07:28:00 GMT", "retry-after: Wed, 21 Oct 2015 07:29:30 GMT"];
+    let headers = [
+        "date: Wed, 21 Oct 2015 07:28:00 GMT",
+        "retry-after: Wed, 21 Oct 2015 07:29:30 GMT",
+    ];
     let server = Server::saying(bytes(429, &headers, b"")).await;
-    assert_eq!(failure(&ruled(&server, "")).await.retry_after, Some(Duration::from_secs(90)));
+    assert_eq!(
+        failure(&ruled(&server, "")).await.retry_after,
+        Some(Duration::from_secs(90))
+    );
 }

@@ -22,14 +22,20 @@ pub(crate) struct Seen {
 impl Seen {
     /// The values of a header, in order.
     pub(crate) fn all(&self, name: &str) -> Vec<&[u8]> {
-        self.headers.iter().filter(|(found, _)| found == name).map(|(_, value)| value.as_slice()).collect()
+        self.headers
+            .iter()
+            .filter(|(found, _)| found == name)
+            .map(|(_, value)| value.as_slice())
+            .collect()
     }
 
     /// The value of a header that must be there at most once.
     pub(crate) fn header(&self, name: &str) -> Option<&str> {
         let values = self.all(name);
         assert!(values.len() <= 1, "`{name}` came {} times", values.len());
-        values.first().map(|value| std::str::from_utf8(value).unwrap())
+        values
+            .first()
+            .map(|value| std::str::from_utf8(value).unwrap())
     }
 }
 
@@ -50,7 +56,11 @@ pub(crate) fn answer(status: u16, headers: &[&str], body: &[u8]) -> Reply {
 
 /// The bytes of a whole answer.
 pub(crate) fn bytes(status: u16, headers: &[&str], body: &[u8]) -> Vec<u8> {
-    let mut all = format!("HTTP/1.1 {status} Said\r\ncontent-length: {}\r\n", body.len()).into_bytes();
+    let mut all = format!(
+        "HTTP/1.1 {status} Said\r\ncontent-length: {}\r\n",
+        body.len()
+    )
+    .into_bytes();
     if status == 204 {
         all = b"HTTP/1.1 204 Said\r\n".to_vec();
     }
@@ -84,15 +94,27 @@ impl Server {
     {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let url = format!("http://{}/pay?a=1", listener.local_addr().unwrap());
-        let log = Arc::new(Log { seen: Mutex::new(Vec::new()), closed: Semaphore::new(0) });
+        let log = Arc::new(Log {
+            seen: Mutex::new(Vec::new()),
+            closed: Semaphore::new(0),
+        });
         let (shared, reply) = (Arc::clone(&log), Arc::new(reply));
         let accepting = tokio::spawn(async move {
             for connection in 0.. {
                 let (stream, _) = listener.accept().await.unwrap();
-                tokio::spawn(converse(stream, connection, Arc::clone(&shared), Arc::clone(&reply)));
+                tokio::spawn(converse(
+                    stream,
+                    connection,
+                    Arc::clone(&shared),
+                    Arc::clone(&reply),
+                ));
             }
         });
-        Self { url, log, accepting }
+        Self {
+            url,
+            log,
+            accepting,
+        }
     }
 
     /// Answers every request with the same bytes.
@@ -151,7 +173,11 @@ where
 }
 
 /// Reads one request with its whole body; `None` where the connection ended.
-pub(crate) async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>, connection: usize) -> Option<Seen> {
+pub(crate) async fn request(
+    stream: &mut TcpStream,
+    buffer: &mut Vec<u8>,
+    connection: usize,
+) -> Option<Seen> {
     let end = loop {
         if let Some(end) = buffer.windows(4).position(|four| four == b"\r\n\r\n") {
             break end;
@@ -161,7 +187,9 @@ pub(crate) async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>, connec
         }
     };
     let head = buffer.drain(..end + 4).collect::<Vec<_>>();
-    let mut lines = head[..end].split(|byte| *byte == b'\n').map(|line| line.trim_ascii_end());
+    let mut lines = head[..end]
+        .split(|byte| *byte == b'\n')
+        .map(|line| line.trim_ascii_end());
     let line = String::from_utf8(lines.next()?.to_vec()).ok()?;
     let headers = lines
         .map(|line| {
@@ -170,9 +198,17 @@ pub(crate) async fn request(stream: &mut TcpStream, buffer: &mut Vec<u8>, connec
             (name, line[colon + 1..].trim_ascii().to_vec())
         })
         .collect();
-    let mut seen = Seen { connection, line, headers, body: Vec::new() };
-    let length: usize =
-        if seen.line.starts_with("GET ") { 0 } else { seen.header("content-length")?.parse().unwrap() };
+    let mut seen = Seen {
+        connection,
+        line,
+        headers,
+        body: Vec::new(),
+    };
+    let length: usize = if seen.line.starts_with("GET ") {
+        0
+    } else {
+        seen.header("content-length")?.parse().unwrap()
+    };
     while buffer.len() < length {
         if stream.read_buf(buffer).await.ok()? == 0 {
             return None;

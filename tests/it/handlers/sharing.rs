@@ -23,7 +23,10 @@ async fn one_connection_serves_call_after_call() {
     }
     let seen = server.seen();
     assert_eq!(seen.len(), 60);
-    assert!(seen.iter().all(|seen| seen.connection == 0), "more than one connection");
+    assert!(
+        seen.iter().all(|seen| seen.connection == 0),
+        "more than one connection"
+    );
 }
 
 #[tokio::test]
@@ -42,7 +45,11 @@ async fn an_end_on_a_used_connection_is_a_cut_and_is_not_repeated() {
     let calls = AtomicUsize::new(0);
     let server = Server::start(move |_| {
         let first = calls.fetch_add(1, Ordering::SeqCst) == 0;
-        std::future::ready(if first { answer(204, &[], b"") } else { Reply::SendAndClose(Vec::new()) })
+        std::future::ready(if first {
+            answer(204, &[], b"")
+        } else {
+            Reply::SendAndClose(Vec::new())
+        })
     })
     .await;
     let handler = writing(http(&server.url));
@@ -50,5 +57,8 @@ async fn an_end_on_a_used_connection_is_a_cut_and_is_not_repeated() {
     assert_eq!(cause(&handler).await, Cause::Cut);
     let seen = server.seen();
     assert_eq!(seen.len(), 2);
-    assert!(seen.iter().all(|seen| seen.connection == 0), "the second call used the first's connection");
+    assert!(
+        seen.iter().all(|seen| seen.connection == 0),
+        "the second call used the first's connection"
+    );
 }

@@ -17,7 +17,9 @@ use super::place::{cause, declared, deliver, delivery, envelope, failure, http, 
 
 /// The authority and the server's certificate for `localhost` hold until 2126. The authority's key is gone.
 pub(crate) fn fixture(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/it/fixtures/tls").join(name)
+    Path::new(env!("CARGO_MANIFEST_DIR"))
+        .join("tests/it/fixtures/tls")
+        .join(name)
 }
 
 pub(crate) fn server_config() -> ServerConfig {
@@ -34,7 +36,10 @@ pub(crate) fn server_config() -> ServerConfig {
 /// Serves one connection: 204 to each of `calls` requests. Tells how many it answered.
 fn serve(calls: usize) -> (String, JoinHandle<usize>) {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("https://localhost:{}/pay", listener.local_addr().unwrap().port());
+    let url = format!(
+        "https://localhost:{}/pay",
+        listener.local_addr().unwrap().port()
+    );
     let config = server_config();
     let serving = std::thread::spawn(move || {
         let (stream, _) = listener.accept().unwrap();
@@ -49,7 +54,10 @@ fn serve(calls: usize) -> (String, JoinHandle<usize>) {
                     Ok(_) => {}
                 }
             }
-            stream.get_mut().write_all(b"HTTP/1.1 204 No Content\r\n\r\n").unwrap();
+            stream
+                .get_mut()
+                .write_all(b"HTTP/1.1 204 No Content\r\n\r\n")
+                .unwrap();
         }
         calls
     });
@@ -59,7 +67,10 @@ fn serve(calls: usize) -> (String, JoinHandle<usize>) {
 #[tokio::test]
 async fn a_private_authority_is_trusted_where_the_topology_names_it() {
     let (url, serving) = serve(3);
-    let handler = writing(HttpHandler { ca_file: Some(fixture("ca.pem")), ..http(&url) });
+    let handler = writing(HttpHandler {
+        ca_file: Some(fixture("ca.pem")),
+        ..http(&url)
+    });
     for _ in 0..3 {
         assert_eq!(deliver(&handler, b"").await, Outcome::done());
     }
@@ -70,7 +81,10 @@ async fn a_private_authority_is_trusted_where_the_topology_names_it() {
 async fn a_name_that_is_not_in_the_certificate_was_sent_nothing() {
     let (url, serving) = serve(1);
     let url = url.replace("localhost", "127.0.0.1");
-    let handler = writing(HttpHandler { ca_file: Some(fixture("ca.pem")), ..http(&url) });
+    let handler = writing(HttpHandler {
+        ca_file: Some(fixture("ca.pem")),
+        ..http(&url)
+    });
     let failure = failure(&handler).await;
     assert_eq!(failure.cause, Cause::NotSent);
     assert!(failure.detail.contains("certificate"), "{}", failure.detail);
@@ -80,18 +94,33 @@ async fn a_name_that_is_not_in_the_certificate_was_sent_nothing() {
 #[tokio::test]
 async fn a_server_that_never_greets_was_sent_nothing() {
     let listener = TcpListener::bind("127.0.0.1:0").unwrap();
-    let url = format!("https://localhost:{}/", listener.local_addr().unwrap().port());
-    let spec =
-        HttpHandler { timeout: Duration::from_millis(400), ca_file: Some(fixture("ca.pem")), ..http(&url) };
+    let url = format!(
+        "https://localhost:{}/",
+        listener.local_addr().unwrap().port()
+    );
+    let spec = HttpHandler {
+        timeout: Duration::from_millis(400),
+        ca_file: Some(fixture("ca.pem")),
+        ..http(&url)
+    };
     assert_eq!(cause(&writing(spec)).await, Cause::NotSent);
 }
 
 #[test]
 fn an_authority_that_cannot_be_read_is_refused_at_start() {
-    for (name, why) in [("none.pem", "No such file"), ("server.key", "no certificate")] {
+    for (name, why) in [
+        ("none.pem", "No such file"),
+        ("server.key", "no certificate"),
+    ] {
         let ca_file = Some(fixture(name));
-        let text = refused(HttpHandler { ca_file, ..http("https://localhost/") });
-        assert!(text.starts_with("ca-file `") && text.contains(name) && text.contains(why), "{text}");
+        let text = refused(HttpHandler {
+            ca_file,
+            ..http("https://localhost/")
+        });
+        assert!(
+            text.starts_with("ca-file `") && text.contains(name) && text.contains(why),
+            "{text}"
+        );
     }
 }
 
@@ -102,7 +131,9 @@ async fn a_question_trusts_the_private_authority_though_executions_are_plain() {
         "handler.http.ca-file = {:?}\nhandler.http.verify.url = '{url}/{{operation-id}}'",
         fixture("ca.pem")
     );
-    let finding = declared("http://localhost/", &keys).verify(delivery(envelope(None))).await;
+    let finding = declared("http://localhost/", &keys)
+        .verify(delivery(envelope(None)))
+        .await;
     assert_eq!(finding, Finding::Applied(Outcome::done()));
     assert_eq!(serving.join().unwrap(), 1);
 }
@@ -112,7 +143,12 @@ async fn calls_that_wait_for_one_handshake_that_never_ends_were_all_sent_nothing
     let silent = TcpListener::bind("127.0.0.1:0").unwrap();
     let url = format!("https://localhost:{}/", silent.local_addr().unwrap().port());
     let (protocol, timeout) = (HttpProtocol::Http2, Duration::from_secs(2));
-    let handler = writing(HttpHandler { protocol, timeout, ca_file: Some(fixture("ca.pem")), ..http(&url) });
+    let handler = writing(HttpHandler {
+        protocol,
+        timeout,
+        ca_file: Some(fixture("ca.pem")),
+        ..http(&url)
+    });
     let causes = futures_util::future::join_all((0..8).map(|_| cause(&handler))).await;
     assert_eq!(causes, [const { Cause::NotSent }; 8]);
 }

@@ -20,7 +20,10 @@ async fn taking(token: &'static str) -> Server {
 }
 
 fn with_file(url: &str, path: PathBuf) -> HttpHandler {
-    HttpHandler { token: Some(Token::File(path)), ..http(url) }
+    HttpHandler {
+        token: Some(Token::File(path)),
+        ..http(url)
+    }
 }
 
 /// A folder with a file that holds this token.
@@ -34,8 +37,14 @@ fn file(token: &str) -> (tempfile::TempDir, PathBuf) {
 #[tokio::test]
 async fn a_token_is_sent_with_every_call() {
     let server = taking("s3cret").await;
-    let token = Some(Token::Fixed(Text { plain: "s3cret".into(), shown: Shown::Masked }));
-    let handler = writing(HttpHandler { token, ..http(&server.url) });
+    let token = Some(Token::Fixed(Text {
+        plain: "s3cret".into(),
+        shown: Shown::Masked,
+    }));
+    let handler = writing(HttpHandler {
+        token,
+        ..http(&server.url)
+    });
     for _ in 0..2 {
         assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
     }
@@ -44,8 +53,18 @@ async fn a_token_is_sent_with_every_call() {
 #[tokio::test]
 async fn a_fixed_token_that_is_refused_is_not_tried_again() {
     let server = taking("new").await;
-    let token = Some(Token::Fixed(Text { plain: "old".into(), shown: Shown::Masked }));
-    assert_eq!(cause(&writing(HttpHandler { token, ..http(&server.url) })).await, status(401));
+    let token = Some(Token::Fixed(Text {
+        plain: "old".into(),
+        shown: Shown::Masked,
+    }));
+    assert_eq!(
+        cause(&writing(HttpHandler {
+            token,
+            ..http(&server.url)
+        }))
+        .await,
+        status(401)
+    );
     assert_eq!(server.seen().len(), 1);
 }
 
@@ -60,9 +79,15 @@ async fn a_refused_token_is_read_again_and_the_call_repeated_once() {
     assert_eq!(deliver(&handler, b"{}").await, Outcome::done());
 
     let seen = server.seen();
-    let tokens: Vec<_> = seen.iter().map(|seen| seen.header("authorization").unwrap()).collect();
+    let tokens: Vec<_> = seen
+        .iter()
+        .map(|seen| seen.header("authorization").unwrap())
+        .collect();
     assert_eq!(tokens, ["Bearer old", "Bearer new", "Bearer new"]);
-    assert_eq!(seen[0].header("redrive-execution"), seen[1].header("redrive-execution"));
+    assert_eq!(
+        seen[0].header("redrive-execution"),
+        seen[1].header("redrive-execution")
+    );
 }
 
 #[tokio::test]
@@ -79,7 +104,10 @@ async fn a_newer_token_that_is_refused_as_well_is_a_401() {
 async fn a_token_that_has_not_changed_is_not_tried_again() {
     let server = taking("new").await;
     let (_folder, path) = file("old");
-    assert_eq!(cause(&writing(with_file(&server.url, path))).await, status(401));
+    assert_eq!(
+        cause(&writing(with_file(&server.url, path))).await,
+        status(401)
+    );
     assert_eq!(server.seen().len(), 1);
 }
 
@@ -126,7 +154,10 @@ async fn a_token_file_that_is_gone_is_not_the_records_fault() {
 fn a_token_file_that_cannot_be_used_is_refused_at_start() {
     let (folder, path) = file(" \n");
     let text = refused(with_file("http://localhost/", path));
-    assert!(text.starts_with("token `") && text.ends_with("the token is empty"), "{text}");
+    assert!(
+        text.starts_with("token `") && text.ends_with("the token is empty"),
+        "{text}"
+    );
     let text = refused(with_file("http://localhost/", folder.path().join("none")));
     assert!(text.contains("No such file"), "{text}");
 }

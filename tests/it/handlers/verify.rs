@@ -11,7 +11,10 @@ const PATH: &str = "/ops/{operation-id}";
 
 fn asking(server: &Server, path: &str, more: &str) -> AnyHandler {
     let url = server.url.replace("/pay?a=1", path);
-    declared(&server.url, &format!("output = 'out'\nhandler.http.verify.url = '{url}'\n{more}"))
+    declared(
+        &server.url,
+        &format!("output = 'out'\nhandler.http.verify.url = '{url}'\n{more}"),
+    )
 }
 
 async fn ask(handler: &AnyHandler, id: &str) -> Finding {
@@ -22,7 +25,9 @@ async fn ask(handler: &AnyHandler, id: &str) -> Finding {
 
 async fn unanswered(handler: &AnyHandler, id: &str) -> Cause {
     let finding = ask(handler, id).await;
-    let Finding::NoAnswer(failure) = finding else { panic!("`{id}`: {finding:?}") };
+    let Finding::NoAnswer(failure) = finding else {
+        panic!("`{id}`: {finding:?}")
+    };
     failure.cause
 }
 
@@ -30,7 +35,11 @@ async fn unanswered(handler: &AnyHandler, id: &str) -> Cause {
 async fn by_id(body: &'static str) -> Server {
     Server::start(move |seen| async move {
         let status = seen.line["GET /ops/".len()..][..3].parse().unwrap();
-        answer(status, &["location: /ops/404"], if status == 204 { b"" } else { body.as_bytes() })
+        answer(
+            status,
+            &["location: /ops/404"],
+            if status == 204 { b"" } else { body.as_bytes() },
+        )
     })
     .await
 }
@@ -44,11 +53,17 @@ async fn each_status_has_its_finding_and_any_other_is_no_answer() {
     let server = by_id("receipt").await;
     let handler = asking(&server, PATH, "");
     assert_eq!(ask(&handler, "200").await, applied("receipt"));
-    assert_eq!(ask(&handler, "204").await, Finding::Applied(Outcome::done()));
+    assert_eq!(
+        ask(&handler, "204").await,
+        Finding::Applied(Outcome::done())
+    );
     assert_eq!(ask(&handler, "404").await, Finding::NotApplied);
     assert_eq!(ask(&handler, "202").await, Finding::Pending);
     for other in [201, 302, 401, 410, 500] {
-        assert_eq!(unanswered(&handler, &other.to_string()).await, status(other));
+        assert_eq!(
+            unanswered(&handler, &other.to_string()).await,
+            status(other)
+        );
     }
 }
 
@@ -65,9 +80,15 @@ async fn the_topology_may_give_statuses_other_meanings() {
 #[tokio::test]
 async fn an_applied_answer_is_judged_as_that_of_its_execution_would_have_been() {
     let server = by_id("51").await;
-    let handler =
-        asking(&server, PATH, "handler.http.code = ''\nfailure = [{ code = 51, class = 'permanent' }]");
-    assert!(matches!(ask(&handler, "200").await, Finding::Applied(Outcome::Failed(_))));
+    let handler = asking(
+        &server,
+        PATH,
+        "handler.http.code = ''\nfailure = [{ code = 51, class = 'permanent' }]",
+    );
+    assert!(matches!(
+        ask(&handler, "200").await,
+        Finding::Applied(Outcome::Failed(_))
+    ));
     assert_eq!(ask(&handler, "404").await, Finding::NotApplied);
 }
 
@@ -75,19 +96,36 @@ async fn an_applied_answer_is_judged_as_that_of_its_execution_would_have_been() 
 async fn only_a_rule_that_looks_beyond_the_status_overrules_it() {
     let server = Server::saying(bytes(404, &["server: gateway"], b"")).await;
     let ruled = |when| {
-        asking(&server, PATH, &format!("failure = [{{ stage = 'verify', {when}, class = 'unknown' }}]"))
+        asking(
+            &server,
+            PATH,
+            &format!("failure = [{{ stage = 'verify', {when}, class = 'unknown' }}]"),
+        )
     };
-    assert!(matches!(ask(&ruled("header.server = 'gateway'"), "a").await, Finding::NoAnswer(_)));
-    assert_eq!(ask(&ruled("status = '4xx'"), "a").await, Finding::NotApplied);
+    assert!(matches!(
+        ask(&ruled("header.server = 'gateway'"), "a").await,
+        Finding::NoAnswer(_)
+    ));
+    assert_eq!(
+        ask(&ruled("status = '4xx'"), "a").await,
+        Finding::NotApplied
+    );
 }
 
 #[tokio::test]
 async fn a_question_has_the_encoded_id_and_the_headers_of_an_execution_but_no_value() {
     let server = Server::saying(bytes(404, &[], b"")).await;
     let more = "handler.http.headers.x-tenant = 'shop'\nhandler.http.forward-headers = ['trace']";
-    let _ = ask(&asking(&server, "/ops/{operation-id}/state", more), "a.b/ ?#%2e&+ü").await;
+    let _ = ask(
+        &asking(&server, "/ops/{operation-id}/state", more),
+        "a.b/ ?#%2e&+ü",
+    )
+    .await;
     let seen = server.only();
-    assert_eq!(seen.line, "GET /ops/a.b%2F%20%3F%23%252e%26%2B%C3%BC/state HTTP/1.1");
+    assert_eq!(
+        seen.line,
+        "GET /ops/a.b%2F%20%3F%23%252e%26%2B%C3%BC/state HTTP/1.1"
+    );
     assert_eq!(
         ["x-tenant", "trace", "cache-control", "content-length"].map(|name| seen.header(name)),
         [Some("shop"), Some("abc"), Some("no-cache, no-store"), None]
@@ -97,10 +135,18 @@ async fn a_question_has_the_encoded_id_and_the_headers_of_an_execution_but_no_va
 #[tokio::test]
 async fn a_question_by_post_does_not_use_up_the_idempotency_key() {
     let server = Server::saying(bytes(404, &[], b"")).await;
-    let _ = ask(&asking(&server, PATH, "handler.http.verify.method = 'POST'"), "a").await;
+    let _ = ask(
+        &asking(&server, PATH, "handler.http.verify.method = 'POST'"),
+        "a",
+    )
+    .await;
     let seen = server.only();
     assert_eq!(
-        (seen.line.as_str(), seen.header("idempotency-key"), seen.body.len()),
+        (
+            seen.line.as_str(),
+            seen.header("idempotency-key"),
+            seen.body.len()
+        ),
         ("POST /ops/a HTTP/1.1", None, 0)
     );
 }
@@ -110,9 +156,15 @@ async fn an_id_that_would_lead_elsewhere_is_never_asked_for_in_a_path() {
     let server = Server::saying(bytes(404, &[], b"")).await;
     let handler = asking(&server, PATH, "");
     for id in ["..", ".", "a/../b", "..\\b", ""] {
-        assert!(matches!(unanswered(&handler, id).await, Cause::Named { .. }));
+        assert!(matches!(
+            unanswered(&handler, id).await,
+            Cause::Named { .. }
+        ));
     }
-    assert_eq!(ask(&asking(&server, "/ops?id={operation-id}", ""), "..").await, Finding::NotApplied);
+    assert_eq!(
+        ask(&asking(&server, "/ops?id={operation-id}", ""), "..").await,
+        Finding::NotApplied
+    );
     assert_eq!(server.only().line, "GET /ops?id=.. HTTP/1.1");
 }
 
@@ -120,8 +172,12 @@ async fn an_id_that_would_lead_elsewhere_is_never_asked_for_in_a_path() {
 async fn half_an_answer_is_none_whatever_its_head_said() {
     for status in [200, 404] {
         let half = format!("HTTP/1.1 {status} Said\r\ncontent-length: 10\r\n\r\nhalf").into_bytes();
-        let server = Server::start(move |_| std::future::ready(Reply::SendAndClose(half.clone()))).await;
-        assert_eq!(unanswered(&asking(&server, PATH, ""), "a").await, Cause::Cut);
+        let server =
+            Server::start(move |_| std::future::ready(Reply::SendAndClose(half.clone()))).await;
+        assert_eq!(
+            unanswered(&asking(&server, PATH, ""), "a").await,
+            Cause::Cut
+        );
     }
 }
 
@@ -129,20 +185,37 @@ async fn half_an_answer_is_none_whatever_its_head_said() {
 async fn a_question_has_its_own_time_limit() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
     let handler = asking(&server, PATH, "handler.http.verify.timeout = '2s'");
-    let Finding::NoAnswer(failure) = ask(&handler, "a").await else { panic!() };
-    assert_eq!((failure.cause, failure.detail.as_str()), (Cause::TimedOut, "no complete response within 2s"));
+    let Finding::NoAnswer(failure) = ask(&handler, "a").await else {
+        panic!()
+    };
+    assert_eq!(
+        (failure.cause, failure.detail.as_str()),
+        (Cause::TimedOut, "no complete response within 2s")
+    );
 }
 
 #[tokio::test]
 async fn a_refused_token_is_renewed_for_a_question_too() {
     let server = Server::start(|seen| async move {
-        answer(if seen.header("authorization") == Some("Bearer new") { 404 } else { 401 }, &[], b"")
+        answer(
+            if seen.header("authorization") == Some("Bearer new") {
+                404
+            } else {
+                401
+            },
+            &[],
+            b"",
+        )
     })
     .await;
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("token");
     std::fs::write(&path, "old").unwrap();
-    let handler = asking(&server, PATH, &format!("handler.http.token.file = {path:?}"));
+    let handler = asking(
+        &server,
+        PATH,
+        &format!("handler.http.token.file = {path:?}"),
+    );
     std::fs::remove_file(&path).unwrap();
     assert_eq!(unanswered(&handler, "a").await, Cause::NoToken);
     std::fs::write(&path, "new").unwrap();

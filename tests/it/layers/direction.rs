@@ -30,16 +30,29 @@ pub(super) fn check(path: &str, module_path: &str, tokens: &[Token], found: &mut
     }
     let Some(own_place) = place(own) else {
         let what = format!("`{own}` has no place");
-        found.push(Breach { rule: Rule::UnplacedModule, path: path.to_owned(), line: 1, what });
+        found.push(Breach {
+            rule: Rule::UnplacedModule,
+            path: path.to_owned(),
+            line: 1,
+            what,
+        });
         return;
     };
     for import in imports(module_path, tokens) {
         let Import { line, ref layer } = import;
-        let breach = |rule, what| Breach { rule, path: path.to_owned(), line, what };
+        let breach = |rule, what| Breach {
+            rule,
+            path: path.to_owned(),
+            line,
+            what,
+        };
         match place(layer) {
             Some(_) if layer == own => {}
             Some(place) if place > own_place => {}
-            Some(_) => found.push(breach(Rule::ImportDirection, format!("`{own}` imports `{layer}`"))),
+            Some(_) => found.push(breach(
+                Rule::ImportDirection,
+                format!("`{own}` imports `{layer}`"),
+            )),
             None => found.push(breach(
                 Rule::ImportFromItsModule,
                 format!("`{own}` imports `{layer}` from the crate root"),
@@ -86,7 +99,11 @@ struct Nesting {
 impl Nesting {
     fn of(module_path: &str) -> Self {
         let of_file = module_path.trim_end_matches("/mod").split('/').count();
-        Self { of_file, braces: 0, modules: Vec::new() }
+        Self {
+            of_file,
+            braces: 0,
+            modules: Vec::new(),
+        }
     }
 
     /// Goes past a token; `before` stands two tokens before it.
@@ -129,10 +146,15 @@ fn after_supers(depth: usize, tokens: &[Token], first: usize) -> Option<usize> {
 fn steps(tokens: &[Token], from: usize, found: &mut Vec<Import>) {
     let mut push = |token: &Token| {
         if token.text != "self" {
-            found.push(Import { line: token.line, layer: token.text.clone() });
+            found.push(Import {
+                line: token.line,
+                layer: token.text.clone(),
+            });
         }
     };
-    let Some(first) = tokens.get(from) else { return };
+    let Some(first) = tokens.get(from) else {
+        return;
+    };
     if first.text != "{" {
         push(first);
         return;

@@ -12,7 +12,10 @@ pub(super) struct Token {
 
 /// Words are kept whole, `::`, `->` and `=>` are one sign each, every other sign stands alone.
 pub(super) fn tokens(source: &str) -> Vec<Token> {
-    let mut scan = Scan { rest: source.chars().peekable(), line: 1 };
+    let mut scan = Scan {
+        rest: source.chars().peekable(),
+        line: 1,
+    };
     let mut found = Vec::new();
     while let Some(first) = scan.next() {
         let line = scan.line;
@@ -38,7 +41,10 @@ pub(super) fn tokens(source: &str) -> Vec<Token> {
             '=' if scan.rest.next_if_eq(&'>').is_some() => "=>".to_owned(),
             first if first.is_alphanumeric() || first == '_' => {
                 let mut word = String::from(first);
-                while let Some(next) = scan.rest.next_if(|next| next.is_alphanumeric() || *next == '_') {
+                while let Some(next) = scan
+                    .rest
+                    .next_if(|next| next.is_alphanumeric() || *next == '_')
+                {
                     word.push(next);
                 }
                 // r"…", br#"…"# and the like; r#name is a word.
@@ -103,7 +109,11 @@ impl Scan<'_> {
             }
             Some(first) if self.rest.peek() != Some(&'\'') => {
                 if first.is_alphanumeric() || first == '_' {
-                    while self.rest.next_if(|next| next.is_alphanumeric() || *next == '_').is_some() {}
+                    while self
+                        .rest
+                        .next_if(|next| next.is_alphanumeric() || *next == '_')
+                        .is_some()
+                    {}
                 }
             }
             Some(_) | None => _ = self.next(),

@@ -10,8 +10,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive::core::class::Class;
 use redrive::core::event::{
-    AbortCause, Action, Delivery, Event, LaneStart, Report, Restored, Target, Transaction, TransactionResult,
-    Write,
+    AbortCause, Action, Delivery, Event, LaneStart, Report, Restored, Target, Transaction,
+    TransactionResult, Write,
 };
 use redrive::core::guard::KeyHasher;
 use redrive::core::headers::name;
@@ -123,9 +123,14 @@ impl Cluster {
     /// A source record arrives.
     pub(crate) fn arrive(&mut self, key: u8, version: i64, value: u8) {
         let partition = Partition(i32::from(key) % self.partitions);
-        let rev =
-            Header { name: HeaderName::from_static(VERSION), value: Some(Bytes::from(version.to_string())) };
-        let (key, value) = (Bytes::from(format!("key-{key}")), Bytes::from(format!("{version}-{value}")));
+        let rev = Header {
+            name: HeaderName::from_static(VERSION),
+            value: Some(Bytes::from(version.to_string())),
+        };
+        let (key, value) = (
+            Bytes::from(format!("key-{key}")),
+            Bytes::from(format!("{version}-{value}")),
+        );
         self.append(partition, Lane::Source, Some(key), Some(value), vec![rev]);
         let place = self.logs[&(partition, Lane::Source)].len() - 1;
         let told = self.told((partition, Lane::Source), place);
@@ -139,7 +144,10 @@ impl Cluster {
         let sources: Vec<(Partition, usize)> = (0..self.partitions)
             .map(Partition)
             .flat_map(|partition| {
-                let log = self.logs.get(&(partition, Lane::Source)).map_or(0, Vec::len);
+                let log = self
+                    .logs
+                    .get(&(partition, Lane::Source))
+                    .map_or(0, Vec::len);
                 (0..log).map(move |place| (partition, place))
             })
             .collect();
@@ -156,13 +164,25 @@ impl Cluster {
             (name::ORIGIN_TOPIC, self.policy.source.as_str().to_owned()),
             (name::ORIGIN_PARTITION, partition.0.to_string()),
             (name::ORIGIN_OFFSET, place.to_string()),
-            (name::ORIGIN_TIMESTAMP, original.timestamp.as_millis().to_string()),
+            (
+                name::ORIGIN_TIMESTAMP,
+                original.timestamp.as_millis().to_string(),
+            ),
             (name::VERSION, told.version.to_string()),
             (name::REPLAY_ID, "again".to_owned()),
             (name::REPLAYS, "1".to_owned()),
         ];
-        headers.extend(own.map(|(name, value)| Header { name, value: Some(Bytes::from(value)) }));
-        self.append(partition, Lane::Replay, original.key, original.value, headers);
+        headers.extend(own.map(|(name, value)| Header {
+            name,
+            value: Some(Bytes::from(value)),
+        }));
+        self.append(
+            partition,
+            Lane::Replay,
+            original.key,
+            original.value,
+            headers,
+        );
         self.history.arrived.push(told);
         self.pump();
     }
@@ -178,7 +198,10 @@ impl Cluster {
             Answer::Transient => Outcome::failed(Class::Transient, "not-now".parse().unwrap(), ""),
             Answer::Permanent => Outcome::failed(Class::Permanent, "never".parse().unwrap(), ""),
         };
-        self.handle(Event::Handled { delivery: id, outcome });
+        self.handle(Event::Handled {
+            delivery: id,
+            outcome,
+        });
     }
 
     /// The open transaction ends; nothing where none is open.
@@ -189,10 +212,15 @@ impl Cluster {
         }
         let result = match ending {
             Ending::Committed => TransactionResult::Committed,
-            Ending::Aborted => TransactionResult::Aborted(AbortCause::Passing { detail: String::new() }),
+            Ending::Aborted => TransactionResult::Aborted(AbortCause::Passing {
+                detail: String::new(),
+            }),
             Ending::Unheard | Ending::Unsent => TransactionResult::Unknown,
         };
-        self.handle(Event::Transacted { transaction: open.id, result });
+        self.handle(Event::Transacted {
+            transaction: open.id,
+            result,
+        });
     }
 
     /// The process dies, and another one begins with what was committed.
@@ -209,10 +237,15 @@ impl Cluster {
     pub(crate) fn lose(&mut self, partition: i32) {
         let partition = Partition(partition % self.partitions);
         self.readers.retain(|(of, _), _| *of != partition);
-        self.running.retain(|delivery| delivery.id.partition != partition);
+        self.running
+            .retain(|delivery| delivery.id.partition != partition);
         self.handle(Event::Lost(vec![partition]));
         // Its transaction is fenced by the group.
-        if self.open.as_ref().is_some_and(|open| open.tasks.iter().any(|task| task.partition == partition)) {
+        if self
+            .open
+            .as_ref()
+            .is_some_and(|open| open.tasks.iter().any(|task| task.partition == partition))
+        {
             self.end(Ending::Aborted);
         }
         self.handle(Event::Assigned(vec![partition]));
@@ -233,7 +266,10 @@ impl Cluster {
             } else if self.is_done() {
                 return self.history;
             } else {
-                let wait = self.processor.poll_timeout(self.time()).expect("something is left to do");
+                let wait = self
+                    .processor
+                    .poll_timeout(self.time())
+                    .expect("something is left to do");
                 self.wait(wait.max(Duration::from_millis(1)));
             }
         }
@@ -241,7 +277,10 @@ impl Cluster {
     }
 
     fn is_done(&self) -> bool {
-        let read = self.logs.iter().all(|(lane, log)| self.next(*lane).0 == log.len() as i64);
+        let read = self
+            .logs
+            .iter()
+            .all(|(lane, log)| self.next(*lane).0 == log.len() as i64);
         read && self.held.is_empty()
     }
 
@@ -251,12 +290,17 @@ impl Cluster {
     }
 
     fn begin(&mut self) {
-        self.handle(Event::Assigned((0..self.partitions).map(Partition).collect()));
+        self.handle(Event::Assigned(
+            (0..self.partitions).map(Partition).collect(),
+        ));
     }
 
     fn time(&self) -> Now {
         let wall = Timestamp::from_millis(CALENDAR).plus(self.now);
-        Now { wall, mono: Monotonic::from_start(self.now) }
+        Now {
+            wall,
+            mono: Monotonic::from_start(self.now),
+        }
     }
 
     fn append(
@@ -270,7 +314,15 @@ impl Cluster {
         let timestamp = self.time().wall;
         let log = self.logs.entry((partition, lane)).or_default();
         let offset = Offset(log.len() as i64);
-        log.push(Record { offset, timestamp, key, value, headers, unnamed_headers: 0, decoded: None });
+        log.push(Record {
+            offset,
+            timestamp,
+            key,
+            value,
+            headers,
+            unnamed_headers: 0,
+            decoded: None,
+        });
     }
 
     fn handle(&mut self, event: Event) {
@@ -285,48 +337,98 @@ impl Cluster {
         match action {
             Action::Restore { partition, epoch } => {
                 let found = self.restored(partition);
-                self.processor
-                    .handle(Event::Restored { partition, epoch, found: Box::new(found) }, self.time());
+                self.processor.handle(
+                    Event::Restored {
+                        partition,
+                        epoch,
+                        found: Box::new(found),
+                    },
+                    self.time(),
+                );
             }
-            Action::Open { partition, epoch, lanes } => {
+            Action::Open {
+                partition,
+                epoch,
+                lanes,
+            } => {
                 for (lane, next) in lanes {
                     self.readers.insert((partition, lane), (epoch, next, None));
                 }
             }
-            Action::Fetch { partition, epoch, lane, most } => {
+            Action::Fetch {
+                partition,
+                epoch,
+                lane,
+                most,
+            } => {
                 if let Some(reader) = self.readers.get_mut(&(partition, lane)) {
                     assert_eq!(reader.0, epoch);
                     reader.2 = Some(most);
                 }
             }
-            Action::FindEnd { partition, epoch, lane } => {
+            Action::FindEnd {
+                partition,
+                epoch,
+                lane,
+            } => {
                 let end = Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len) as i64);
-                self.processor.handle(Event::End { partition, epoch, lane, end }, self.time());
+                self.processor.handle(
+                    Event::End {
+                        partition,
+                        epoch,
+                        lane,
+                        end,
+                    },
+                    self.time(),
+                );
             }
             Action::ReadCases { partition, epoch } => {
-                self.processor.handle(Event::Cases { partition, epoch, docket: Box::default() }, self.time());
+                self.processor.handle(
+                    Event::Cases {
+                        partition,
+                        epoch,
+                        docket: Box::default(),
+                    },
+                    self.time(),
+                );
             }
             Action::Sweep(_) | Action::Verify(_) | Action::Seek { .. } => {
                 unreachable!("no pipeline here needs it")
             }
-            Action::Recall { partition, epoch, offsets } => {
+            Action::Recall {
+                partition,
+                epoch,
+                offsets,
+            } => {
                 let entries = self
                     .entries(partition)
                     .filter(|entry| offsets.contains(&entry.offset))
                     .cloned()
                     .collect();
-                self.processor.handle(Event::Recalled { partition, epoch, entries }, self.time());
+                self.processor.handle(
+                    Event::Recalled {
+                        partition,
+                        epoch,
+                        entries,
+                    },
+                    self.time(),
+                );
             }
             Action::Handle(delivery) => self.running.push(delivery),
             Action::Transact(transaction) => {
                 assert!(self.open.is_none(), "two transactions at a time");
                 self.open = Some(transaction);
             }
-            Action::ReadBack { transaction, partitions } => {
-                let marks =
-                    partitions.into_iter().map(|partition| (partition, self.marks.get(&partition).copied()));
+            Action::ReadBack {
+                transaction,
+                partitions,
+            } => {
+                let marks = partitions
+                    .into_iter()
+                    .map(|partition| (partition, self.marks.get(&partition).copied()));
                 let marks = marks.collect();
-                self.processor.handle(Event::ReadBack { transaction, marks }, self.time());
+                self.processor
+                    .handle(Event::ReadBack { transaction, marks }, self.time());
             }
             Action::Report(Report::Broken(breach)) => panic!("{breach}"),
             Action::Report(_) => {}
@@ -342,7 +444,12 @@ impl Cluster {
             let reader = self.readers.get_mut(&lane).unwrap();
             (reader.1, reader.2) = (records.last().unwrap().offset.next(), None);
             let (partition, lane) = lane;
-            let event = Event::Fetched { partition, epoch, lane, records };
+            let event = Event::Fetched {
+                partition,
+                epoch,
+                lane,
+                records,
+            };
             self.processor.handle(event, self.time());
             while let Some(action) = self.processor.poll_action() {
                 self.act(action);
@@ -351,15 +458,20 @@ impl Cluster {
     }
 
     fn ready(&self) -> Option<((Partition, Lane), Epoch, Vec<Record>)> {
-        self.readers.iter().find_map(|(lane, (epoch, next, asked))| {
-            let log = self.logs.get(lane)?.get(next.0 as usize..)?;
-            let records: Vec<Record> = log.iter().take((*asked)?).cloned().collect();
-            (!records.is_empty()).then_some((*lane, *epoch, records))
-        })
+        self.readers
+            .iter()
+            .find_map(|(lane, (epoch, next, asked))| {
+                let log = self.logs.get(lane)?.get(next.0 as usize..)?;
+                let records: Vec<Record> = log.iter().take((*asked)?).cloned().collect();
+                (!records.is_empty()).then_some((*lane, *epoch, records))
+            })
     }
 
     fn entries(&self, partition: Partition) -> impl Iterator<Item = &Record> {
-        self.state.iter().filter(move |((of, _), _)| *of == partition).map(|(_, entry)| entry)
+        self.state
+            .iter()
+            .filter(move |((of, _), _)| *of == partition)
+            .map(|(_, entry)| entry)
     }
 
     /// What Kafka knows of a task.
@@ -369,8 +481,18 @@ impl Cluster {
             None => LaneStart::Fresh(Offset(0)),
         };
         let mut keys = Keys::new(KeyHasher::new(self.lives), &self.policy.order);
-        for Record { offset, key, value, headers, .. } in self.entries(partition) {
-            keys.take(*offset, key.as_deref(), value.as_deref(), || headers.clone()).unwrap();
+        for Record {
+            offset,
+            key,
+            value,
+            headers,
+            ..
+        } in self.entries(partition)
+        {
+            keys.take(*offset, key.as_deref(), value.as_deref(), || {
+                headers.clone()
+            })
+            .unwrap();
         }
         assert_eq!(keys.unreadable(), None);
         Restored {
@@ -395,19 +517,37 @@ impl Cluster {
             }
             self.marks.insert(task.partition, task.mark);
         }
-        let state = || transaction.writes.iter().filter(|write| write.target == Target::State);
+        let state = || {
+            transaction
+                .writes
+                .iter()
+                .filter(|write| write.target == Target::State)
+        };
         // What leaves the state topic is consumed by that.
         for write in state().filter(|write| write.value.is_none()) {
-            consumed.extend(self.held.remove(&(write.partition, write.key.clone().unwrap())));
+            consumed.extend(
+                self.held
+                    .remove(&(write.partition, write.key.clone().unwrap())),
+            );
         }
         let mut silent = consumed;
-        for write in transaction.writes.iter().filter(|write| write.target != Target::Cases) {
+        for write in transaction
+            .writes
+            .iter()
+            .filter(|write| write.target != Target::Cases)
+        {
             if write.target == Target::State {
                 let key = (write.partition, write.key.clone().unwrap());
                 if let Some(told) = held_by(write) {
                     let own = silent.iter().position(|record| *record == told);
-                    silent.remove(own.unwrap_or_else(|| panic!("{write:?} holds nothing that it consumes")));
-                    assert_eq!(self.held.insert(key.clone(), told), None, "{write:?} takes a place");
+                    silent.remove(
+                        own.unwrap_or_else(|| panic!("{write:?} holds nothing that it consumes")),
+                    );
+                    assert_eq!(
+                        self.held.insert(key.clone(), told),
+                        None,
+                        "{write:?} takes a place"
+                    );
                 }
                 self.state_offset = self.state_offset.next();
                 match write.value {
@@ -416,33 +556,63 @@ impl Cluster {
                 }
                 continue;
             }
-            let told = told_of(write.key.as_ref(), write.value.as_ref(), &write.headers.to_vec(), None);
+            let told = told_of(
+                write.key.as_ref(),
+                write.value.as_ref(),
+                &write.headers.to_vec(),
+                None,
+            );
             let own = silent.iter().position(|record| *record == told);
-            silent.remove(own.unwrap_or_else(|| panic!("{write:?} is of no record that it consumes")));
+            silent.remove(
+                own.unwrap_or_else(|| panic!("{write:?} is of no record that it consumes")),
+            );
             match write.target {
                 Target::Output => self.history.outputs.push(told),
                 Target::DeadLetter => {
-                    self.history.dead.push((told, text(&write.headers.to_vec(), "redrive-reason").unwrap()));
+                    self.history.dead.push((
+                        told,
+                        text(&write.headers.to_vec(), "redrive-reason").unwrap(),
+                    ));
                 }
                 Target::StaleOutput => self.history.aside.push(told),
                 Target::Tier(tier) => {
-                    let Write { partition, key, value, headers, .. } = write.clone();
+                    let Write {
+                        partition,
+                        key,
+                        value,
+                        headers,
+                        ..
+                    } = write.clone();
                     self.append(partition, Lane::Tier(tier), key, value, headers.to_vec());
                 }
-                Target::Named(_) | Target::State | Target::Cases | Target::Audit | Target::Replay => {
+                Target::Named(_)
+                | Target::State
+                | Target::Cases
+                | Target::Audit
+                | Target::Replay => {
                     panic!("{write:?}")
                 }
             }
         }
         let outputs = self.history.outputs.len();
-        self.history.silent.extend(silent.into_iter().map(|record| (record, outputs)));
+        self.history
+            .silent
+            .extend(silent.into_iter().map(|record| (record, outputs)));
     }
 
     /// What a record of a lane says.
     fn told(&self, (partition, lane): (Partition, Lane), place: usize) -> Told {
-        let Record { key, value, headers, .. } = &self.logs[&(partition, lane)][place];
+        let Record {
+            key,
+            value,
+            headers,
+            ..
+        } = &self.logs[&(partition, lane)][place];
         let event = match lane {
-            Lane::Source => Some(format!("{}/{partition}/{place}", self.policy.source.as_str())),
+            Lane::Source => Some(format!(
+                "{}/{partition}/{place}",
+                self.policy.source.as_str()
+            )),
             Lane::Control | Lane::Held | Lane::Replay | Lane::Tier(_) => None,
         };
         told_of(key.as_ref(), value.as_ref(), headers, event)
@@ -452,12 +622,27 @@ impl Cluster {
 /// The record that a write to the state topic holds, if it does.
 fn held_by(write: &Write) -> Option<Told> {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref()).unwrap();
-    let StateEntry::Held { held: Some(held), .. } = read else { return None };
+    let StateEntry::Held {
+        held: Some(held), ..
+    } = read
+    else {
+        return None;
+    };
     let envelope = held.envelope(write.headers.to_vec()).unwrap();
-    Some(told_of(envelope.key.as_ref(), envelope.value.as_ref(), &write.headers.to_vec(), None))
+    Some(told_of(
+        envelope.key.as_ref(),
+        envelope.value.as_ref(),
+        &write.headers.to_vec(),
+        None,
+    ))
 }
 
-fn told_of(key: Option<&Bytes>, value: Option<&Bytes>, headers: &[Header], event: Option<String>) -> Told {
+fn told_of(
+    key: Option<&Bytes>,
+    value: Option<&Bytes>,
+    headers: &[Header],
+    event: Option<String>,
+) -> Told {
     Told {
         event: event.or_else(|| text(headers, "redrive-event-id")).unwrap(),
         key: key.unwrap().to_vec(),
@@ -472,7 +657,13 @@ fn text(headers: &[Header], name: &str) -> Option<String> {
 }
 
 fn as_record(write: &Write, offset: Offset) -> Record {
-    let Write { timestamp, key, value, headers, .. } = write.clone();
+    let Write {
+        timestamp,
+        key,
+        value,
+        headers,
+        ..
+    } = write.clone();
     Record {
         offset,
         timestamp: timestamp.unwrap(),

@@ -14,25 +14,43 @@ fn what_fastavro_has_written_is_read_and_written_alike() {
     let pairs: Vec<Value> = serde_json::from_str(include_str!("../../cases/avro.json")).unwrap();
     assert!(pairs.len() >= 200);
     for pair in pairs {
-        let references: Vec<String> =
-            pair["references"].as_array().unwrap().iter().map(Value::to_string).collect();
-        let (text, before) =
-            (pair["schema"].to_string(), references.iter().map(String::as_str).collect::<Vec<_>>());
+        let references: Vec<String> = pair["references"]
+            .as_array()
+            .unwrap()
+            .iter()
+            .map(Value::to_string)
+            .collect();
+        let (text, before) = (
+            pair["schema"].to_string(),
+            references.iter().map(String::as_str).collect::<Vec<_>>(),
+        );
         let schema = Schema::parse(&text, &before).unwrap_or_else(|bad| panic!("{bad}: {pair}"));
-        let avro = BASE64_STANDARD.decode(pair["avro"].as_str().unwrap()).unwrap();
-        let read = |avro: &[u8]| serde_json::from_slice::<Value>(&schema.to_json(avro).unwrap()).unwrap();
-        assert_eq!((schema.check(&avro), read(&avro)), (Ok(()), pair["json"].clone()), "{pair}");
+        let avro = BASE64_STANDARD
+            .decode(pair["avro"].as_str().unwrap())
+            .unwrap();
+        let read =
+            |avro: &[u8]| serde_json::from_slice::<Value>(&schema.to_json(avro).unwrap()).unwrap();
+        assert_eq!(
+            (schema.check(&avro), read(&avro)),
+            (Ok(()), pair["json"].clone()),
+            "{pair}"
+        );
         let mut written = Vec::new();
         schema
             .write(pair["json"].to_string().as_bytes(), &mut written)
             .unwrap_or_else(|unfit| panic!("{unfit}: {pair}"));
         // fastavro spends a byte more than it must on some decimals.
         assert!(
-            written == avro || pair.to_string().contains("decimal") && read(&written) == pair["json"],
+            written == avro
+                || pair.to_string().contains("decimal") && read(&written) == pair["json"],
             "{pair}"
         );
         if let Some(print) = pair["fingerprint"].as_str() {
-            assert_eq!(format!("{:016x}", schema.fingerprint().swap_bytes()), print, "{pair}");
+            assert_eq!(
+                format!("{:016x}", schema.fingerprint().swap_bytes()),
+                print,
+                "{pair}"
+            );
         }
     }
 }
@@ -68,22 +86,45 @@ const ORDER: &str = r#"{"type":"record","name":"Order","fields":[
 
 fn order(changed: Option<i64>) -> Vec<u8> {
     let items = [long(2), counted("a-1"), counted("b-2"), long(0)].concat();
-    let tags = [long(2), counted("x"), long(5), counted("rev"), long(6), long(0)].concat();
+    let tags = [
+        long(2),
+        counted("x"),
+        long(5),
+        counted("rev"),
+        long(6),
+        long(0),
+    ]
+    .concat();
     let changed = changed.map_or(long(0), |at| [long(1), long(at)].concat());
     let buyer = [long(1), long(1), counted("c-7")].concat();
-    [items, tags, buyer, changed, long(1_700), counted([4, 0xe2]), (0..16).collect(), long(1)].concat()
+    [
+        items,
+        tags,
+        buyer,
+        changed,
+        long(1_700),
+        counted([4, 0xe2]),
+        (0..16).collect(),
+        long(1),
+    ]
+    .concat()
 }
 
 /// What is found at a path as an id, and at those as a version.
 fn found(id: &str, versions: &[&str], changed: Option<i64>) -> Decoded {
     let registry = Stub::start();
     registry.has(7, ORDER);
-    let versions: Vec<_> = versions.iter().map(|path| format!("{{ avro = {path:?} }}")).collect();
+    let versions: Vec<_> = versions
+        .iter()
+        .map(|path| format!("{{ avro = {path:?} }}"))
+        .collect();
     let keys = format!(
         "decode = \"avro\"\nidentity.operation-id.avro = {id:?}\norder = {{ guard = \"latest\", version = [{}] }}",
         versions.join(", ")
     );
-    Lab::new(&keys, &[&registry.url], "").read(record(framed(7, &order(changed)))).unwrap()
+    Lab::new(&keys, &[&registry.url], "")
+        .read(record(framed(7, &order(changed))))
+        .unwrap()
 }
 
 #[test]
@@ -104,14 +145,20 @@ fn a_path_leads_through_unions_records_aliases_arrays_and_maps() {
         ("nothing", None),
     ] {
         let decoded = found(path, &["made"], Some(-1_500));
-        assert_eq!((decoded.operation_id, decoded.schema_id), (expected, Some(7)), "{path}");
+        assert_eq!(
+            (decoded.operation_id, decoded.schema_id),
+            (expected, Some(7)),
+            "{path}"
+        );
     }
 }
 
 #[test]
 fn each_field_of_a_wide_record_is_found_also_in_a_union() {
     let registry = Stub::start();
-    let fields: Vec<_> = (0..70).map(|at| json!({ "name": format!("f{at}"), "type": "string" })).collect();
+    let fields: Vec<_> = (0..70)
+        .map(|at| json!({ "name": format!("f{at}"), "type": "string" }))
+        .collect();
     let wide = json!({ "type": "record", "name": "Wide", "fields": fields });
     registry.has(1, &wide.to_string());
     registry.has(2, &json!(["null", wide]).to_string());
@@ -119,8 +166,14 @@ fn each_field_of_a_wide_record_is_found_also_in_a_union() {
     for at in [0, 1, 30, 31, 32, 33, 69] {
         let keys = format!("decode = \"avro\"\nidentity.event-id.avro = \"f{at}\"");
         let mut lab = Lab::new(&keys, &[&registry.url], "");
-        for value in [framed(1, &value), framed(2, &[long(1), value.clone()].concat())] {
-            assert_eq!(lab.read(record(value)).unwrap().event_id, Some(Found::Text(format!("é{at}").into())));
+        for value in [
+            framed(1, &value),
+            framed(2, &[long(1), value.clone()].concat()),
+        ] {
+            assert_eq!(
+                lab.read(record(value)).unwrap().event_id,
+                Some(Found::Text(format!("é{at}").into()))
+            );
         }
     }
 }
@@ -128,12 +181,24 @@ fn each_field_of_a_wide_record_is_found_also_in_a_union() {
 #[test]
 fn a_timestamp_is_a_version_in_milliseconds_a_null_is_none_and_a_decimal_says_why_it_is_none() {
     let version = |paths: &[&str], changed| found("state", paths, changed).version.unwrap();
-    assert_eq!(version(&["changed", "made"], Some(1_999_999)), (0, Found::Version(Version(1_999))));
-    assert_eq!(version(&["changed", "made"], Some(-1)), (0, Found::Version(Version(-1))));
-    assert_eq!(version(&["changed", "made"], None), (1, Found::Version(Version(1_700))));
+    assert_eq!(
+        version(&["changed", "made"], Some(1_999_999)),
+        (0, Found::Version(Version(1_999)))
+    );
+    assert_eq!(
+        version(&["changed", "made"], Some(-1)),
+        (0, Found::Version(Version(-1)))
+    );
+    assert_eq!(
+        version(&["changed", "made"], None),
+        (1, Found::Version(Version(1_700)))
+    );
     let (_, decimal) = version(&["amount"], None);
     assert_eq!((decimal.version(), decimal.name()), (None, None));
-    assert_eq!(decimal.to_string(), "a decimal (its digits depend on the scale of its schema)");
+    assert_eq!(
+        decimal.to_string(),
+        "a decimal (its digits depend on the scale of its schema)"
+    );
 }
 
 #[test]
@@ -143,13 +208,16 @@ fn a_single_object_is_read_by_the_schemas_of_the_topology_without_a_registry() {
         "decode = \"avro\"\ndecode-schemas = [{ORDER:?}, {list:?}]\nidentity.event-id.avro = \"0.sku\""
     );
     let mut lab = Lab::new(&keys, &[], "");
-    let single = |print: u64| record([[0xc3, 1].as_slice(), &print.to_le_bytes(), &[2, 2, b'z', 0]].concat());
+    let single = |print: u64| {
+        record([[0xc3, 1].as_slice(), &print.to_le_bytes(), &[2, 2, b'z', 0]].concat())
+    };
     assert_eq!(
-        lab.read(single(Schema::parse(list, &[ORDER]).unwrap().fingerprint())).unwrap().event_id,
+        lab.read(single(Schema::parse(list, &[ORDER]).unwrap().fingerprint()))
+            .unwrap()
+            .event_id,
         text("z")
     );
-    let unknown =
-        "unknown-schema: the value names schema `0x0000000000000009`, which is none of `decode-schemas`";
+    let unknown = "unknown-schema: the value names schema `0x0000000000000009`, which is none of `decode-schemas`";
     assert_eq!(told(lab.read(single(9))), unknown);
     assert!(told(lab.read(record(framed(7, &[])))).ends_with("which takes a `schema-registry`"));
 }
@@ -162,13 +230,18 @@ const ANSWER: &str = r#"{"type":"record","name":"Answer","fields":[
 
 fn written(json: &str) -> Result<Value, String> {
     let (schema, mut avro) = (Schema::parse(ANSWER, &[]).unwrap(), Vec::new());
-    schema.write(json.as_bytes(), &mut avro).map_err(|unfit| unfit.to_string())?;
+    schema
+        .write(json.as_bytes(), &mut avro)
+        .map_err(|unfit| unfit.to_string())?;
     Ok(serde_json::from_slice(&schema.to_json(&avro).unwrap()).unwrap())
 }
 
 #[test]
 fn what_json_leaves_out_is_the_default_or_null_and_a_union_takes_a_value_as_it_is() {
-    assert_eq!(written(r#"{"key":1}"#), Ok(json!({ "id": 1, "note": null, "sum": "2.55", "parts": null })));
+    assert_eq!(
+        written(r#"{"key":1}"#),
+        Ok(json!({ "id": 1, "note": null, "sum": "2.55", "parts": null }))
+    );
     let json = r#"{"id":1,"note":"abc","sum":-12.5,"parts":[0.123456789012,"NaN"]}"#;
     assert_eq!(
         written(json),
@@ -181,16 +254,37 @@ fn json_that_would_lose_something_is_refused_by_its_place_and_without_its_values
     for (json, expected) in [
         ("secret", "it should be JSON"),
         ("{}", "`id` should be there"),
-        (r#"{"id":2147483648}"#, "`id` should be a whole number of 32 bits"),
+        (
+            r#"{"id":2147483648}"#,
+            "`id` should be a whole number of 32 bits",
+        ),
         (r#"{"id":1,"more":"secret"}"#, "`more` should be left out"),
         (r#"{"id":1,"key":2}"#, "`key` should be left out"),
-        (r#"{"id":1,"sum":"0.125"}"#, "`sum` should be a decimal of up to 20 digits, 2 of them"),
-        (r#"{"id":1,"sum":"1234567890123456789"}"#, "`sum` should be a decimal"),
-        (r#"{"id":1,"sum":100000000000000.001}"#, "`sum` should be a decimal"),
-        (r#"{"id":1,"parts":[1,"secret"]}"#, "`parts.1` should be a number"),
-        (r#"{"id":1,"note":7}"#, "`note` should be base64 or a string or null"),
+        (
+            r#"{"id":1,"sum":"0.125"}"#,
+            "`sum` should be a decimal of up to 20 digits, 2 of them",
+        ),
+        (
+            r#"{"id":1,"sum":"1234567890123456789"}"#,
+            "`sum` should be a decimal",
+        ),
+        (
+            r#"{"id":1,"sum":100000000000000.001}"#,
+            "`sum` should be a decimal",
+        ),
+        (
+            r#"{"id":1,"parts":[1,"secret"]}"#,
+            "`parts.1` should be a number",
+        ),
+        (
+            r#"{"id":1,"note":7}"#,
+            "`note` should be base64 or a string or null",
+        ),
     ] {
         let words = written(json).unwrap_err();
-        assert!(words.starts_with(expected) && !words.contains("secret"), "{json}: {words}");
+        assert!(
+            words.starts_with(expected) && !words.contains("secret"),
+            "{json}: {words}"
+        );
     }
 }

@@ -15,29 +15,47 @@ use super::{Lab, record, text, told};
 const WHOLE: &str = "decode = \"avro\"\nidentity.event-id.avro = \"\"";
 
 fn named_in_header(name: &[u8], value: Vec<u8>) -> Record {
-    let header = Header { name: HeaderName::new("__value_schema_id"), value: Some(name.to_vec().into()) };
-    Record { headers: vec![header], ..record(value) }
+    let header = Header {
+        name: HeaderName::new("__value_schema_id"),
+        value: Some(name.to_vec().into()),
+    };
+    Record {
+        headers: vec![header],
+        ..record(value)
+    }
 }
 
 #[test]
 fn a_header_names_a_schema_by_id_or_by_guid_before_the_bytes_do() {
     let registry = Stub::start();
     registry.has(7, r#""string""#);
-    registry
-        .answers("/schemas/guids/00010203-0405-0607-0809-0a0b0c0d0e0f", json!({ "schema": r#""string""# }));
+    registry.answers(
+        "/schemas/guids/00010203-0405-0607-0809-0a0b0c0d0e0f",
+        json!({ "schema": r#""string""# }),
+    );
     let mut lab = Lab::new(WHOLE, &[&registry.url], "");
     for name in [framed(7, &[]), [1].into_iter().chain(0..16).collect()] {
-        assert_eq!(lab.read(named_in_header(&name, counted("a"))).unwrap().event_id, text("a"));
+        assert_eq!(
+            lab.read(named_in_header(&name, counted("a")))
+                .unwrap()
+                .event_id,
+            text("a")
+        );
     }
     assert!(
-        told(lab.read(named_in_header(b"7", framed(7, &counted("a"))))).ends_with("that names no schema")
+        told(lab.read(named_in_header(b"7", framed(7, &counted("a")))))
+            .ends_with("that names no schema")
     );
 }
 
 #[test]
 fn bytes_that_name_no_schema_are_poison_and_a_tombstone_is_none_and_neither_asks_the_registry() {
     let registry = Stub::start();
-    let mut lab = Lab::new("decode = \"avro\"\ndecode-key = \"avro\"", &[&registry.url], "");
+    let mut lab = Lab::new(
+        "decode = \"avro\"\ndecode-key = \"avro\"",
+        &[&registry.url],
+        "",
+    );
     for value in [
         Vec::new(),
         b"secret".to_vec(),
@@ -64,18 +82,26 @@ fn bytes_that_name_no_schema_are_poison_and_a_tombstone_is_none_and_neither_asks
 fn a_schema_that_cannot_be_used_is_poison_at_once_and_is_asked_for_once() {
     let registry = Stub::start();
     registry.has(1, r#"{"type":"record"}"#);
-    registry.answers("/schemas/ids/2", json!({ "schemaType": "JSON", "schema": "{}" }));
-    let circle =
-        json!({ "schema": r#""Nobody""#, "references": [{ "name": "n", "subject": "a/b", "version": 1 }] });
+    registry.answers(
+        "/schemas/ids/2",
+        json!({ "schemaType": "JSON", "schema": "{}" }),
+    );
+    let circle = json!({ "schema": r#""Nobody""#, "references": [{ "name": "n", "subject": "a/b", "version": 1 }] });
     registry.answers("/schemas/ids/3", circle.clone());
     registry.answers("/subjects/a%2Fb/versions/1", circle);
     let mut lab = Lab::new(WHOLE, &[&registry.url], "");
-    for (id, why) in
-        [(1, "cannot be read: "), (2, "is json-schema, not avro"), (3, "cannot be read: ")].repeat(2)
+    for (id, why) in [
+        (1, "cannot be read: "),
+        (2, "is json-schema, not avro"),
+        (3, "cannot be read: "),
+    ]
+    .repeat(2)
     {
         let words = told(lab.read(record(framed(id, &[]))));
         assert!(
-            words.starts_with(&format!("decode-failed: the value names schema `{id}`, which {why}")),
+            words.starts_with(&format!(
+                "decode-failed: the value names schema `{id}`, which {why}"
+            )),
             "{words}"
         );
     }
@@ -85,14 +111,27 @@ fn a_schema_that_cannot_be_used_is_poison_at_once_and_is_asked_for_once() {
 #[test]
 fn a_key_that_is_not_of_its_format_is_poison_and_a_null_key_is_not() {
     let registry = Stub::start();
-    [7, 8].into_iter().for_each(|id| registry.has(id, r#""string""#));
-    let mut lab = Lab::new(&format!("{WHOLE}\ndecode-key = \"avro\""), &[&registry.url], "");
+    [7, 8]
+        .into_iter()
+        .for_each(|id| registry.has(id, r#""string""#));
+    let mut lab = Lab::new(
+        &format!("{WHOLE}\ndecode-key = \"avro\""),
+        &[&registry.url],
+        "",
+    );
     let mut read = |key: Option<Vec<u8>>| {
-        lab.read(Record { key: key.map(Into::into), ..record(framed(7, &counted("v"))) })
+        lab.read(Record {
+            key: key.map(Into::into),
+            ..record(framed(7, &counted("v")))
+        })
     };
     assert!(read(None).is_ok() && read(Some(framed(8, &counted("k")))).is_ok());
     let bad = read(Some(framed(8, &[4, 0])));
-    assert_eq!(bad.as_ref().unwrap_err().schema_id, Some(7), "that of the value");
+    assert_eq!(
+        bad.as_ref().unwrap_err().schema_id,
+        Some(7),
+        "that of the value"
+    );
     assert!(told(bad).starts_with("decode-failed: the key is no Avro of its schema: byte 0 of 2"));
 }
 
@@ -111,27 +150,45 @@ fn protobuf_is_read_by_its_message_indexes_and_imports() {
         json!({ "schemaType": "PROTOBUF", "schema": PROTO, "references": references }),
     );
     let buyer = r#"syntax = "proto3"; package shop; message Buyer { string id = 1; }"#;
-    registry.answers("/subjects/buyer/versions/2", json!({ "schemaType": "PROTOBUF", "schema": buyer }));
+    registry.answers(
+        "/subjects/buyer/versions/2",
+        json!({ "schemaType": "PROTOBUF", "schema": buyer }),
+    );
     let keys = r#"decode = "protobuf"
         identity = { event-id.json = "/id", operation-id.json = "/the_buyer/id" }
         order = { guard = "latest", version = [{ json = "/rev" }, { json = "/at" }] }"#;
     let mut lab = Lab::new(keys, &[&registry.url], "");
-    assert_eq!(lab.read(record(framed(7, b"\x00\x0a\x01e"))).unwrap().event_id, text("e"));
-    let (indexes, order) =
-        (b"\x04\x02\x00".as_slice(), b"\x0a\x03\x0a\x01c\x12\x07\x08\x05\x10\xc0\x8d\xb7\x01".as_slice());
-    for record in
-        [record(framed(7, &[indexes, order].concat())), named_in_header(&framed(7, indexes), order.to_vec())]
-    {
+    assert_eq!(
+        lab.read(record(framed(7, b"\x00\x0a\x01e")))
+            .unwrap()
+            .event_id,
+        text("e")
+    );
+    let (indexes, order) = (
+        b"\x04\x02\x00".as_slice(),
+        b"\x0a\x03\x0a\x01c\x12\x07\x08\x05\x10\xc0\x8d\xb7\x01".as_slice(),
+    );
+    for record in [
+        record(framed(7, &[indexes, order].concat())),
+        named_in_header(&framed(7, indexes), order.to_vec()),
+    ] {
         let decoded = lab.read(record).unwrap();
         assert_eq!(
             (decoded.operation_id, decoded.version),
             (text("c"), Some((1, Found::Version(Version(5_003)))))
         );
     }
-    for bad in [b"".as_slice(), b"\x02\x08", b"\x01", b"\x00\x0a\x7fsecret", b"\x00\x0a\x01\xff"] {
+    for bad in [
+        b"".as_slice(),
+        b"\x02\x08",
+        b"\x01",
+        b"\x00\x0a\x7fsecret",
+        b"\x00\x0a\x01\xff",
+    ] {
         let words = told(lab.read(record(framed(7, bad))));
         assert!(
-            words.starts_with("decode-failed: the value is no Protobuf of") && !words.contains("secret"),
+            words.starts_with("decode-failed: the value is no Protobuf of")
+                && !words.contains("secret"),
             "{words}"
         );
     }
@@ -140,8 +197,7 @@ fn protobuf_is_read_by_its_message_indexes_and_imports() {
 #[test]
 fn json_is_checked_by_its_schema_which_reads_no_file() {
     let registry = Stub::start();
-    let schema =
-        json!({ "type": "object", "required": ["id"], "properties": { "buyer": { "$ref": "buyer.json" } } });
+    let schema = json!({ "type": "object", "required": ["id"], "properties": { "buyer": { "$ref": "buyer.json" } } });
     let references = json!([{ "name": "buyer.json", "subject": "buyer", "version": 1 }]);
     registry.answers(
         "/schemas/ids/7",
@@ -152,11 +208,20 @@ fn json_is_checked_by_its_schema_which_reads_no_file() {
         json!({ "schemaType": "JSON", "schema": r#"{"maxLength":3}"# }),
     );
     let file = json!({ "$ref": concat!("file://", env!("CARGO_MANIFEST_DIR"), "/tests/page/package.json#/devDependencies") });
-    registry.answers("/schemas/ids/8", json!({ "schemaType": "JSON", "schema": file.to_string() }));
-    let mut lab =
-        Lab::new("decode = \"json-schema\"\nidentity.event-id.json = \"/id\"", &[&registry.url], "");
+    registry.answers(
+        "/schemas/ids/8",
+        json!({ "schemaType": "JSON", "schema": file.to_string() }),
+    );
+    let mut lab = Lab::new(
+        "decode = \"json-schema\"\nidentity.event-id.json = \"/id\"",
+        &[&registry.url],
+        "",
+    );
     let mut read = |id, json: &str| lab.read(record(framed(id, json.as_bytes())));
-    assert_eq!(read(7, r#"{"id":"e","buyer":"c"}"#).unwrap().event_id, text("e"));
+    assert_eq!(
+        read(7, r#"{"id":"e","buyer":"c"}"#).unwrap().event_id,
+        text("e")
+    );
     assert_eq!(
         told(read(7, "{}")),
         "decode-failed: the value is not valid by its schema: it breaks `#/required`"
@@ -168,14 +233,18 @@ fn json_is_checked_by_its_schema_which_reads_no_file() {
 
 #[test]
 fn keys_are_placed_where_the_client_for_java_places_them() {
-    let all: Vec<Value> = serde_json::from_str(include_str!("../../cases/partitions.json")).unwrap();
+    let all: Vec<Value> =
+        serde_json::from_str(include_str!("../../cases/partitions.json")).unwrap();
     assert_eq!(all.len(), 1_000);
-    for (key, of) in
-        all.iter().filter_map(|vector| Some((vector["key"].as_str()?, vector["of"].as_object()?)))
+    for (key, of) in all
+        .iter()
+        .filter_map(|vector| Some((vector["key"].as_str()?, vector["of"].as_object()?)))
     {
         for (partitions, expected) in of {
-            let placed = Partitioner::Java
-                .place(&BASE64_STANDARD.decode(key).unwrap(), partitions.parse::<NonZeroU32>().unwrap());
+            let placed = Partitioner::Java.place(
+                &BASE64_STANDARD.decode(key).unwrap(),
+                partitions.parse::<NonZeroU32>().unwrap(),
+            );
             assert_eq!(
                 placed.map(|partition| i64::from(partition.0)),
                 expected.as_i64(),

@@ -24,7 +24,9 @@ fn lab(schema: &Value, references: &[(&str, Value)]) -> Lab {
 
 /// Why a document is refused.
 fn refusal(lab: &mut Lab, document: &Value) -> Option<String> {
-    lab.read(record(framed(7, document.to_string().as_bytes()))).err().map(|refused| refused.detail)
+    lab.read(record(framed(7, document.to_string().as_bytes())))
+        .err()
+        .map(|refused| refused.detail)
 }
 
 fn assert_separates(mut lab: Lab, valid: &Value, invalid: &Value, keyword: &str) {
@@ -44,9 +46,18 @@ fn multiple_of_is_decimal() {
 
 #[test]
 fn uuid_and_duration_are_checked_like_other_formats() {
-    for (format, valid) in [("uuid", "00010203-0405-0607-0809-0a0b0c0d0e0f"), ("duration", "PT5S")] {
-        assert_separates(lab(&json!({ "format": format }), &[]), &json!(valid), &json!("garbage"), "format");
-        let later = json!({ "$schema": "https://json-schema.org/draft/2020-12/schema", "format": format });
+    for (format, valid) in [
+        ("uuid", "00010203-0405-0607-0809-0a0b0c0d0e0f"),
+        ("duration", "PT5S"),
+    ] {
+        assert_separates(
+            lab(&json!({ "format": format }), &[]),
+            &json!(valid),
+            &json!("garbage"),
+            "format",
+        );
+        let later =
+            json!({ "$schema": "https://json-schema.org/draft/2020-12/schema", "format": format });
         assert_eq!(refusal(&mut lab(&later, &[]), &json!("garbage")), None);
     }
 }
@@ -54,24 +65,47 @@ fn uuid_and_duration_are_checked_like_other_formats() {
 #[test]
 fn references_that_differ_only_in_their_directory_stay_apart() {
     let properties = json!({ "a": { "$ref": "./types.json" }, "b": { "$ref": "../types.json" } });
-    let schema = json!({ "$id": "https://example.com/orders/order.json", "properties": properties });
-    let references =
-        [("./types.json", json!({ "type": "string" })), ("../types.json", json!({ "type": "integer" }))];
-    assert_separates(lab(&schema, &references), &json!({ "a": "x", "b": 1 }), &json!({ "a": 1 }), "type");
+    let schema =
+        json!({ "$id": "https://example.com/orders/order.json", "properties": properties });
+    let references = [
+        ("./types.json", json!({ "type": "string" })),
+        ("../types.json", json!({ "type": "integer" })),
+    ];
+    assert_separates(
+        lab(&schema, &references),
+        &json!({ "a": "x", "b": 1 }),
+        &json!({ "a": 1 }),
+        "type",
+    );
 }
 
 #[test]
 fn patterns_may_look_ahead() {
     let pattern = r"^(?!test-)(?=.*\d)";
-    assert_separates(lab(&json!({ "pattern": pattern }), &[]), &json!("o-1"), &json!("test-1"), "pattern");
+    assert_separates(
+        lab(&json!({ "pattern": pattern }), &[]),
+        &json!("o-1"),
+        &json!("test-1"),
+        "pattern",
+    );
     let schema = json!({ "patternProperties": { pattern: { "type": "integer" } } });
-    assert_separates(lab(&schema, &[]), &json!({ "test-1": "" }), &json!({ "o-1": "" }), "type");
+    assert_separates(
+        lab(&schema, &[]),
+        &json!({ "test-1": "" }),
+        &json!({ "o-1": "" }),
+        "type",
+    );
 }
 
 #[test]
 fn patterns_may_use_the_syntax_of_java() {
     for pattern in ["(?i)^A$", r"\Aa\z", "^a++$", r"^[\w-.]$", r"^\p{Alpha}$"] {
-        assert_separates(lab(&json!({ "pattern": pattern }), &[]), &json!("a"), &json!("a1"), "pattern");
+        assert_separates(
+            lab(&json!({ "pattern": pattern }), &[]),
+            &json!("a"),
+            &json!("a1"),
+            "pattern",
+        );
     }
 }
 
@@ -80,7 +114,10 @@ fn a_missing_reference_matters_only_if_it_is_used() {
     let unused = json!({ "definitions": { "old": { "$ref": "gone.json" } } });
     assert_eq!(refusal(&mut lab(&unused, &[]), &json!(1)), None);
     let detail = refusal(&mut lab(&json!({ "$ref": "gone.json" }), &[]), &json!(1)).unwrap();
-    assert!(detail.ends_with("gone.json\" is not among its references"), "{detail}");
+    assert!(
+        detail.ends_with("gone.json\" is not among its references"),
+        "{detail}"
+    );
 }
 
 #[test]
@@ -88,10 +125,17 @@ fn a_chain_of_references_is_limited() {
     let chain = |links: usize| {
         let link = |to| json!({ "allOf": [{ "$ref": format!("#/chain/{to}") }] });
         let chain: Vec<_> = (1..links).map(link).chain([json!({})]).collect();
-        refusal(&mut lab(&json!({ "$ref": "#/chain/0", "chain": chain }), &[]), &json!(1))
+        refusal(
+            &mut lab(&json!({ "$ref": "#/chain/0", "chain": chain }), &[]),
+            &json!(1),
+        )
     };
     assert_eq!(chain(32), None);
-    assert!(chain(33).unwrap().ends_with("nesting limit of 32 consecutive `$ref`"));
+    assert!(
+        chain(33)
+            .unwrap()
+            .ends_with("nesting limit of 32 consecutive `$ref`")
+    );
 }
 
 #[test]
@@ -101,8 +145,13 @@ fn a_reference_may_have_its_own_id() {
         "properties": { "city": { "$ref": "#/definitions/city" } },
         "definitions": { "city": { "$ref": "city.json" } },
     });
-    let references =
-        [("buyer.json", buyer), ("city.json", json!({ "$id": "urn:acme:city", "maxLength": 4 }))];
+    let references = [
+        ("buyer.json", buyer),
+        (
+            "city.json",
+            json!({ "$id": "urn:acme:city", "maxLength": 4 }),
+        ),
+    ];
     for schema in [
         json!({ "$ref": "buyer.json" }),
         json!({ "$ref": "https://example.com/people/person.json" }),
@@ -125,7 +174,11 @@ fn a_schema_with_two_recursive_branches_is_decided_for_a_deep_document() {
     let branch = json!({ "type": "array", "items": { "$ref": "#" } });
     let mut lab = lab(&json!({ "anyOf": [branch, branch] }), &[]);
     let document = (0..100).fold(json!(1), |inner, _| json!([inner]));
-    assert!(refusal(&mut lab, &document).unwrap().starts_with("the value is not valid by its schema"));
+    assert!(
+        refusal(&mut lab, &document)
+            .unwrap()
+            .starts_with("the value is not valid by its schema")
+    );
 }
 
 #[test]
@@ -146,6 +199,11 @@ fn without_validation_any_json_is_read_and_no_schema_is_fetched() {
     let keys = format!("{DECODE}\nschema-validation = false\nidentity.event-id.json = \"/id\"");
     let mut lab = Lab::new(&keys, &[&registry.url], "");
     let decoded = lab.read(record(framed(7, br#"{"id":"e"}"#))).unwrap();
-    assert_eq!((decoded.event_id, decoded.schema_id, registry.seen()), (text("e"), Some(7), Vec::new()));
-    assert!(told(lab.read(record(framed(7, b"{")))).starts_with("decode-failed: the value is no JSON"));
+    assert_eq!(
+        (decoded.event_id, decoded.schema_id, registry.seen()),
+        (text("e"), Some(7), Vec::new())
+    );
+    assert!(
+        told(lab.read(record(framed(7, b"{")))).starts_with("decode-failed: the value is no JSON")
+    );
 }

@@ -25,15 +25,22 @@ fn no_fault_makes_a_record_poison_and_none_is_remembered() {
         let mut lab = Lab::new(AVRO, &[&registry.url], AT_ONCE);
         let words = lab.hindered(record(framed(7, &[])));
         assert!(
-            words.starts_with(&format!("the registry does not give schema `7`: {}", registry.url)),
+            words.starts_with(&format!(
+                "the registry does not give schema `7`: {}",
+                registry.url
+            )),
             "{words}"
         );
-        until("it is asked again", || lab.turn().is_empty() && registry.seen().len() > 2);
+        until("it is asked again", || {
+            lab.turn().is_empty() && registry.seen().len() > 2
+        });
         registry.heals();
         assert!(lab.finish()[0].is_ok(), "{fault:?}");
     };
     thread::scope(|scope| {
-        Fault::OUTAGES.into_iter().for_each(|fault| drop(scope.spawn(move || holds_up(fault))))
+        Fault::OUTAGES
+            .into_iter()
+            .for_each(|fault| drop(scope.spawn(move || holds_up(fault))))
     });
 }
 
@@ -48,9 +55,14 @@ fn a_schema_is_asked_for_once_at_a_time_whoever_needs_it_and_once_it_is_known_ne
         awaited: Default::default(),
     };
     let mut workers: Vec<Lab> = (0..4).map(like).collect();
-    workers.iter_mut().for_each(|worker| assert_eq!(worker.turn(), []));
+    workers
+        .iter_mut()
+        .for_each(|worker| assert_eq!(worker.turn(), []));
     workers.push(like(4));
-    assert_eq!(workers.iter_mut().flat_map(Lab::finish).flatten().count(), 500);
+    assert_eq!(
+        workers.iter_mut().flat_map(Lab::finish).flatten().count(),
+        500
+    );
     assert_eq!(registry.seen().len(), 2);
 }
 
@@ -64,7 +76,11 @@ fn tries_in_vain_come_ever_more_slowly_and_end_when_nobody_waits() {
     lab.awaited = Default::default();
     let asked = registry.seen().len();
     thread::sleep(Duration::from_secs(5));
-    assert!(asked <= 7 && registry.seen().len() <= asked + 1, "{asked}, then {}", registry.seen().len());
+    assert!(
+        asked <= 7 && registry.seen().len() <= asked + 1,
+        "{asked}, then {}",
+        registry.seen().len()
+    );
 }
 
 #[test]
@@ -72,12 +88,19 @@ fn records_behind_one_that_waits_wait_too_and_those_before_it_do_not() {
     let registry = with_schema();
     let mut lab = Lab::new(AVRO, &[&registry.url], "");
     lab.read(record(framed(7, &[]))).unwrap();
-    lab.records.extend([7, 8, 7].map(|id| record(framed(id, &[]))));
+    lab.records
+        .extend([7, 8, 7].map(|id| record(framed(id, &[]))));
     assert_eq!(lab.turn().len(), 1);
-    assert!(lab.hindered(record(framed(7, &[]))).starts_with("the registry does not have schema `8`"));
+    assert!(
+        lab.hindered(record(framed(7, &[])))
+            .starts_with("the registry does not have schema `8`")
+    );
     registry.has(8, r#""null""#);
     assert_eq!(
-        lab.finish().into_iter().map(|decoded| decoded.unwrap().schema_id.unwrap()).collect::<Vec<_>>(),
+        lab.finish()
+            .into_iter()
+            .map(|decoded| decoded.unwrap().schema_id.unwrap())
+            .collect::<Vec<_>>(),
         [8, 7, 7]
     );
 }
@@ -85,10 +108,11 @@ fn records_behind_one_that_waits_wait_too_and_those_before_it_do_not() {
 #[test]
 #[expect(clippy::disallowed_methods, reason = "never early")]
 fn unknown_ids_are_poison_after_their_time_which_runs_for_all_at_once_and_are_known_once_they_are_registered()
-{
+ {
     let (registry, begun) = (Stub::start(), std::time::Instant::now());
     let mut lab = Lab::new(AVRO, &[&registry.url], "unknown-schema-after = \"2s\"");
-    lab.records.extend((100..140).map(|id| record(framed(id, &[]))));
+    lab.records
+        .extend((100..140).map(|id| record(framed(id, &[]))));
     let mut all = lab.finish();
     assert!(begun.elapsed() >= Duration::from_secs(2));
     assert_eq!(
@@ -111,7 +135,9 @@ fn the_time_of_an_outage_does_not_count_for_an_unknown_id() {
     registry.heals();
     until("it says 404 again", || {
         assert_eq!(lab.turn(), []);
-        lab.awaited.hindrance().is_some_and(|words| words.contains("404"))
+        lab.awaited
+            .hindrance()
+            .is_some_and(|words| words.contains("404"))
     });
 }
 
@@ -123,23 +149,41 @@ fn any_address_may_give_a_schema_and_only_all_together_deny_it() {
     assert!(lab.read(record(framed(7, &[]))).is_ok());
     ahead.has(8, r#""null""#);
     assert!(lab.read(record(framed(8, &[]))).is_ok());
-    assert_eq!(down.seen().len(), 1, "the one that has answered is asked first");
-    assert!(lab.hindered(record(framed(9, &[]))).contains(&format!("{} answers 503", down.url)));
+    assert_eq!(
+        down.seen().len(),
+        1,
+        "the one that has answered is asked first"
+    );
+    assert!(
+        lab.hindered(record(framed(9, &[])))
+            .contains(&format!("{} answers 503", down.url))
+    );
     down.heals();
     assert!(told(lab.finish().remove(0)).starts_with("unknown-schema"));
 }
 
 #[test]
 fn a_password_or_a_token_is_sent_and_read_anew_from_its_file() {
-    for (auth, expected) in [("user = \"me\", password", "Basic bWU6bmV3"), ("token", "Bearer new")] {
+    for (auth, expected) in [
+        ("user = \"me\", password", "Basic bWU6bmV3"),
+        ("token", "Bearer new"),
+    ] {
         let (registry, file) = (with_schema(), tempfile::NamedTempFile::new().unwrap());
         std::fs::write(&file, "old\n").unwrap();
         registry.fails(Fault::Status(401));
-        let mut lab =
-            Lab::new(AVRO, &[&registry.url], &format!("auth = {{ {auth}.file = {:?} }}", file.path()));
-        assert!(lab.hindered(record(framed(7, &[]))).ends_with("look at `schema-registry.auth`"));
+        let mut lab = Lab::new(
+            AVRO,
+            &[&registry.url],
+            &format!("auth = {{ {auth}.file = {:?} }}", file.path()),
+        );
+        assert!(
+            lab.hindered(record(framed(7, &[])))
+                .ends_with("look at `schema-registry.auth`")
+        );
         std::fs::write(&file, "new\n").unwrap();
-        until("the new one is sent", || registry.seen().last().unwrap().1.as_deref() == Some(expected));
+        until("the new one is sent", || {
+            registry.seen().last().unwrap().1.as_deref() == Some(expected)
+        });
     }
 }
 
@@ -148,16 +192,34 @@ fn a_registry_behind_tls_is_believed_by_its_authority_only() {
     let registry = Stub::listen(Some(server_config().into()));
     registry.has(7, r#""null""#);
     let trusting = |path: &Path| Lab::new(AVRO, &[&registry.url], &format!("ca-file = {path:?}"));
-    assert!(trusting(&fixture("ca.pem")).read(record(framed(7, &[]))).is_ok());
-    assert!(Lab::new(AVRO, &[&registry.url], "").hindered(record(framed(7, &[]))).contains("certificate"));
+    assert!(
+        trusting(&fixture("ca.pem"))
+            .read(record(framed(7, &[])))
+            .is_ok()
+    );
+    assert!(
+        Lab::new(AVRO, &[&registry.url], "")
+            .hindered(record(framed(7, &[])))
+            .contains("certificate")
+    );
 }
 
 #[test]
 fn records_wait_for_the_schema_of_the_output_however_long_it_is_unknown() {
     let registry = Stub::start();
-    let mut lab = Lab::new("output = \"done\"\nencode = \"avro\"", &[&registry.url], AT_ONCE);
-    assert!(lab.hindered(record(b"{}".to_vec())).contains("register it under subject `done-value`"));
+    let mut lab = Lab::new(
+        "output = \"done\"\nencode = \"avro\"",
+        &[&registry.url],
+        AT_ONCE,
+    );
+    assert!(
+        lab.hindered(record(b"{}".to_vec()))
+            .contains("register it under subject `done-value`")
+    );
     registry.has(7, r#""null""#);
-    registry.answers("/subjects/done-value/versions/latest", serde_json::json!({ "id": 7 }));
+    registry.answers(
+        "/subjects/done-value/versions/latest",
+        serde_json::json!({ "id": 7 }),
+    );
     until("it goes on", || lab.turn() == [None]);
 }

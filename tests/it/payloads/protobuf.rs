@@ -10,7 +10,10 @@ use super::{Lab, record, text, told};
 fn decode(schema: &str, bytes: &[u8]) -> Result<Decoded, Undecodable> {
     let registry = Stub::start();
     let schema = format!("syntax = \"proto3\"; package shop; {schema}");
-    registry.answers("/schemas/ids/7", json!({ "schemaType": "PROTOBUF", "schema": schema }));
+    registry.answers(
+        "/schemas/ids/7",
+        json!({ "schemaType": "PROTOBUF", "schema": schema }),
+    );
     let keys = "decode = \"protobuf\"\nidentity.event-id.json = \"/id\"";
     Lab::new(keys, &[&registry.url], "").read(record(framed(7, bytes)))
 }
@@ -24,7 +27,9 @@ const CANCELLED: &str = "message Cancelled { string reason = 1; }";
 /// The event id of the message with indexes `[0, index]`.
 fn nested(members: [&str; 3], index: u8) -> Option<Found> {
     let schema = format!("message Outer {{ {} }}", members.join(" "));
-    decode(&schema, &[4, 0, index * 2, 0x0a, 1, b'a']).unwrap().event_id
+    decode(&schema, &[4, 0, index * 2, 0x0a, 1, b'a'])
+        .unwrap()
+        .event_id
 }
 
 #[test]
@@ -51,13 +56,19 @@ fn custom_options_need_no_import() {
             NEW = 0 [(confluent.enum_value_meta).doc = "new"]; FRESH = 0;
           }
         }"#;
-    assert_eq!(decode(schema, b"\x00\x0a\x01a").unwrap().event_id, text("a"));
+    assert_eq!(
+        decode(schema, b"\x00\x0a\x01a").unwrap().event_id,
+        text("a")
+    );
 }
 
 #[test]
 fn field_names_may_differ_only_in_underscores() {
     let schema = "message Value { string __id = 1; string id = 2; }";
-    assert_eq!(decode(schema, b"\x00\x0a\x01x\x12\x01a").unwrap().event_id, text("a"));
+    assert_eq!(
+        decode(schema, b"\x00\x0a\x01x\x12\x01a").unwrap().event_id,
+        text("a")
+    );
 }
 
 #[test]
@@ -73,19 +84,29 @@ fn built_in_files_need_no_reference() {
         ("confluent/type/variant", "confluent.type.Variant"),
         ("confluent/types/decimal", "confluent.type.Decimal"),
     ] {
-        let schema = format!("import \"{file}.proto\"; message Value {{ string id = 1; {kind} other = 2; }}");
-        assert_eq!(decode(&schema, b"\x00\x0a\x01a").unwrap().event_id, text("a"), "{file}");
+        let schema = format!(
+            "import \"{file}.proto\"; message Value {{ string id = 1; {kind} other = 2; }}"
+        );
+        assert_eq!(
+            decode(&schema, b"\x00\x0a\x01a").unwrap().event_id,
+            text("a"),
+            "{file}"
+        );
     }
 }
 
 #[test]
 fn the_indexes_of_a_schema_that_is_one_public_import_refer_to_the_imported_file() {
-    let decoded = decode(r#"import public "google/type/datetime.proto";"#, b"\x02\x02\x0a\x03UTC");
+    let decoded = decode(
+        r#"import public "google/type/datetime.proto";"#,
+        b"\x02\x02\x0a\x03UTC",
+    );
     assert_eq!(decoded.unwrap().event_id, text("UTC"));
 }
 
 #[test]
 fn a_map_entry_without_a_key_is_refused() {
-    let schema = "message Value { repeated Entry tags = 1; message Entry { option map_entry = true; } }";
+    let schema =
+        "message Value { repeated Entry tags = 1; message Entry { option map_entry = true; } }";
     assert!(told(decode(schema, b"\x00\x0a\x00")).ends_with("has no valid key and value"));
 }

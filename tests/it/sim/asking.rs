@@ -22,14 +22,22 @@ const UNTIL_BLOCKED: Duration = Duration::from_secs(60);
 const FOR_EVER: Duration = Duration::from_secs(1 << 30);
 
 /// The requests of a seed, with their times and tasks. Drawn apart from everything else that the seed decides.
-pub(crate) fn requests(seed: u64, partitions: i32, until: Duration) -> Vec<(Duration, i32, Record)> {
+pub(crate) fn requests(
+    seed: u64,
+    partitions: i32,
+    until: Duration,
+) -> Vec<(Duration, i32, Record)> {
     let mut random = Random::new(seed ^ 0xa5c);
     let count = random.between(2, 16);
     (0..count)
         .map(|number| {
             let at = random.time(Duration::ZERO, until);
             let partition = random.index(partitions as usize) as i32;
-            (at, partition, request(&mut random, number, Slot::new(0).wall(at)))
+            (
+                at,
+                partition,
+                request(&mut random, number, Slot::new(0).wall(at)),
+            )
         })
         .collect()
 }
@@ -45,7 +53,9 @@ pub(crate) fn faults(seed: u64, until: Duration) -> Vec<(Duration, Fault)> {
             false => Fault::Refuse { target, lasts },
         }
     };
-    (0..random.below(4)).map(|_| (random.time(Duration::ZERO, until), fault(&mut random))).collect()
+    (0..random.below(4))
+        .map(|_| (random.time(Duration::ZERO, until), fault(&mut random)))
+        .collect()
 }
 
 /// A request that can be read.
@@ -56,7 +66,13 @@ pub(crate) fn asked(id: &str, command: Command, at: Duration) -> Record {
 /// The same, of this person.
 pub(crate) fn asked_by(by: &str, id: &str, command: Command, at: Duration) -> Record {
     let at = Slot::new(0).wall(at);
-    let request = Request { id: id.parse().unwrap(), by: by.to_owned(), at, ticket: None, command };
+    let request = Request {
+        id: id.parse().unwrap(),
+        by: by.to_owned(),
+        at,
+        ticket: None,
+        command,
+    };
     record(Some(request.key()), Some(request.value()), at)
 }
 
@@ -69,20 +85,34 @@ fn request(random: &mut Random, number: u64, at: Timestamp) -> Record {
         to: Offset(1 + random.below(9) as i64),
     };
     let command = Command::AcceptRepeats(vec![range]);
-    let request = Request { id: id.parse().unwrap(), by: "ada".to_owned(), at, ticket: None, command };
+    let request = Request {
+        id: id.parse().unwrap(),
+        by: "ada".to_owned(),
+        at,
+        ticket: None,
+        command,
+    };
     let (key, value) = match random.below(10) {
         0 => (None, None),
         1 => (Some(Bytes::from_static(b"\xff\xfe")), Some(request.value())),
         2 => (Some(request.key()), None),
         3 => (
             Some(request.key()),
-            Some(Bytes::from_static(b"{\"version\":1,\"by\":\"x\",\"command\":\"fly\"}")),
+            Some(Bytes::from_static(
+                b"{\"version\":1,\"by\":\"x\",\"command\":\"fly\"}",
+            )),
         ),
-        4 => (Some(request.key()), Some(Bytes::from_static(b"{\"version\":7}"))),
+        4 => (
+            Some(request.key()),
+            Some(Bytes::from_static(b"{\"version\":7}")),
+        ),
         5 => (Some(request.key()), Some(Bytes::from(vec![b'['; 300]))),
         _ => (Some(request.key()), Some(request.value())),
     };
-    Record { unnamed_headers: usize::from(random.chance(5)), ..record(key, value, at) }
+    Record {
+        unnamed_headers: usize::from(random.chance(5)),
+        ..record(key, value, at)
+    }
 }
 
 fn record(key: Option<Bytes>, value: Option<Bytes>, timestamp: Timestamp) -> Record {
@@ -103,7 +133,8 @@ impl World {
     pub(crate) fn besiege(&mut self) {
         self.say(format_args!("siege"));
         let until = self.now + FOR_EVER;
-        let tiers = (0..self.plan.policy.ladder.delays.len()).map(|tier| Target::Tier(TierIndex::at(tier)));
+        let tiers =
+            (0..self.plan.policy.ladder.delays.len()).map(|tier| Target::Tier(TierIndex::at(tier)));
         for target in tiers.chain([Target::Output, Target::DeadLetter]) {
             self.unwritable.insert(target, until);
         }

@@ -46,21 +46,31 @@ impl World {
         places: &[Place],
         found: &mut Restored,
     ) {
-        found.ends = places.iter().map(|place| Offset(self.cluster.log(*place).last_stable())).collect();
+        found.ends = places
+            .iter()
+            .map(|place| Offset(self.cluster.log(*place).last_stable()))
+            .collect();
         let process = self.slots[slot].process();
         if self.cluster.group.owner(partition) == Some(process) {
-            self.dependency
-                .owners
-                .insert(partition, ((process, partition, epoch), found.ends[Lane::Control.index()].0));
+            self.dependency.owners.insert(
+                partition,
+                (
+                    (process, partition, epoch),
+                    found.ends[Lane::Control.index()].0,
+                ),
+            );
         }
         let Some(mark) = &mut found.mark else { return };
         if let Some(suspect) = mark.custody.suspect {
-            self.checker.left_as_suspect(Root::source(partition, suspect.0), mark);
+            self.checker
+                .left_as_suspect(Root::source(partition, suspect.0), mark);
         }
         match self.bug {
             Some(Bug::DoubtForgotten) => mark.custody.doubt = 0,
             Some(Bug::PauseForgotten) => mark.paused = false,
-            Some(Bug::CondemnedAtOnce) => mark.custody.charge = mark.custody.suspect.map(Charge::Accused),
+            Some(Bug::CondemnedAtOnce) => {
+                mark.custody.charge = mark.custody.suspect.map(Charge::Accused)
+            }
             _ => {}
         }
     }
@@ -72,9 +82,14 @@ impl World {
         if source::is_lethal(&self.plan, root) {
             return false;
         }
-        let Dependency { applied, haunted, .. } = &self.dependency;
+        let Dependency {
+            applied, haunted, ..
+        } = &self.dependency;
         if self.plan.policy.verifies() && applied.contains(&root) && !haunted.contains(&root) {
-            self.check(broken(InvariantId::R11, format!("{root:?} is executed again, and was applied")));
+            self.check(broken(
+                InvariantId::R11,
+                format!("{root:?} is executed again, and was applied"),
+            ));
         }
         let applies = match outcome {
             Outcome::Done(_) => true,
@@ -89,25 +104,45 @@ impl World {
     pub(crate) fn verify(&mut self, slot: usize, delivery: &Delivery) {
         let root = root_of(delivery);
         self.called(slot, delivery);
-        let silent = Failure { cause: Cause::TimedOut, detail: String::new(), retry_after: None };
+        let silent = Failure {
+            cause: Cause::TimedOut,
+            detail: String::new(),
+            retry_after: None,
+        };
         let (finding, word) = match self.random.below(10) {
-            draw if draw == 0 || self.mood.0 != Mood::Well => (Finding::NoAnswer(silent), "no answer"),
-            1 => (Finding::Pending, "pending"),
-            _ if self.dependency.applied.contains(&root) => {
-                (Finding::Applied(source::done(self.plan.seed, root, delivery)), "applied")
+            draw if draw == 0 || self.mood.0 != Mood::Well => {
+                (Finding::NoAnswer(silent), "no answer")
             }
+            1 => (Finding::Pending, "pending"),
+            _ if self.dependency.applied.contains(&root) => (
+                Finding::Applied(source::done(self.plan.seed, root, delivery)),
+                "applied",
+            ),
             _ => (Finding::NotApplied, "not applied"),
         };
         self.reached.insert(Situation::Found(word));
-        self.checker.verified(self.slots[slot].process(), delivery, root, &finding);
-        let (takes, event) = (self.random.millis(1, 200), Event::Verified { delivery: delivery.id, finding });
+        self.checker
+            .verified(self.slots[slot].process(), delivery, root, &finding);
+        let (takes, event) = (
+            self.random.millis(1, 200),
+            Event::Verified {
+                delivery: delivery.id,
+                finding,
+            },
+        );
         self.worker_after(slot, takes, WorkerStep::Deliver(Box::new(event)));
     }
 
     fn called(&mut self, slot: usize, delivery: &Delivery) {
         let partition = delivery.id.partition.0;
         let holding = (self.slots[slot].process(), partition, delivery.id.epoch);
-        match self.dependency.owners.get(&partition).copied().filter(|(owner, _)| *owner == holding) {
+        match self
+            .dependency
+            .owners
+            .get(&partition)
+            .copied()
+            .filter(|(owner, _)| *owner == holding)
+        {
             Some((_, asked_to)) => {
                 let checked = self
                     .within_rate()
@@ -120,14 +155,20 @@ impl World {
     }
 
     fn within_rate(&mut self) -> Result<(), Breach> {
-        let Some(rate) = self.plan.policy.limits.rate else { return Ok(()) };
+        let Some(rate) = self.plan.policy.limits.rate else {
+            return Ok(());
+        };
         let calls = &mut self.dependency.calls;
         calls.retain(|at| self.now - *at < SPAN);
         calls.push_back(self.now);
         // A bucket holds one token at least, and a probe may owe one.
-        let most = f64::from(rate.count) * SPAN.as_secs_f64() * 1.05 + 2.0 * self.plan.workers as f64;
+        let most =
+            f64::from(rate.count) * SPAN.as_secs_f64() * 1.05 + 2.0 * self.plan.workers as f64;
         if calls.len() as f64 > most {
-            return broken(InvariantId::R12, format!("{} calls in {SPAN:?} at {rate}", calls.len()));
+            return broken(
+                InvariantId::R12,
+                format!("{} calls in {SPAN:?} at {rate}", calls.len()),
+            );
         }
         Ok(())
     }
@@ -135,14 +176,26 @@ impl World {
     /// A pause holds once it is answered, or was asked before the task was taken over, until a resume is asked.
     fn not_paused(&self, partition: i32, asked_to: i64) -> Result<(), Breach> {
         let place = Place::lane(Lane::Control, partition);
-        let known_to = self.cluster.committed(place).map_or(0, |known| known.offset).max(asked_to);
-        for request in self.cluster.read(place, 0, usize::MAX, Isolation::Committed).iter().rev() {
+        let known_to = self
+            .cluster
+            .committed(place)
+            .map_or(0, |known| known.offset)
+            .max(asked_to);
+        for request in self
+            .cluster
+            .read(place, 0, usize::MAX, Isolation::Committed)
+            .iter()
+            .rev()
+        {
             match control::read(request).1 {
                 Ok(Command::Resume) => break,
                 Ok(Command::Pause) if request.offset.0 < known_to => {
                     return broken(
                         InvariantId::R13,
-                        format!("task {partition} calls behind the pause at {}", request.offset),
+                        format!(
+                            "task {partition} calls behind the pause at {}",
+                            request.offset
+                        ),
                     );
                 }
                 _ => {}
@@ -154,14 +207,19 @@ impl World {
     fn alone(&self, slot: usize, delivery: &Delivery) -> Result<(), Breach> {
         let worker = &self.slots[slot];
         for (partition, epoch) in &worker.epochs {
-            if self.cluster.has_pending_offsets(Place::lane(Lane::Source, *partition)) {
+            if self
+                .cluster
+                .has_pending_offsets(Place::lane(Lane::Source, *partition))
+            {
                 continue;
             }
-            let own = self
-                .mark(*partition)
-                .filter(|mark| self.checker.has_formed((worker.process(), *partition, *epoch), mark));
-            let suspect =
-                own.and_then(|mark| mark.custody.suspect).map(|offset| Root::source(*partition, offset.0));
+            let own = self.mark(*partition).filter(|mark| {
+                self.checker
+                    .has_formed((worker.process(), *partition, *epoch), mark)
+            });
+            let suspect = own
+                .and_then(|mark| mark.custody.suspect)
+                .map(|offset| Root::source(*partition, offset.0));
             if suspect.is_some_and(|suspect| suspect != root_of(delivery)) {
                 return broken(
                     InvariantId::R14,

@@ -31,11 +31,27 @@ impl World {
             return;
         }
         let life = self.slots[slot].life + 1;
-        let writer = WriterId(mix(self.plan.seed ^ ((slot as u64) << 32) ^ u64::from(life)));
-        let mut machine = Machine::new(self.plan.seed, self.plan.policy_at(self.now), writer, self.bug);
-        let all = if self.bug == Some(Bug::RateNotSplit) { 0 } else { self.plan.partitions as u32 };
-        machine
-            .handle(Event::Spread(Spread { pipeline: all, group: all }), self.slots[slot].clocks(self.now));
+        let writer = WriterId(mix(self.plan.seed
+            ^ ((slot as u64) << 32)
+            ^ u64::from(life)));
+        let mut machine = Machine::new(
+            self.plan.seed,
+            self.plan.policy_at(self.now),
+            writer,
+            self.bug,
+        );
+        let all = if self.bug == Some(Bug::RateNotSplit) {
+            0
+        } else {
+            self.plan.partitions as u32
+        };
+        machine.handle(
+            Event::Spread(Spread {
+                pipeline: all,
+                group: all,
+            }),
+            self.slots[slot].clocks(self.now),
+        );
         let worker = &mut self.slots[slot];
         worker.life = life;
         worker.born = self.now;
@@ -51,7 +67,9 @@ impl World {
     /// Joins the group once both producers are initialised.
     pub(crate) fn initialised(&mut self, slot: usize) {
         let ids = [self.slots[slot].id(0), self.slots[slot].id(1)];
-        let settled = ids.iter().all(|id| self.cluster.transactions.is_settled(*id));
+        let settled = ids
+            .iter()
+            .all(|id| self.cluster.transactions.is_settled(*id));
         let (wait, step) = if settled {
             (self.latency(), WorkerStep::Enter)
         } else {
@@ -87,7 +105,11 @@ impl World {
             Fault::Now { slot, strike } => {
                 let _ = self.strike(slot, strike);
             }
-            Fault::At { slot, micro, strike } => self.slots[slot].armed.push((micro, strike)),
+            Fault::At {
+                slot,
+                micro,
+                strike,
+            } => self.slots[slot].armed.push((micro, strike)),
             Fault::Drain { slot, restart } => self.drain(slot, restart),
             Fault::Rebalance => {
                 self.shuffle = Shuffle::Anew;
@@ -126,12 +148,21 @@ impl World {
         self.slots[slot].draining = true;
         self.counts.faults += u64::from(!self.closing);
         self.slots[slot].restart = restart;
-        self.worker_after(slot, Duration::ZERO, WorkerStep::Deliver(Box::new(Event::Drain)));
+        self.worker_after(
+            slot,
+            Duration::ZERO,
+            WorkerStep::Deliver(Box::new(Event::Drain)),
+        );
     }
 
     /// Takes what is armed for this micro-step and lets it strike. True where the step does not go on now; it comes
     /// again if the process lives.
-    pub(crate) fn holds(&mut self, slot: usize, micro: Micro, again: impl FnOnce() -> WorkerStep) -> bool {
+    pub(crate) fn holds(
+        &mut self,
+        slot: usize,
+        micro: Micro,
+        again: impl FnOnce() -> WorkerStep,
+    ) -> bool {
         match self.struck(slot, micro) {
             Struck::GoesOn => false,
             Struck::Later(wait) => {
@@ -144,9 +175,13 @@ impl World {
 
     pub(crate) fn struck(&mut self, slot: usize, micro: Micro) -> Struck {
         let armed = &mut self.slots[slot].armed;
-        let Some(index) = armed.iter().position(|(at, _)| *at == micro) else { return Struck::GoesOn };
+        let Some(index) = armed.iter().position(|(at, _)| *at == micro) else {
+            return Struck::GoesOn;
+        };
         let (_, strike) = armed.remove(index);
-        self.say(format_args!("w{slot} is struck before {micro:?}: {strike:?}"));
+        self.say(format_args!(
+            "w{slot} is struck before {micro:?}: {strike:?}"
+        ));
         self.reached.insert(Situation::Struck(micro, word(strike)));
         self.strike(slot, strike)
     }
@@ -198,7 +233,9 @@ impl World {
             Strike::Passing => {
                 let detail = "a broker moved".to_owned();
                 let job = self.slots[slot].job.as_mut();
-                if let Some(job) = job.filter(|job| !matches!(job.stage, Stage::Abort(_) | Stage::Sent)) {
+                if let Some(job) =
+                    job.filter(|job| !matches!(job.stage, Stage::Abort(_) | Stage::Sent))
+                {
                     job.stage = Stage::Abort(AbortCause::Passing { detail });
                 }
             }

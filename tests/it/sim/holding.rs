@@ -27,14 +27,28 @@ use super::world::{WorkerStep, World};
 /// Lets some plans hold records. Drawn apart, so that whatever else a seed decides stays.
 pub(crate) fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
     let mut random = Random::new(mix(seed ^ 0x4e1d));
-    let (bytes, per_worker) =
-        [(0, 10_000), (20_000, 10_000), (20_000, 5), (64 << 20, 10_000)][(mix(seed) % 4) as usize];
-    let held = HeldBounds { per_key: *random.pick(&[2, 4, 10_000]), bytes, per_worker };
+    let (bytes, per_worker) = [
+        (0, 10_000),
+        (20_000, 10_000),
+        (20_000, 5),
+        (64 << 20, 10_000),
+    ][(mix(seed) % 4) as usize];
+    let held = HeldBounds {
+        per_key: *random.pick(&[2, 4, 10_000]),
+        bytes,
+        per_worker,
+    };
     let on_exhausted = *random.pick(&[OnExhausted::Continue, OnExhausted::Follow]);
-    let park = OrderPolicy { retrying: WhileRetrying::Park(on_exhausted), held, ..order.clone() };
+    let park = OrderPolicy {
+        retrying: WhileRetrying::Park(on_exhausted),
+        held,
+        ..order.clone()
+    };
     match &order.guard {
         Guard::None if random.chance(35) => {
-            let stale = random.chance(50).then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput)));
+            let stale = random
+                .chance(50)
+                .then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput)));
             let guard = Guard::Contiguous(Contiguous {
                 version: vec![Source::Header(HeaderName::from_static(VERSION))],
                 gap_timeout: if random.chance(70) {
@@ -45,7 +59,11 @@ pub(crate) fn holding(order: OrderPolicy, seed: u64) -> OrderPolicy {
                 first: *random.pick(&[First::Any, First::Any, First::At(Version(1))]),
                 stale_output: stale,
             });
-            OrderPolicy { guard, held, ..order }
+            OrderPolicy {
+                guard,
+                held,
+                ..order
+            }
         }
         Guard::None if random.chance(50) => park,
         Guard::Latest(_) if random.chance(25) => park,
@@ -98,7 +116,10 @@ impl Counters {
             record.value = Some(Bytes::from(format!("v{version}")));
         }
         let value = Some(Bytes::from(version.to_string()));
-        record.headers.push(Header { name: HeaderName::from_static(VERSION), value });
+        record.headers.push(Header {
+            name: HeaderName::from_static(VERSION),
+            value,
+        });
     }
 }
 
@@ -118,7 +139,9 @@ pub(crate) fn stored(cluster: &Cluster, place: Place, offset: i64) -> Option<Cow
         return Some(Cow::Borrowed(stored));
     }
     let (_, _, held) = held_in(&stored.record)?;
-    let Held { record_key, value, .. } = held?;
+    let Held {
+        record_key, value, ..
+    } = held?;
     let mut whole = stored.clone();
     whole.record.key = record_key.map(Bytes::copy_from_slice);
     whole.record.value = value.map(Bytes::copy_from_slice);
@@ -129,7 +152,9 @@ pub(crate) fn stored(cluster: &Cluster, place: Place, offset: i64) -> Option<Cow
 pub(crate) fn spoil(keys: &mut Keys, bug: Option<Bug>) {
     match bug {
         Some(Bug::BlockerForgotten) => {
-            keys.blockers.values_mut().for_each(|blockers| blockers.waiting.clear());
+            keys.blockers
+                .values_mut()
+                .for_each(|blockers| blockers.waiting.clear());
         }
         Some(Bug::ClockWhileStopped) => keys.clock += Duration::from_secs(3_600),
         _ => {}
@@ -149,22 +174,47 @@ impl World {
     }
 
     /// Reads entries again, at times slowly. What was aborted is compacted away.
-    pub(crate) fn recall(&mut self, slot: usize, partition: Partition, epoch: Epoch, offsets: &[Offset]) {
+    pub(crate) fn recall(
+        &mut self,
+        slot: usize,
+        partition: Partition,
+        epoch: Epoch,
+        offsets: &[Offset],
+    ) {
         self.reached.insert(Situation::Recalled);
-        let log = self.cluster.log(Place { topic: Topic::State, partition: partition.0 });
+        let log = self.cluster.log(Place {
+            topic: Topic::State,
+            partition: partition.0,
+        });
         let entry = |offset: &Offset| {
-            let stored = log.at(offset.0).filter(|stored| self.cluster.counts(stored.by))?;
-            Some(Record { offset: *offset, ..stored.record.clone() })
+            let stored = log
+                .at(offset.0)
+                .filter(|stored| self.cluster.counts(stored.by))?;
+            Some(Record {
+                offset: *offset,
+                ..stored.record.clone()
+            })
         };
-        let event = Event::Recalled { partition, epoch, entries: offsets.iter().filter_map(entry).collect() };
-        let wait = if self.random.chance(10) { self.random.millis(100, 3_000) } else { self.latency() };
+        let event = Event::Recalled {
+            partition,
+            epoch,
+            entries: offsets.iter().filter_map(entry).collect(),
+        };
+        let wait = if self.random.chance(10) {
+            self.random.millis(100, 3_000)
+        } else {
+            self.latency()
+        };
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
     /// The core takes a record for lost, and this cluster loses none.
     pub(crate) fn nothing_is_lost(&mut self, said: &dyn std::fmt::Debug) {
         if self.bug.is_none() {
-            self.check(Err(Breach { id: InvariantId::R10, detail: format!("nothing is lost: {said:?}") }));
+            self.check(Err(Breach {
+                id: InvariantId::R10,
+                detail: format!("nothing is lost: {said:?}"),
+            }));
         }
     }
 }

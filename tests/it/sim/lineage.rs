@@ -26,7 +26,13 @@ pub(crate) struct Root {
 impl fmt::Display for Root {
     /// The text form of an origin.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}/{}/{}", topic_name(self.place.topic), self.place.partition, self.offset)
+        write!(
+            f,
+            "{}/{}/{}",
+            topic_name(self.place.topic),
+            self.place.partition,
+            self.offset
+        )
     }
 }
 
@@ -38,7 +44,10 @@ impl fmt::Debug for Root {
 
 impl Root {
     pub(crate) fn source(partition: i32, offset: i64) -> Self {
-        Self { place: Place::lane(Lane::Source, partition), offset }
+        Self {
+            place: Place::lane(Lane::Source, partition),
+            offset,
+        }
     }
 
     /// The record that these parts of an origin name.
@@ -49,7 +58,13 @@ impl Root {
             None if topic == CONTROL_TOPIC => Topic::Control,
             None => return None,
         };
-        Some(Self { place: Place { topic, partition: i32::try_from(partition).ok()? }, offset })
+        Some(Self {
+            place: Place {
+                topic,
+                partition: i32::try_from(partition).ok()?,
+            },
+            offset,
+        })
     }
 }
 
@@ -113,5 +128,7 @@ pub(crate) fn number(headers: &[Header], name: &str) -> Option<i64> {
 
 /// Headers that are not redrive's own, in order.
 pub(crate) fn foreign(headers: &[Header]) -> impl Iterator<Item = &Header> {
-    headers.iter().filter(|header| !header.name.as_str().starts_with("redrive-"))
+    headers
+        .iter()
+        .filter(|header| !header.name.as_str().starts_with("redrive-"))
 }

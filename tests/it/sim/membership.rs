@@ -21,7 +21,10 @@ impl World {
             return self.worker_after(slot, wait, WorkerStep::Enter);
         }
         let member = self.cluster.group.enter(self.slots[slot].process());
-        self.slots[slot].membership = Some(Membership { member, generation: 0 });
+        self.slots[slot].membership = Some(Membership {
+            member,
+            generation: 0,
+        });
         self.say(format_args!("w{slot} enters the group as {member:?}"));
         self.begin_rebalance();
         self.join_group(slot, member);
@@ -33,20 +36,31 @@ impl World {
             return self.complete_if_joined();
         }
         let generation = self.cluster.group.generation();
-        self.say(format_args!("group rebalances after generation {generation}"));
+        self.say(format_args!(
+            "group rebalances after generation {generation}"
+        ));
         self.after(REBALANCE, Step::RebalanceTimeout(generation));
         let members: Vec<_> = self.cluster.group.members().collect();
         for (member, process) in members {
             let wait = self.random.millis(1, 400);
             let (slot, life) = (process.slot, process.life);
-            self.after(wait, Step::Worker { slot, life, step: WorkerStep::Join(member) });
+            self.after(
+                wait,
+                Step::Worker {
+                    slot,
+                    life,
+                    step: WorkerStep::Join(member),
+                },
+            );
         }
         self.complete_if_joined();
     }
 
     pub(crate) fn join_group(&mut self, slot: usize, member: MemberId) {
         let worker = &self.slots[slot];
-        let is_me = worker.membership.is_some_and(|membership| membership.member == member);
+        let is_me = worker
+            .membership
+            .is_some_and(|membership| membership.member == member);
         let is_free = worker.revoking.is_empty() && !worker.awaits_news;
         if !is_me || !is_free || self.cluster.group.phase() != Phase::Preparing {
             return;
@@ -74,7 +88,9 @@ impl World {
     }
 
     pub(crate) fn leader_syncs(&mut self, generation: u32) {
-        if self.cluster.group.phase() != Phase::Completing || self.cluster.group.generation() != generation {
+        if self.cluster.group.phase() != Phase::Completing
+            || self.cluster.group.generation() != generation
+        {
             return;
         }
         self.cluster.group.stabilise();
@@ -82,16 +98,27 @@ impl World {
         for (member, process) in members {
             let wait = self.random.millis(0, 50);
             let (slot, life) = (process.slot, process.life);
-            self.after(wait, Step::Worker { slot, life, step: WorkerStep::News(member) });
+            self.after(
+                wait,
+                Step::Worker {
+                    slot,
+                    life,
+                    step: WorkerStep::News(member),
+                },
+            );
         }
     }
 
     pub(crate) fn hear_news(&mut self, slot: usize, member: MemberId) {
-        let is_me = self.slots[slot].membership.is_some_and(|membership| membership.member == member);
+        let is_me = self.slots[slot]
+            .membership
+            .is_some_and(|membership| membership.member == member);
         if !is_me || !self.slots[slot].awaits_news {
             return;
         }
-        let Some(news) = self.cluster.group.news(member) else { return };
+        let Some(news) = self.cluster.group.news(member) else {
+            return;
+        };
         let generation = news.generation;
         self.say(format_args!(
             "w{slot} hears generation {generation}: -{:?} +{:?}",
@@ -104,7 +131,9 @@ impl World {
         let held = news.revoked;
         if self.bug == Some(Bug::NoWaitForGiveBack) && !held.is_empty() {
             // Told, but not waited for.
-            self.slots[slot].assigned.retain(|partition| !held.contains(partition));
+            self.slots[slot]
+                .assigned
+                .retain(|partition| !held.contains(partition));
             self.slots[slot].adding = news.added;
             self.all_given_back(slot);
             let partitions = held.into_iter().map(Partition).collect();
@@ -117,7 +146,10 @@ impl World {
         if held.is_empty() {
             self.all_given_back(slot);
         } else {
-            self.feed(slot, Event::Revoked(held.into_iter().map(Partition).collect()));
+            self.feed(
+                slot,
+                Event::Revoked(held.into_iter().map(Partition).collect()),
+            );
         }
     }
 
@@ -125,15 +157,25 @@ impl World {
         let worker = &mut self.slots[slot];
         // A task that was given back before is answered for once more, with whatever epoch.
         let known = worker.epochs.remove(&partition.0);
-        assert!(known.is_none_or(|known| known == epoch), "an epoch is given back that is not current");
+        assert!(
+            known.is_none_or(|known| known == epoch),
+            "an epoch is given back that is not current"
+        );
         worker.readers.retain(|(known, _), _| *known != partition.0);
         let in_hand = worker.job.iter().flat_map(|job| &job.transaction.tasks);
         let is_held = known.is_some()
-            && in_hand.into_iter().any(|task| task.partition == partition && task.epoch == epoch);
+            && in_hand
+                .into_iter()
+                .any(|task| task.partition == partition && task.epoch == epoch);
         let process = self.slots[slot].process();
-        let checked = self.checker.given_back(partition.0, is_held, process, self.now);
+        let checked = self
+            .checker
+            .given_back(partition.0, is_held, process, self.now);
         self.check(checked);
-        if self.checker.is_handling(self.slots[slot].process(), partition, epoch) {
+        if self
+            .checker
+            .is_handling(self.slots[slot].process(), partition, epoch)
+        {
             self.reached.insert(Situation::GivenBackWhileRunning);
         }
         let worker = &mut self.slots[slot];
@@ -147,7 +189,9 @@ impl World {
 
     /// What was revoked is back: tell what is new, and let the group deal out the rest.
     fn all_given_back(&mut self, slot: usize) {
-        let Some(membership) = self.slots[slot].membership else { return };
+        let Some(membership) = self.slots[slot].membership else {
+            return;
+        };
         let member = membership.member;
         let added = std::mem::take(&mut self.slots[slot].adding);
         if !added.is_empty() {
@@ -163,7 +207,9 @@ impl World {
 
     /// The next heartbeat tells the client that the group does not know it any more.
     pub(crate) fn heartbeat(&mut self, slot: usize, member: MemberId) {
-        let is_me = self.slots[slot].membership.is_some_and(|membership| membership.member == member);
+        let is_me = self.slots[slot]
+            .membership
+            .is_some_and(|membership| membership.member == member);
         if is_me && !self.cluster.group.knows(member) {
             self.lose_all(slot);
         }
@@ -178,13 +224,20 @@ impl World {
         // What was not told yet the core never hears of.
         let untold = std::mem::take(&mut worker.adding);
         let told = std::mem::take(&mut worker.assigned);
-        let lost: Vec<Partition> =
-            told.into_iter().filter(|partition| !untold.contains(partition)).map(Partition).collect();
+        let lost: Vec<Partition> = told
+            .into_iter()
+            .filter(|partition| !untold.contains(partition))
+            .map(Partition)
+            .collect();
         worker.epochs.clear();
         worker.readers.clear();
         self.say(format_args!("w{slot} has lost its membership"));
         if !lost.is_empty() {
-            self.worker_after(slot, Duration::ZERO, WorkerStep::Deliver(Box::new(Event::Lost(lost))));
+            self.worker_after(
+                slot,
+                Duration::ZERO,
+                WorkerStep::Deliver(Box::new(Event::Lost(lost))),
+            );
         }
         let wait = self.random.millis(1, 500);
         self.worker_after(slot, wait, WorkerStep::Enter);
@@ -195,7 +248,14 @@ impl World {
         let found = self.cluster.group.members().find(|(id, _)| *id == member);
         let Some((_, process)) = found else { return };
         let (slot, life) = (process.slot, process.life);
-        self.after(notice, Step::Worker { slot, life, step: WorkerStep::Heartbeat(member) });
+        self.after(
+            notice,
+            Step::Worker {
+                slot,
+                life,
+                step: WorkerStep::Heartbeat(member),
+            },
+        );
         self.remove_member(member, "expelled");
     }
 
@@ -212,7 +272,9 @@ impl World {
         let Some((_, process)) = found else { return };
         let worker = &self.slots[process.slot];
         let is_dead = worker.life != process.life || worker.machine.is_none();
-        let is_silent = worker.silent_since.is_some_and(|since| self.now >= since + SESSION)
+        let is_silent = worker
+            .silent_since
+            .is_some_and(|since| self.now >= since + SESSION)
             && worker.paused_until > self.now;
         if is_dead || is_silent {
             let notice = self.random.millis(1, 1_000);

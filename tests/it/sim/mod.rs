@@ -56,7 +56,9 @@ const SEEDS: u64 = 900;
 
 #[expect(clippy::disallowed_methods, reason = "the test's own switches")]
 fn number_from(name: &str) -> Option<u64> {
-    std::env::var(name).ok().map(|text| text.parse().expect("a number"))
+    std::env::var(name)
+        .ok()
+        .map(|text| text.parse().expect("a number"))
 }
 
 #[test]
@@ -74,7 +76,13 @@ fn every_invariant_holds_under_every_seed() {
     let from = number_from("REDRIVE_SIM_FROM").unwrap_or(1);
     let (totals, failure) = run_many(from, seeds, None);
     let took = started.elapsed().as_secs_f64();
-    let run::Totals { seeds, steps, counts, fewest_faults, reached } = totals;
+    let run::Totals {
+        seeds,
+        steps,
+        counts,
+        fewest_faults,
+        reached,
+    } = totals;
     // Past the test runner, which keeps what a passing test prints to itself.
     let _ = writeln!(
         std::io::stderr(),
@@ -91,7 +99,10 @@ fn every_invariant_holds_under_every_seed() {
         let missing: Vec<_> = reached::expected().difference(&reached).copied().collect();
         assert!(missing.is_empty(), "no seed leads to {missing:?}");
     }
-    assert!(failure.is_some() || fewest_faults >= FAULTS, "a seed has only {fewest_faults} faults");
+    assert!(
+        failure.is_some() || fewest_faults >= FAULTS,
+        "a seed has only {fewest_faults} faults"
+    );
     if let Some(failure) = failure {
         panic!("{failure}");
     }
@@ -100,10 +111,24 @@ fn every_invariant_holds_under_every_seed() {
 #[test]
 fn a_failure_policy_holds_under_every_seed() {
     let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 3;
-    let (totals, failure) =
-        run_many(limited::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1), seeds, None);
-    let run::Totals { seeds, steps, counts, reached, .. } = totals;
-    let run::Counts { lethal, accused, condemned, .. } = counts;
+    let (totals, failure) = run_many(
+        limited::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1),
+        seeds,
+        None,
+    );
+    let run::Totals {
+        seeds,
+        steps,
+        counts,
+        reached,
+        ..
+    } = totals;
+    let run::Counts {
+        lethal,
+        accused,
+        condemned,
+        ..
+    } = counts;
     let _ = writeln!(
         std::io::stderr(),
         "simulation with a failure policy: {seeds} seeds, {steps} steps, {lethal} lethal records found; of the innocent, faults \
@@ -112,8 +137,14 @@ fn a_failure_policy_holds_under_every_seed() {
     if let Some(failure) = failure {
         panic!("{failure}");
     }
-    let missing: Vec<_> = reached::expected_under_limits().difference(&reached).copied().collect();
-    assert!(seeds < SEEDS / 3 || missing.is_empty(), "no seed leads to {missing:?}");
+    let missing: Vec<_> = reached::expected_under_limits()
+        .difference(&reached)
+        .copied()
+        .collect();
+    assert!(
+        seeds < SEEDS / 3 || missing.is_empty(),
+        "no seed leads to {missing:?}"
+    );
 }
 
 #[test]
@@ -128,13 +159,18 @@ fn cases_agree_with_the_topics_whatever_operators_do() {
         }
         missing.retain(|situation| !totals.reached.contains(situation));
     }
-    assert!(seeds < SEEDS / 6 || missing.is_empty(), "no seed leads to {missing:?}");
+    assert!(
+        seeds < SEEDS / 6 || missing.is_empty(),
+        "no seed leads to {missing:?}"
+    );
 }
 
 #[test]
 fn five_hundred_seeds_of_a_test_run_have_a_guard_and_twenty_thousand_of_a_soak() {
     for (seeds, least) in [(SEEDS, 500), (34_000, 20_000)] {
-        let guarded = (1..=seeds).filter(|seed| plan::Plan::new(*seed).policy.order.is_guarded()).count();
+        let guarded = (1..=seeds)
+            .filter(|seed| plan::Plan::new(*seed).policy.order.is_guarded())
+            .count();
         assert!(guarded >= least, "{guarded} of {seeds}");
     }
 }
@@ -151,7 +187,9 @@ fn seeds_that_once_failed_hold() {
 #[test]
 fn the_same_seed_gives_the_same_trace() {
     let hash = |seed| {
-        run(seed, None, None).map(|passed| (passed.hash, passed.steps)).map_err(|failure| failure.detail)
+        run(seed, None, None)
+            .map(|passed| (passed.hash, passed.steps))
+            .map_err(|failure| failure.detail)
     };
     for seed in 1..=10 {
         assert_eq!(hash(seed), hash(seed));
@@ -167,14 +205,20 @@ fn every_planted_bug_is_found_and_named() {
         match failure {
             Some(failure) => {
                 let first_lines = failure.detail.chars().take(160).collect::<String>();
-                println!("{bug:?}: seed {} {:?} {first_lines}", failure.seed, failure.kind);
+                println!(
+                    "{bug:?}: seed {} {:?} {first_lines}",
+                    failure.seed, failure.kind
+                );
                 let is_named = match expected {
                     // Only that nothing happens shows it.
                     [] => failure.kind == Kind::Stalled,
                     some => some.iter().any(|id| failure.kind == Kind::Broken(*id)),
                 };
                 if !is_named {
-                    missed.push(format!("{bug:?} is {:?}, not {expected:?}: {failure}", failure.kind));
+                    missed.push(format!(
+                        "{bug:?} is {:?}, not {expected:?}: {failure}",
+                        failure.kind
+                    ));
                 }
             }
             None => missed.push(format!("{bug:?} is not found in {} seeds", totals.seeds)),

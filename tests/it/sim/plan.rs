@@ -5,7 +5,8 @@ use std::time::Duration;
 
 use redrive::core::event::Target;
 use redrive::core::policy::{
-    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Source, Twins, UnknownOutcome,
+    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Source, Twins,
+    UnknownOutcome,
 };
 use redrive::core::position::{TierIndex, TopicName};
 use redrive::core::record::{HeaderName, Record};
@@ -60,8 +61,15 @@ impl Micro {
     ];
 
     /// Those inside a transaction.
-    pub(crate) const TRANSACT: [Self; 7] =
-        [Self::Begin, Self::Produce, Self::Check, Self::Offsets, Self::Commit, Self::Verdict, Self::Answer];
+    pub(crate) const TRANSACT: [Self; 7] = [
+        Self::Begin,
+        Self::Produce,
+        Self::Check,
+        Self::Offsets,
+        Self::Commit,
+        Self::Verdict,
+        Self::Answer,
+    ];
 }
 
 /// What becomes of a commit whose verdict the client never sees.
@@ -172,7 +180,11 @@ impl Update {
             _ => return None,
         };
         let at = random.time(Duration::ZERO, end);
-        Some(Self { at, before: Arc::new(before), after: Arc::new(after) })
+        Some(Self {
+            at,
+            before: Arc::new(before),
+            after: Arc::new(after),
+        })
     }
 }
 
@@ -219,7 +231,10 @@ impl Plan {
         let tiers = random.between(2, 3) as usize;
         let workers = random.between(3, 4) as usize;
         let partitions = random.between(3, 5) as i32;
-        let mut policy = Policy { order: super::versions::order(seed), ..policy(&mut random, tiers) };
+        let mut policy = Policy {
+            order: super::versions::order(seed),
+            ..policy(&mut random, tiers)
+        };
         // Not drawn, and for none of the seeds that once failed without it.
         policy.flow.batch = match seed % 10 {
             1 => 3,
@@ -229,14 +244,23 @@ impl Plan {
         let faults_end = random.time(Duration::from_secs(20), Duration::from_secs(120));
         let count = random.between(56, 84);
         let mut faults: Vec<(Duration, Fault)> = (0..count)
-            .map(|_| (random.time(Duration::ZERO, faults_end), fault(&mut random, workers, tiers)))
+            .map(|_| {
+                (
+                    random.time(Duration::ZERO, faults_end),
+                    fault(&mut random, workers, tiers),
+                )
+            })
             .collect();
         let update = Update::draw(seed, &policy, faults_end);
         if let Some(update) = &update {
             // Every process is replaced, one after another.
             let gap = Duration::from_millis(500);
-            let replaced =
-                (0..workers).map(|slot| (update.at + gap * slot as u32, Fault::Drain { slot, restart: gap }));
+            let replaced = (0..workers).map(|slot| {
+                (
+                    update.at + gap * slot as u32,
+                    Fault::Drain { slot, restart: gap },
+                )
+            });
             faults.extend(replaced);
         }
         faults.extend(super::asking::faults(seed, faults_end));
@@ -256,7 +280,11 @@ impl Plan {
             slow: *random.pick(&[0, 5, 30]),
             has_history: random.chance(20),
             requests: super::asking::requests(seed, partitions, faults_end),
-            strangers: if random.chance(20) { random.between(1, 4) } else { 0 },
+            strangers: if random.chance(20) {
+                random.between(1, 4)
+            } else {
+                0
+            },
             identities: Identities::Each,
         })
     }
@@ -281,7 +309,9 @@ impl Plan {
         let mut plan = Self::new(seed);
         let lives = |strike: &Strike| !matches!(strike, Strike::Crash(_) | Strike::Twin);
         plan.faults.retain(|(_, fault)| match fault {
-            Fault::Now { slot, strike } | Fault::At { slot, strike, .. } => *slot < 2 && lives(strike),
+            Fault::Now { slot, strike } | Fault::At { slot, strike, .. } => {
+                *slot < 2 && lives(strike)
+            }
             Fault::ClockJump { slot, .. } => *slot < 2,
             Fault::Drain { .. } => false,
             Fault::Rebalance
@@ -291,13 +321,23 @@ impl Plan {
             | Fault::HandlerDown { .. }
             | Fault::HandlerHangs { .. } => true,
         });
-        Self { workers: 2, records: 100, identities: Identities::Twins, update: None, ..plan }
+        Self {
+            workers: 2,
+            records: 100,
+            identities: Identities::Twins,
+            update: None,
+            ..plan
+        }
     }
 
     /// By how many milliseconds clocks jump.
     pub(crate) fn clock_jumps(&self) -> impl Iterator<Item = i64> {
         self.faults.iter().filter_map(|(_, fault)| {
-            if let Fault::ClockJump { millis, .. } = fault { Some(*millis) } else { None }
+            if let Fault::ClockJump { millis, .. } = fault {
+                Some(*millis)
+            } else {
+                None
+            }
         })
     }
 
@@ -305,7 +345,8 @@ impl Plan {
     pub(crate) fn patience(&self) -> Duration {
         let ladder = &self.policy.ladder;
         let longest = ladder.delays.last().copied().unwrap_or_default();
-        let one = (longest * ladder.most_attempts()).max(self.policy.deadline) + Duration::from_secs(1200);
+        let one = (longest * ladder.most_attempts()).max(self.policy.deadline)
+            + Duration::from_secs(1200);
         // Records of a key that parks go through the ladder one after another.
         let behind = if self.policy.order.holds() { 10 } else { 1 };
         // Probes and deaths take their time.
@@ -325,9 +366,17 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
         replay: TopicName::new(&topic_name(Topic::Replay)),
         dead_letters: Default::default(),
         draining: Vec::new(),
-        tiers: (0..tiers).map(|tier| TopicName::new(&topic_name(Topic::Tier(TierIndex::at(tier))))).collect(),
-        outputs: Outputs { main: Some(TopicName::new(&topic_name(Topic::Output))), named: Vec::new() },
-        identity: IdentityPolicy { event_id: header(EVENT_ID), operation_id: header(OPERATION_ID) },
+        tiers: (0..tiers)
+            .map(|tier| TopicName::new(&topic_name(Topic::Tier(TierIndex::at(tier)))))
+            .collect(),
+        outputs: Outputs {
+            main: Some(TopicName::new(&topic_name(Topic::Output))),
+            named: Vec::new(),
+        },
+        identity: IdentityPolicy {
+            event_id: header(EVENT_ID),
+            operation_id: header(OPERATION_ID),
+        },
         order: OrderPolicy::default(),
         in_place: InPlace {
             executions: *random.pick(&[1, 1, 2, 3]),
@@ -335,14 +384,21 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             cap: Duration::from_secs(2),
             budget: random.millis(500, 10_000),
         },
-        ladder: Ladder { delays, last_tier_repeats: random.between(1, 3) as u32 },
+        ladder: Ladder {
+            delays,
+            last_tier_repeats: random.between(1, 3) as u32,
+        },
         deadline: *random.pick(&[
             Duration::from_secs(86_400),
             Duration::from_secs(600),
             Duration::from_secs(20),
         ]),
         unknown: *random.pick(&[UnknownOutcome::DeadLetter, UnknownOutcome::Retry]),
-        handler_timeout: if random.chance(15) { Duration::ZERO } else { random.millis(500, 5_000) },
+        handler_timeout: if random.chance(15) {
+            Duration::ZERO
+        } else {
+            random.millis(500, 5_000)
+        },
         concurrency: None,
         failure: Default::default(),
         limits: Default::default(),
@@ -390,19 +446,45 @@ fn strike(random: &mut Random) -> Strike {
 fn fault(random: &mut Random, workers: usize, tiers: usize) -> Fault {
     let slot = random.index(workers);
     match random.below(24) {
-        0..=3 => Fault::Now { slot, strike: strike(random) },
-        4..=10 => Fault::At { slot, micro: *random.pick(&Micro::TRANSACT), strike: strike(random) },
-        11..=12 => Fault::At { slot, micro: *random.pick(&Micro::ALL), strike: strike(random) },
-        13..=14 => Fault::Drain { slot, restart: random.millis(10, 10_000) },
+        0..=3 => Fault::Now {
+            slot,
+            strike: strike(random),
+        },
+        4..=10 => Fault::At {
+            slot,
+            micro: *random.pick(&Micro::TRANSACT),
+            strike: strike(random),
+        },
+        11..=12 => Fault::At {
+            slot,
+            micro: *random.pick(&Micro::ALL),
+            strike: strike(random),
+        },
+        13..=14 => Fault::Drain {
+            slot,
+            restart: random.millis(10, 10_000),
+        },
         15..=16 => Fault::Rebalance,
-        17 => Fault::Unwritable { target: target(random, tiers), lasts: random.millis(50, 10_000) },
-        18 => Fault::Refuse { target: target(random, tiers), lasts: random.millis(50, 5_000) },
-        19 => Fault::Stall { lasts: random.millis(50, 14_000) },
+        17 => Fault::Unwritable {
+            target: target(random, tiers),
+            lasts: random.millis(50, 10_000),
+        },
+        18 => Fault::Refuse {
+            target: target(random, tiers),
+            lasts: random.millis(50, 5_000),
+        },
+        19 => Fault::Stall {
+            lasts: random.millis(50, 14_000),
+        },
         20..=21 => {
             let millis = random.between(0, 8_000) as i64 - 4_000;
             Fault::ClockJump { slot, millis }
         }
-        22 => Fault::HandlerDown { lasts: random.millis(100, 8_000) },
-        _ => Fault::HandlerHangs { lasts: random.millis(100, 8_000) },
+        22 => Fault::HandlerDown {
+            lasts: random.millis(100, 8_000),
+        },
+        _ => Fault::HandlerHangs {
+            lasts: random.millis(100, 8_000),
+        },
     }
 }

@@ -186,9 +186,10 @@ impl Bug {
     /// Where the seeds begin that can show it.
     pub(crate) const fn first_seed(self) -> u64 {
         match self {
-            Self::DoubtForgotten | Self::RateNotSplit | Self::PauseForgotten | Self::CondemnedAtOnce => {
-                super::limited::FIRST
-            }
+            Self::DoubtForgotten
+            | Self::RateNotSplit
+            | Self::PauseForgotten
+            | Self::CondemnedAtOnce => super::limited::FIRST,
             Self::ChangesForgotten | Self::WithdrawnForgotten => super::operating::FIRST,
             _ => 1,
         }

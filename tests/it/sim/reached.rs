@@ -4,7 +4,9 @@ use std::collections::BTreeSet;
 
 use redrive::core::class::Reason;
 use redrive::core::control::{Compliance, Reply};
-use redrive::core::event::{AbortCause, Dropped, FateKind, Part, Report, Suspects, TransactionResult};
+use redrive::core::event::{
+    AbortCause, Dropped, FateKind, Part, Report, Suspects, TransactionResult,
+};
 use redrive::core::invariant::Breach;
 use redrive::core::replay::ReplayResult;
 
@@ -66,11 +68,26 @@ pub(crate) const fn word(strike: Strike) -> &'static str {
 /// The situations behind a report.
 fn of_report(report: &Report) -> Vec<Situation> {
     match report {
-        Report::Blocked { part: Part::Records, .. } => vec![Situation::Blocked],
-        Report::Unblocked { part: Part::Records, .. } => vec![Situation::Unblocked],
-        Report::Blocked { part: Part::Requests, .. } => vec![Situation::Unanswered],
-        Report::Unblocked { part: Part::Requests, .. } => vec![Situation::Answering],
-        Report::Answered { reply, .. } => of_reply(reply).into_iter().chain([Situation::Answered]).collect(),
+        Report::Blocked {
+            part: Part::Records,
+            ..
+        } => vec![Situation::Blocked],
+        Report::Unblocked {
+            part: Part::Records,
+            ..
+        } => vec![Situation::Unblocked],
+        Report::Blocked {
+            part: Part::Requests,
+            ..
+        } => vec![Situation::Unanswered],
+        Report::Unblocked {
+            part: Part::Requests,
+            ..
+        } => vec![Situation::Answering],
+        Report::Answered { reply, .. } => of_reply(reply)
+            .into_iter()
+            .chain([Situation::Answered])
+            .collect(),
         Report::Replayed(result, _) => vec![Situation::Replayed(*result)],
         Report::Settled(fates) => fates
             .iter()
@@ -120,7 +137,9 @@ fn of_report(report: &Report) -> Vec<Situation> {
 
 fn of_reply(reply: &Reply) -> Option<Situation> {
     let command = reply.head.command.as_deref()?;
-    let word = COMMANDS.into_iter().find(|word| command.starts_with(word))?;
+    let word = COMMANDS
+        .into_iter()
+        .find(|word| command.starts_with(word))?;
     Some(match reply.answer.compliance {
         Compliance::Obeyed => Situation::Obeyed(word),
         Compliance::Refused => Situation::Declined(word),
@@ -131,7 +150,10 @@ fn of_reply(reply: &Reply) -> Option<Situation> {
 pub(crate) const fn of_result(result: &TransactionResult) -> Situation {
     Situation::Ended(match result {
         TransactionResult::Committed => "committed",
-        TransactionResult::Aborted(AbortCause::Refused { suspects: Suspects::Each(_), .. }) => "refused",
+        TransactionResult::Aborted(AbortCause::Refused {
+            suspects: Suspects::Each(_),
+            ..
+        }) => "refused",
         TransactionResult::Aborted(AbortCause::Refused { .. }) => "batch refused",
         TransactionResult::Aborted(_) => "aborted",
         TransactionResult::Fenced { .. } => "fenced",
@@ -146,10 +168,25 @@ pub(crate) fn expected() -> Reached {
         .into_iter()
         .flat_map(|micro| strikes.map(|strike| Situation::Struck(micro, strike)))
         .collect();
-    let outside = [Micro::Abort, Micro::Renew, Micro::ReadBack, Micro::Restore, Micro::Action, Micro::Event];
+    let outside = [
+        Micro::Abort,
+        Micro::Renew,
+        Micro::ReadBack,
+        Micro::Restore,
+        Micro::Action,
+        Micro::Event,
+    ];
     expected.extend(outside.map(|micro| Situation::Struck(micro, "crash")));
     expected.extend(
-        ["committed", "aborted", "fenced", "unknown", "refused", "batch refused"].map(Situation::Ended),
+        [
+            "committed",
+            "aborted",
+            "fenced",
+            "unknown",
+            "refused",
+            "batch refused",
+        ]
+        .map(Situation::Ended),
     );
     let reasons = [
         "exhausted",
@@ -191,8 +228,11 @@ pub(crate) fn expected() -> Reached {
 
 /// And after one with a failure policy.
 pub(crate) fn expected_under_limits() -> Reached {
-    let mut expected =
-        Reached::from([Situation::Paused, Situation::Dead("lethal"), Situation::Dead("expired")]);
+    let mut expected = Reached::from([
+        Situation::Paused,
+        Situation::Dead("lethal"),
+        Situation::Dead("expired"),
+    ]);
     expected.extend(["failing", "dead-letter-flood", "closing", "closed"].map(Situation::Breaker));
     expected.extend(["applied", "not applied", "pending", "no answer"].map(Situation::Found));
     expected
@@ -200,11 +240,16 @@ pub(crate) fn expected_under_limits() -> Reached {
 
 /// And after one with operators, who import nothing.
 pub(crate) fn expected_with_operators() -> Reached {
-    let results = ReplayResult::ALL.into_iter().filter(|result| *result != ReplayResult::Imported);
+    let results = ReplayResult::ALL
+        .into_iter()
+        .filter(|result| *result != ReplayResult::Imported);
     let mut expected: Reached = results.map(Situation::Replayed).collect();
     expected.extend(COMMANDS.map(Situation::Obeyed));
     expected.extend(COMMANDS.map(Situation::Declined));
-    expected.extend([Situation::Dead("cancelled"), Situation::Dropped(Dropped::Withdrawn)]);
+    expected.extend([
+        Situation::Dead("cancelled"),
+        Situation::Dropped(Dropped::Withdrawn),
+    ]);
     expected
 }
 
@@ -219,7 +264,10 @@ impl World {
             // A planted bug must be seen from outside, not by the core itself.
             if self.bug.is_none() {
                 let detail = format!("the core reports: {}", breach.detail);
-                self.check(Err(Breach { id: breach.id, detail }));
+                self.check(Err(Breach {
+                    id: breach.id,
+                    detail,
+                }));
             }
         }
     }

@@ -14,7 +14,9 @@ use super::world::{WorkerStep, World};
 
 impl World {
     pub(crate) fn read_back(&mut self, slot: usize, doubt: Doubt) {
-        if self.holds(slot, Micro::ReadBack, || WorkerStep::ReadBack(doubt.clone())) {
+        if self.holds(slot, Micro::ReadBack, || {
+            WorkerStep::ReadBack(doubt.clone())
+        }) {
             return;
         }
         if self.stalled_until > self.now {
@@ -53,27 +55,46 @@ impl World {
     }
 
     fn answer_marks(&mut self, slot: usize, doubt: &Doubt) {
-        let first = doubt.partitions.first().and_then(|partition| self.mark(*partition));
+        let first = doubt
+            .partitions
+            .first()
+            .and_then(|partition| self.mark(*partition));
         let is_ours = first.is_some() && first == doubt.mark;
-        self.reached.insert(if is_ours { Situation::ReadBackCommitted } else { Situation::ReadBackAborted });
-        let marks = doubt.partitions.iter().map(|partition| (Partition(*partition), self.mark(*partition)));
+        self.reached.insert(if is_ours {
+            Situation::ReadBackCommitted
+        } else {
+            Situation::ReadBackAborted
+        });
+        let marks = doubt
+            .partitions
+            .iter()
+            .map(|partition| (Partition(*partition), self.mark(*partition)));
         let marks: Vec<_> = match self.bug {
             Some(Bug::MarkOffByOne) => marks
                 .map(|(partition, mark)| {
-                    let raised =
-                        mark.map(|mark| CommitMark { sequence: Sequence(mark.sequence.0 + 1), ..mark });
+                    let raised = mark.map(|mark| CommitMark {
+                        sequence: Sequence(mark.sequence.0 + 1),
+                        ..mark
+                    });
                     (partition, raised)
                 })
                 .collect(),
             Some(_) | None => marks.collect(),
         };
-        let event = Event::ReadBack { transaction: doubt.transaction, marks };
+        let event = Event::ReadBack {
+            transaction: doubt.transaction,
+            marks,
+        };
         let wait = self.latency();
         self.worker_after(slot, wait, WorkerStep::Deliver(Box::new(event)));
     }
 
     /// The mark at the committed source offset of a task.
     pub(crate) fn mark(&self, partition: i32) -> Option<CommitMark> {
-        self.cluster.committed(Place::lane(Lane::Source, partition))?.metadata.parse().ok()
+        self.cluster
+            .committed(Place::lane(Lane::Source, partition))?
+            .metadata
+            .parse()
+            .ok()
     }
 }

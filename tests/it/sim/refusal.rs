@@ -55,7 +55,9 @@ pub(crate) fn is_taken(seed: u64, root: Root) -> bool {
 
 /// Whether a copy or dead letter tells of failures in texts.
 pub(crate) fn tells(headers: &[Header]) -> bool {
-    ["redrive-detail", "redrive-history"].iter().any(|name| lineage::text(headers, name).is_some())
+    ["redrive-detail", "redrive-history"]
+        .iter()
+        .any(|name| lineage::text(headers, name).is_some())
 }
 
 impl World {
@@ -73,7 +75,11 @@ impl World {
             return None;
         }
         let invalid = root.is_some_and(|root| temper(self.plan.seed, root, 4).is_multiple_of(5));
-        let flaw = if invalid { Flaw::Invalid } else { Flaw::TooLarge };
+        let flaw = if invalid {
+            Flaw::Invalid
+        } else {
+            Flaw::TooLarge
+        };
         if let Some(root) = root {
             self.checker.note_refused(root, place.topic, record);
         }
@@ -93,14 +99,22 @@ impl World {
 
     /// The writes that were sent in one batch with this one.
     fn batch_of(&mut self, slot: usize, index: usize, place: Place) -> Vec<usize> {
-        let Some(job) = &self.slots[slot].job else { return vec![index] };
+        let Some(job) = &self.slots[slot].job else {
+            return vec![index];
+        };
         let writes = job.transaction.writes.iter().enumerate();
         let there: Vec<usize> = writes
             .filter(|(_, write)| self.to_send(slot, write).0 == place)
             .map(|(place, _)| place)
             .collect();
-        let at = there.iter().position(|place| *place == index).expect("it goes there itself");
-        let (first, last) = (self.random.index(at + 1), at + self.random.index(there.len() - at));
+        let at = there
+            .iter()
+            .position(|place| *place == index)
+            .expect("it goes there itself");
+        let (first, last) = (
+            self.random.index(at + 1),
+            at + self.random.index(there.len() - at),
+        );
         there[first..=last].to_vec()
     }
 }

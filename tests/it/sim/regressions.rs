@@ -13,8 +13,8 @@ pub(super) const SEEDS: &[u64] = &[
     // A transaction had room for a part of what belongs together only, and took nothing, over and over.
     5103,
     // A success behind a refused output is taken back, and there is no room to hold its record.
-    3048,  // A gap ends in the transaction that applies a twin of the version that was waited for.
-    6920,  // The probe of a blocked task has nothing to write.
+    3048, // A gap ends in the transaction that applies a twin of the version that was waited for.
+    6920, // The probe of a blocked task has nothing to write.
     10696, // A worker opens a task that it has lost, while a gap lasts in its owner.
     12269, // Behind a refused output a record took the place of a released one of its version.
     26114,

@@ -36,10 +36,18 @@ pub(crate) struct Failure {
 
 impl fmt::Display for Failure {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { seed, kind, detail, trace } = self;
+        let Self {
+            seed,
+            kind,
+            detail,
+            trace,
+        } = self;
         writeln!(f, "{trace}")?;
         writeln!(f, "seed {seed}: {kind:?}: {detail}")?;
-        write!(f, "hint: REDRIVE_SIM_SEED={seed} runs it alone and shows every step")
+        write!(
+            f,
+            "hint: REDRIVE_SIM_SEED={seed} runs it alone and shows every step"
+        )
     }
 }
 
@@ -73,7 +81,11 @@ pub(crate) fn run(seed: u64, bug: Option<Bug>, lines: Option<usize>) -> Result<P
 }
 
 /// Runs one plan.
-pub(crate) fn drive_plan(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> Result<Passed, Failure> {
+pub(crate) fn drive_plan(
+    plan: Plan,
+    bug: Option<Bug>,
+    lines: Option<usize>,
+) -> Result<Passed, Failure> {
     let seed = plan.seed;
     let mut world = World::new(plan, bug, lines);
     let ended = catch_unwind(AssertUnwindSafe(|| drive(&mut world)));
@@ -87,17 +99,29 @@ pub(crate) fn drive_plan(plan: Plan, bug: Option<Bug>, lines: Option<usize>) -> 
                 world.counts.condemned += usize::from(!is_lethal && times > 1);
             }
             let twins_ended = world.twins_ended;
-            return Ok(Passed { hash, steps, counts: world.counts, reached: world.reached, twins_ended });
+            return Ok(Passed {
+                hash,
+                steps,
+                counts: world.counts,
+                reached: world.reached,
+                twins_ended,
+            });
         }
         Ok(Err((kind, detail))) => (kind, detail),
         Err(panic) => (Kind::Panicked, panic_text(panic.as_ref())),
     };
-    Err(Failure { seed, kind, detail, trace: world.trace.tail() })
+    Err(Failure {
+        seed,
+        kind,
+        detail,
+        trace: world.trace.tail(),
+    })
 }
 
 fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     let text = panic.downcast_ref::<String>().cloned();
-    text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned())).unwrap_or_default()
+    text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()))
+        .unwrap_or_default()
 }
 
 type End = (Kind, String);
@@ -125,10 +149,17 @@ fn advance(world: &mut World, until: Duration, done: fn(&World) -> bool) -> Resu
             return Err((Kind::Broken(breach.id), breach.to_string()));
         }
         if !goes_on || world.now > until || world.trace.steps() > MOST_STEPS {
-            let why = if goes_on { "too much time or too many steps" } else { "nothing left to happen" };
+            let why = if goes_on {
+                "too much time or too many steps"
+            } else {
+                "nothing left to happen"
+            };
             let open = world.checker.unfinished();
             let lag = world.lag(Behind::Offsets);
-            return Err((Kind::Stalled, format!("{why}, lag {lag}, without a fate: {open:?}")));
+            return Err((
+                Kind::Stalled,
+                format!("{why}, lag {lag}, without a fate: {open:?}"),
+            ));
         }
     }
     Ok(())
@@ -147,8 +178,21 @@ pub(crate) struct Totals {
 impl Totals {
     fn add(&mut self, passed: &Passed) {
         self.reached.extend(&passed.reached);
-        let Counts { faults, commits, aborts, handled, records, lethal, accused, condemned } = passed.counts;
-        self.fewest_faults = if self.seeds == 0 { faults } else { self.fewest_faults.min(faults) };
+        let Counts {
+            faults,
+            commits,
+            aborts,
+            handled,
+            records,
+            lethal,
+            accused,
+            condemned,
+        } = passed.counts;
+        self.fewest_faults = if self.seeds == 0 {
+            faults
+        } else {
+            self.fewest_faults.min(faults)
+        };
         self.seeds += 1;
         self.steps += passed.steps;
         self.counts.faults += faults;
@@ -175,13 +219,19 @@ pub(crate) fn run_many(first: u64, count: u64, bug: Option<Bug>) -> (Totals, Opt
                         return;
                     }
                     let result = run(seed, bug, None);
-                    let mut state = state.lock().expect("no thread panics while it holds the numbers");
+                    let mut state = state
+                        .lock()
+                        .expect("no thread panics while it holds the numbers");
                     match result {
                         Ok(passed) => state.0.add(&passed),
                         Err(failure) => {
                             next.store(first + count, Ordering::Relaxed);
                             // Of two failures at a time the smaller seed is told.
-                            if state.1.as_ref().is_none_or(|known| known.seed > failure.seed) {
+                            if state
+                                .1
+                                .as_ref()
+                                .is_none_or(|known| known.seed > failure.seed)
+                            {
                                 state.1 = Some(failure);
                             }
                         }
@@ -190,5 +240,7 @@ pub(crate) fn run_many(first: u64, count: u64, bug: Option<Bug>) -> (Totals, Opt
             });
         }
     });
-    state.into_inner().expect("no thread panics while it holds the numbers")
+    state
+        .into_inner()
+        .expect("no thread panics while it holds the numbers")
 }

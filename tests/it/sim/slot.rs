@@ -151,11 +151,17 @@ impl Slot {
     }
 
     pub(crate) fn process(&self) -> Process {
-        Process { slot: self.index, life: self.life }
+        Process {
+            slot: self.index,
+            life: self.life,
+        }
     }
 
     pub(crate) fn id(&self, turn: usize) -> TransactionalId {
-        TransactionalId { slot: self.identity, turn }
+        TransactionalId {
+            slot: self.identity,
+            turn,
+        }
     }
 
     pub(crate) fn skew(&self) -> i64 {
@@ -166,7 +172,12 @@ impl Slot {
     pub(crate) fn largest_skew(&self, since: Duration) -> i64 {
         let before = self.skews.iter().rev().find(|(at, _)| *at <= since);
         let later = self.skews.iter().filter(|(at, _)| *at > since);
-        before.into_iter().chain(later).map(|(_, skew)| *skew).max().unwrap_or(0)
+        before
+            .into_iter()
+            .chain(later)
+            .map(|(_, skew)| *skew)
+            .max()
+            .unwrap_or(0)
     }
 
     pub(crate) fn wall(&self, now: Duration) -> Timestamp {
@@ -175,7 +186,10 @@ impl Slot {
 
     pub(crate) fn clocks(&self, now: Duration) -> Now {
         let elapsed = now.saturating_sub(self.born);
-        Now { wall: self.wall(now), mono: Monotonic::from_start(elapsed) }
+        Now {
+            wall: self.wall(now),
+            mono: Monotonic::from_start(elapsed),
+        }
     }
 }
 

@@ -16,7 +16,9 @@ use super::random::{Random, mix};
 use super::versions;
 
 fn bytes(random: &mut Random, most: u64) -> Bytes {
-    (0..random.below(most)).map(|_| random.below(256) as u8).collect()
+    (0..random.below(most))
+        .map(|_| random.below(256) as u8)
+        .collect()
 }
 
 /// One source record.
@@ -35,23 +37,40 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
         .map(|_| {
             let name = *random.pick(&["trace", "trace", "Redrive-Attempt", "x", "", "redrive"]);
             let value = (!random.chance(20)).then(|| bytes(random, 8));
-            Header { name: HeaderName::from_static(name), value }
+            Header {
+                name: HeaderName::from_static(name),
+                value,
+            }
         })
         .collect();
     if random.chance(8) {
         // Control headers on a foreign topic mean nothing and are dropped.
-        let name = *random.pick(&["redrive-attempt", "redrive-due", "redrive-origin-offset", "redrive-x"]);
-        headers.push(Header { name: HeaderName::from_static(name), value: Some(Bytes::from_static(b"7")) });
+        let name = *random.pick(&[
+            "redrive-attempt",
+            "redrive-due",
+            "redrive-origin-offset",
+            "redrive-x",
+        ]);
+        headers.push(Header {
+            name: HeaderName::from_static(name),
+            value: Some(Bytes::from_static(b"7")),
+        });
     }
     for name in [EVENT_ID, OPERATION_ID] {
         if random.chance(90) {
             let value = format!("{name}-{}", random.next());
-            headers.push(Header { name: HeaderName::from_static(name), value: Some(Bytes::from(value)) });
+            headers.push(Header {
+                name: HeaderName::from_static(name),
+                value: Some(Bytes::from(value)),
+            });
         }
     }
     if let Some(name) = plan.policy.due.clone().filter(|_| random.chance(30)) {
         let due = timestamp.plus(random.millis(0, 90_000));
-        headers.push(Header { name, value: Some(Bytes::from(due.to_string())) });
+        headers.push(Header {
+            name,
+            value: Some(Bytes::from(due.to_string())),
+        });
     }
     let now = timestamp;
     // Whoever writes the source may stamp it as they like.
@@ -62,8 +81,15 @@ pub(crate) fn record(plan: &Plan, random: &mut Random, timestamp: Timestamp) -> 
         _ => timestamp,
     };
     let unnamed_headers = usize::from(random.chance(2));
-    let mut record =
-        Record { offset: Offset(0), timestamp, key, value, headers, unnamed_headers, decoded: None };
+    let mut record = Record {
+        offset: Offset(0),
+        timestamp,
+        key,
+        value,
+        headers,
+        unnamed_headers,
+        decoded: None,
+    };
     if versions::rules(&plan.policy.order).is_some() {
         versions::add(&mut record, random, now);
     }
@@ -110,7 +136,11 @@ pub(crate) fn answer(
     let origin = &delivery.envelope.origin;
     let source = Root::source(origin.partition.0, origin.offset.0);
     let limit = plan.policy.handler_timeout;
-    let timeout = if limit.is_zero() { Duration::from_secs(4) } else { limit };
+    let timeout = if limit.is_zero() {
+        Duration::from_secs(4)
+    } else {
+        limit
+    };
     let quick = if random.chance(plan.slow) {
         random.time(Duration::ZERO, timeout)
     } else {
@@ -124,9 +154,20 @@ pub(crate) fn answer(
     let attempt = delivery.attempt;
     let tries = (attempt - 1) * 2 + delivery.execution;
     let transient = Cause::status(500);
-    let longest = plan.policy.ladder.delays.last().copied().unwrap_or_default();
+    let longest = plan
+        .policy
+        .ladder
+        .delays
+        .last()
+        .copied()
+        .unwrap_or_default();
     // Something was mended before a replay, or not.
-    let replays = delivery.envelope.life.replay.as_ref().map_or(0, |replay| replay.count);
+    let replays = delivery
+        .envelope
+        .life
+        .replay
+        .as_ref()
+        .map_or(0, |replay| replay.count);
     let nature = temper(plan.seed, source, 2 + 16 * u64::from(replays));
     let bad_tries = (nature >> 32) as u32 % 5 + 1;
     let outcome = match nature % 100 {
@@ -143,7 +184,13 @@ pub(crate) fn answer(
         96 if tries == 1 => return (failed(Cause::TimedOut, None), timeout),
         97 if tries <= 2 => {
             let reason = "not-yet".parse().expect("a reason");
-            failed(Cause::Named { class: Class::Transient, reason }, None)
+            failed(
+                Cause::Named {
+                    class: Class::Transient,
+                    reason,
+                },
+                None,
+            )
         }
         98 => failed(Cause::status(503), Some(Duration::from_secs(300))),
         _ => done(plan.seed, source, delivery),
@@ -152,7 +199,11 @@ pub(crate) fn answer(
 }
 
 fn failed(cause: Cause, retry_after: Option<Duration>) -> Outcome {
-    Outcome::Failed(Failure { cause, detail: String::new(), retry_after })
+    Outcome::Failed(Failure {
+        cause,
+        detail: String::new(),
+        retry_after,
+    })
 }
 
 pub(crate) fn done(seed: u64, source: Root, delivery: &Delivery) -> Outcome {

@@ -19,7 +19,12 @@ pub(crate) struct Trace {
 impl Trace {
     /// A log that keeps its last lines, or more of them where `REDRIVE_SIM_SEED` asks for one seed.
     pub(crate) fn new(lines: Option<usize>) -> Self {
-        Self { hash: 0xcbf2_9ce4_8422_2325, steps: 0, lines: VecDeque::new(), shown: lines.unwrap_or(SHOWN) }
+        Self {
+            hash: 0xcbf2_9ce4_8422_2325,
+            steps: 0,
+            lines: VecDeque::new(),
+            shown: lines.unwrap_or(SHOWN),
+        }
     }
 
     /// Writes one line.

@@ -3,7 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use redrive::core::event::{AbortCause, Event, Target, TaskCommit, Transaction, TransactionResult, Write};
+use redrive::core::event::{
+    AbortCause, Event, Target, TaskCommit, Transaction, TransactionResult, Write,
+};
 use redrive::core::policy::Policy;
 use redrive::core::position::{Epoch, Lane, Offset};
 use redrive::core::record::{Header, Record};
@@ -68,7 +70,9 @@ enum Reply {
 }
 
 fn passing(detail: &str) -> AbortCause {
-    AbortCause::Passing { detail: detail.to_owned() }
+    AbortCause::Passing {
+        detail: detail.to_owned(),
+    }
 }
 
 impl World {
@@ -106,13 +110,17 @@ impl World {
     }
 
     pub(crate) fn transactor_step(&mut self, slot: usize) {
-        let Some(job) = &self.slots[slot].job else { return };
+        let Some(job) = &self.slots[slot].job else {
+            return;
+        };
         let stage = job.stage.clone();
         if self.holds(slot, stage.micro(), || WorkerStep::Transactor) {
             return;
         }
         // A strike may have turned the transaction towards its abort.
-        let Some(job) = &self.slots[slot].job else { return };
+        let Some(job) = &self.slots[slot].job else {
+            return;
+        };
         let stage = job.stage.clone();
         if self.stalled_until > self.now {
             self.next_stage(slot, stage);
@@ -133,7 +141,10 @@ impl World {
     }
 
     pub(crate) fn job(&self, slot: usize) -> &Job {
-        self.slots[slot].job.as_ref().expect("a transaction in hand")
+        self.slots[slot]
+            .job
+            .as_ref()
+            .expect("a transaction in hand")
     }
 
     fn begin(&mut self, slot: usize) {
@@ -149,9 +160,16 @@ impl World {
             self.worker_after(slot, Duration::from_millis(20), WorkerStep::Transactor);
             return;
         }
-        if let Some(target) = job.transaction.probe.filter(|target| self.unwritable.contains_key(target)) {
+        if let Some(target) = job
+            .transaction
+            .probe
+            .filter(|target| self.unwritable.contains_key(target))
+        {
             let detail = "still away".to_owned();
-            return self.next_stage(slot, Stage::Abort(AbortCause::Unwritable { target, detail }));
+            return self.next_stage(
+                slot,
+                Stage::Abort(AbortCause::Unwritable { target, detail }),
+            );
         }
         if let Some(job) = &mut self.slots[slot].job {
             job.begun = self.now;
@@ -172,7 +190,10 @@ impl World {
         let (place, record) = self.to_send(slot, &write);
         let failed = if self.unwritable.contains_key(&write.target) {
             let detail = "as planned".to_owned();
-            Some(AbortCause::Unwritable { target: write.target, detail })
+            Some(AbortCause::Unwritable {
+                target: write.target,
+                detail,
+            })
         } else {
             self.refusal(slot, (index, &write), (place, &record))
         };
@@ -205,13 +226,17 @@ impl World {
                 let hash = word.fold(0, |hash, byte| mix(hash ^ u64::from(*byte)));
                 (hash % self.plan.partitions as u64) as i32
             }
-            Target::Tier(_) | Target::DeadLetter | Target::State | Target::Cases | Target::Replay => {
-                write.partition.0
-            }
+            Target::Tier(_)
+            | Target::DeadLetter
+            | Target::State
+            | Target::Cases
+            | Target::Replay => write.partition.0,
             Target::Audit => 0,
         };
         let mut headers: Vec<Header> = write.headers.to_vec();
-        let foreign = headers.iter().position(|header| !header.name.as_str().starts_with("redrive-"));
+        let foreign = headers
+            .iter()
+            .position(|header| !header.name.as_str().starts_with("redrive-"));
         if let Some(index) = foreign
             && self.bug == Some(Bug::HeaderDropped)
             && write.target != Target::Output
@@ -227,7 +252,13 @@ impl World {
             unnamed_headers: 0,
             decoded: None,
         };
-        (Place { topic: Topic::from(write.target), partition }, record)
+        (
+            Place {
+                topic: Topic::from(write.target),
+                partition,
+            },
+            record,
+        )
     }
 
     /// The broker knows of the transaction since now or before: it will give it up when it gets too old.
@@ -250,7 +281,9 @@ impl World {
         let worker = &self.slots[slot];
         let job = self.job(slot);
         let tasks = &job.transaction.tasks;
-        let stale = tasks.iter().any(|task| worker.epochs.get(&task.partition.0) != Some(&task.epoch));
+        let stale = tasks
+            .iter()
+            .any(|task| worker.epochs.get(&task.partition.0) != Some(&task.epoch));
         if let Some(job) = &mut self.slots[slot].job {
             job.stale = stale;
         }
@@ -273,16 +306,28 @@ impl World {
         let mut offsets = Vec::new();
         for task in &job.transaction.tasks {
             for (lane, offset) in &task.offsets {
-                let metadata = if *lane == Lane::Source { task.mark.to_string() } else { String::new() };
+                let metadata = if *lane == Lane::Source {
+                    task.mark.to_string()
+                } else {
+                    String::new()
+                };
                 offsets.push((Place::lane(*lane, task.partition.0), offset.0, metadata));
             }
         }
         let (turn, stale) = (job.turn, job.stale);
-        let tasks: Vec<i32> = job.transaction.tasks.iter().map(|task| task.partition.0).collect();
+        let tasks: Vec<i32> = job
+            .transaction
+            .tasks
+            .iter()
+            .map(|task| task.partition.0)
+            .collect();
         // A task that was lost after the check may still be taken; one that has a new epoch since may not.
         let epochs = &self.slots[slot].epochs;
-        let is_newer =
-            |task: &TaskCommit| epochs.get(&task.partition.0).is_some_and(|epoch| *epoch != task.epoch);
+        let is_newer = |task: &TaskCommit| {
+            epochs
+                .get(&task.partition.0)
+                .is_some_and(|epoch| *epoch != task.epoch)
+        };
         let stale = stale || job.transaction.tasks.iter().any(is_newer);
         let producer = self.producer(slot, turn);
         match self.cluster.send_offsets(producer, membership, offsets) {
@@ -308,7 +353,8 @@ impl World {
     ) -> Result<(), redrive::core::invariant::Breach> {
         for partition in tasks {
             let owner = self.cluster.group.owner(*partition);
-            self.checker.offsets_accepted(*partition, process, owner, stale)?;
+            self.checker
+                .offsets_accepted(*partition, process, owner, stale)?;
         }
         Ok(())
     }
@@ -337,12 +383,22 @@ impl World {
             Some(LostVerdict::ReplyLost) => vec![(way, Reply::Lost)],
             Some(LostVerdict::RequestLost) => Vec::new(),
             Some(LostVerdict::RequestLate(late)) => vec![(way + late, Reply::Lost)],
-            Some(LostVerdict::Repeated(later)) => vec![(way, Reply::Lost), (way + later, Reply::Heard)],
+            Some(LostVerdict::Repeated(later)) => {
+                vec![(way, Reply::Lost), (way + later, Reply::Heard)]
+            }
         };
         let is_told = sent.iter().any(|(_, reply)| *reply == Reply::Heard);
-        let tasks: Vec<_> =
-            self.job(slot).transaction.tasks.iter().map(|task| (task.partition.0, task.epoch)).collect();
-        let policy = self.slots[slot].machine.as_ref().map(|machine| Arc::clone(machine.policy()));
+        let tasks: Vec<_> = self
+            .job(slot)
+            .transaction
+            .tasks
+            .iter()
+            .map(|task| (task.partition.0, task.epoch))
+            .collect();
+        let policy = self.slots[slot]
+            .machine
+            .as_ref()
+            .map(|machine| Arc::clone(machine.policy()));
         let policy = policy.unwrap_or_else(|| Arc::clone(&self.plan.policy));
         if let Some(job) = &mut self.slots[slot].job {
             job.stage = Stage::Sent;
@@ -350,7 +406,14 @@ impl World {
         self.say(format_args!("w{slot} sends its commit, {lost:?}"));
         for (wait, reply) in sent {
             let (tasks, policy) = (tasks.clone(), Arc::clone(&policy));
-            let commit = SentCommit { process, turn, epoch, reply, tasks, policy };
+            let commit = SentCommit {
+                process,
+                turn,
+                epoch,
+                reply,
+                tasks,
+                policy,
+            };
             self.after(wait, Step::EndArrives(commit));
         }
         if !is_told {
@@ -369,8 +432,14 @@ impl World {
             let until = self.stalled_until;
             return self.schedule(until, Step::EndArrives(commit));
         }
-        let SentCommit { process: Process { slot, life }, turn, epoch, reply, ref tasks, ref policy } =
-            commit;
+        let SentCommit {
+            process: Process { slot, life },
+            turn,
+            epoch,
+            reply,
+            ref tasks,
+            ref policy,
+        } = commit;
         let id = self.slots[slot].id(turn);
         let ended = self.cluster.end((id, epoch), Ending::Committed);
         let back = self.latency();
@@ -379,7 +448,13 @@ impl World {
                 self.ended(serial, Ending::Committed);
                 self.counts.commits += 1;
                 let skew = self.slots[slot].largest_skew(Duration::ZERO);
-                let by = Author { now: self.now, process: commit.process, tasks, skew, policy };
+                let by = Author {
+                    now: self.now,
+                    process: commit.process,
+                    tasks,
+                    skew,
+                    policy,
+                };
                 let checked = self.checker.committed(&self.cluster, serial, &by);
                 self.check(checked);
                 self.notice_letters(serial);
@@ -392,13 +467,27 @@ impl World {
                 // Sent again after it was carried out: the broker says the same once more.
                 self.say(format_args!("commit of w{slot} is repeated"));
                 if reply == Reply::Heard {
-                    self.after(back, Step::Worker { slot, life, step: WorkerStep::Verdict(None) });
+                    self.after(
+                        back,
+                        Step::Worker {
+                            slot,
+                            life,
+                            step: WorkerStep::Verdict(None),
+                        },
+                    );
                 }
             }
             Err(refusal) => {
                 self.say(format_args!("commit of w{slot} is refused, {refusal:?}"));
                 if reply == Reply::Heard {
-                    self.after(back, Step::Worker { slot, life, step: WorkerStep::FencedAfterSend });
+                    self.after(
+                        back,
+                        Step::Worker {
+                            slot,
+                            life,
+                            step: WorkerStep::FencedAfterSend,
+                        },
+                    );
                 }
             }
         }
@@ -472,7 +561,9 @@ impl World {
         if self.holds(slot, Micro::Answer, || WorkerStep::Answer(result.clone())) {
             return;
         }
-        let Some(job) = self.slots[slot].job.take() else { return };
+        let Some(job) = self.slots[slot].job.take() else {
+            return;
+        };
         self.reached.insert(of_result(&result));
         if result == TransactionResult::Unknown {
             self.slots[slot].doubtful = Some(job.turn);
@@ -480,8 +571,20 @@ impl World {
         }
         let transaction = job.transaction.id;
         if !job.stored.is_empty() {
-            self.feed(slot, Event::Stored { transaction, offsets: job.stored });
+            self.feed(
+                slot,
+                Event::Stored {
+                    transaction,
+                    offsets: job.stored,
+                },
+            );
         }
-        self.feed(slot, Event::Transacted { transaction, result });
+        self.feed(
+            slot,
+            Event::Transacted {
+                transaction,
+                result,
+            },
+        );
     }
 }

@@ -7,7 +7,9 @@ use super::{SEEDS, number_from};
 
 #[test]
 fn of_two_workers_with_one_identity_exactly_one_ends_and_every_record_has_its_fate() {
-    let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS).div_ceil(10);
+    let seeds = number_from("REDRIVE_SIM_SEEDS")
+        .unwrap_or(SEEDS)
+        .div_ceil(10);
     let from = number_from("REDRIVE_SIM_FROM").unwrap_or(1);
     for seed in from..from + seeds {
         match drive_plan(Plan::twins(seed), None, None) {

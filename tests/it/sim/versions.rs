@@ -5,7 +5,9 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive::core::event::Target;
 use redrive::core::guard::{Entry, KeyHasher, Version, VersionTable, fingerprint};
-use redrive::core::policy::{Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion};
+use redrive::core::policy::{
+    Equal, Guard, Latest, OrderKey, OrderPolicy, Source, TombstoneVersion,
+};
 use redrive::core::position::{Lane, TopicName};
 use redrive::core::record::{Header, HeaderName, Record};
 use redrive::core::state::{Applied, Keys, StateEntry};
@@ -33,10 +35,23 @@ pub(crate) fn order(seed: u64) -> OrderPolicy {
         version: vec![Source::Header(HeaderName::from_static(VERSION))],
         equal: *random.pick(&[Equal::Conflict, Equal::Conflict, Equal::Apply, Equal::Drop]),
         tombstone: *random.pick(&[TombstoneVersion::DeadLetter, TombstoneVersion::Next]),
-        stale_output: random.chance(50).then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput))),
+        stale_output: random
+            .chance(50)
+            .then(|| TopicName::new(&lineage::topic_name(Topic::StaleOutput))),
     });
-    let key = if random.chance(15) { OrderKey::Partition } else { OrderKey::Record };
-    holding(OrderPolicy { key, guard, ..OrderPolicy::default() }, seed)
+    let key = if random.chance(15) {
+        OrderKey::Partition
+    } else {
+        OrderKey::Record
+    };
+    holding(
+        OrderPolicy {
+            key,
+            guard,
+            ..OrderPolicy::default()
+        },
+        seed,
+    )
 }
 
 /// Times in which no stale record can be put aside. Drawn apart, as the order is.
@@ -52,7 +67,9 @@ pub(crate) fn faults(seed: u64, order: &OrderPolicy, until: Duration) -> Vec<(Du
             false => Fault::Refuse { target, lasts },
         }
     };
-    (0..random.below(4)).map(|_| (random.time(Duration::ZERO, until), fault(&mut random))).collect()
+    (0..random.below(4))
+        .map(|_| (random.time(Duration::ZERO, until), fault(&mut random)))
+        .collect()
 }
 
 /// The key of a record's order; `None` where it has none.
@@ -83,13 +100,23 @@ pub(crate) fn add(record: &mut Record, random: &mut Random, now: Timestamp) {
         1 => Bytes::from_static(b"newest"),
         _ => Bytes::from(version.to_string()),
     };
-    record.headers.push(Header { name: HeaderName::from_static(VERSION), value: Some(value) });
+    record.headers.push(Header {
+        name: HeaderName::from_static(VERSION),
+        value: Some(value),
+    });
 }
 
 /// The version that a source record says it has.
 pub(crate) fn version_of(record: &Record) -> Option<i64> {
-    let header = record.headers.iter().rev().find(|header| header.name.as_str() == VERSION)?;
-    std::str::from_utf8(header.value.as_ref()?).ok()?.parse().ok()
+    let header = record
+        .headers
+        .iter()
+        .rev()
+        .find(|header| header.name.as_str() == VERSION)?;
+    std::str::from_utf8(header.value.as_ref()?)
+        .ok()?
+        .parse()
+        .ok()
 }
 
 /// The version of a copy: what was settled when it was admitted, else what it says itself.
@@ -109,16 +136,34 @@ pub(crate) fn applied_in(record: &Record) -> Option<(Vec<u8>, Option<Applied<'_>
 impl World {
     /// Takes what waits in the tiers of a task for applied.
     fn take_for_applied(&self, partition: i32, versions: &mut VersionTable) {
-        let tiers = self.cluster.lanes().filter(|lane| matches!(lane, Lane::Tier(_)));
+        let tiers = self
+            .cluster
+            .lanes()
+            .filter(|lane| matches!(lane, Lane::Tier(_)));
         for place in tiers.map(|lane| Place::lane(lane, partition)) {
-            let from = self.cluster.committed(place).map_or(0, |committed| committed.offset);
-            for record in self.cluster.read(place, from, usize::MAX, Isolation::Committed) {
-                let key = order_key(&self.plan.policy.order, &record).map(|key| versions.hash(&key));
+            let from = self
+                .cluster
+                .committed(place)
+                .map_or(0, |committed| committed.offset);
+            for record in self
+                .cluster
+                .read(place, from, usize::MAX, Isolation::Committed)
+            {
+                let key =
+                    order_key(&self.plan.policy.order, &record).map(|key| versions.hash(&key));
                 if let (Some(key), Some(version)) = (key, version_of_copy(&record))
-                    && versions.get(key).is_none_or(|known| known.version < Version(version))
+                    && versions
+                        .get(key)
+                        .is_none_or(|known| known.version < Version(version))
                 {
                     let tag = fingerprint(record.value.as_deref());
-                    versions.set(key, Entry { version: Version(version), tag });
+                    versions.set(
+                        key,
+                        Entry {
+                            version: Version(version),
+                            tag,
+                        },
+                    );
                 }
             }
         }
@@ -126,7 +171,10 @@ impl World {
 
     /// Whether the state of a task can be read to its end now.
     pub(crate) fn state_is_stable(&self, partition: i32) -> bool {
-        let log = self.cluster.log(Place { topic: Topic::State, partition });
+        let log = self.cluster.log(Place {
+            topic: Topic::State,
+            partition,
+        });
         log.last_stable() == log.end() || self.bug == Some(Bug::StateReadToLastStable)
     }
 
@@ -146,10 +194,21 @@ impl World {
             Some(_) | None => Isolation::Committed,
         };
         let mut keys = Keys::new(KeyHasher::new(self.plan.seed), order);
-        for record in self.cluster.read(Place { topic: Topic::State, partition }, 0, usize::MAX, isolation) {
-            let taken = keys.take(record.offset, record.key.as_deref(), record.value.as_deref(), || {
-                record.headers.clone()
-            });
+        for record in self.cluster.read(
+            Place {
+                topic: Topic::State,
+                partition,
+            },
+            0,
+            usize::MAX,
+            isolation,
+        ) {
+            let taken = keys.take(
+                record.offset,
+                record.key.as_deref(),
+                record.value.as_deref(),
+                || record.headers.clone(),
+            );
             assert!(taken.is_ok() && keys.unreadable().is_none(), "{record:?}");
         }
         if self.bug == Some(Bug::FailedVersions) {

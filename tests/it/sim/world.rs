@@ -51,7 +51,11 @@ pub(crate) enum Step {
     LeaderSyncs(u32),
     LeaveArrives(MemberId),
     Start(usize),
-    Worker { slot: usize, life: u32, step: WorkerStep },
+    Worker {
+        slot: usize,
+        life: u32,
+        step: WorkerStep,
+    },
 }
 
 /// What is going to happen inside one process; void once that is dead.
@@ -195,11 +199,19 @@ impl World {
             }
         }
         for (at, partition, record) in self.plan.requests.clone() {
-            self.schedule(at, Step::Request(Place::lane(Lane::Control, partition), Box::new(record)));
+            self.schedule(
+                at,
+                Step::Request(Place::lane(Lane::Control, partition), Box::new(record)),
+            );
         }
         for _ in 0..self.plan.strangers {
-            let lane = Lane::Tier(TierIndex::at(self.random.index(self.plan.policy.ladder.delays.len())));
-            let place = Place::lane(lane, self.random.index(self.plan.partitions as usize) as i32);
+            let lane = Lane::Tier(TierIndex::at(
+                self.random.index(self.plan.policy.ladder.delays.len()),
+            ));
+            let place = Place::lane(
+                lane,
+                self.random.index(self.plan.partitions as usize) as i32,
+            );
             let at = self.random.time(Duration::ZERO, end);
             let timestamp = Slot::new(0).wall(at);
             let record = source::record(&self.plan, &mut self.random, timestamp);
@@ -235,16 +247,21 @@ impl World {
 
     /// Takes the next step; false where there is none.
     pub(crate) fn step(&mut self) -> bool {
-        let Some(((at, _), step)) = self.agenda.pop_first() else { return false };
+        let Some(((at, _), step)) = self.agenda.pop_first() else {
+            return false;
+        };
         self.now = at;
         match step {
             Step::Worker { slot, life, step } => self.worker_step(slot, life, step),
             Step::Fault(fault) => self.strike_fault(fault),
             Step::FaultsEnd => self.end_faults(),
             Step::Writable(target) => {
-                self.unwritable.retain(|known, until| *known != target || *until > at);
+                self.unwritable
+                    .retain(|known, until| *known != target || *until > at);
             }
-            Step::Accepted(target) => self.refused.retain(|known, until| *known != target || *until > at),
+            Step::Accepted(target) => self
+                .refused
+                .retain(|known, until| *known != target || *until > at),
             Step::Mood => {
                 if self.mood.1 <= at {
                     self.mood = (Mood::Well, at);
@@ -303,8 +320,12 @@ impl World {
             WorkerStep::FetchReady(partition, epoch, lane) => {
                 self.fetch_ready(slot, Partition(partition), epoch, lane);
             }
-            WorkerStep::Watch(partition, epoch, lane) => self.watch(slot, Partition(partition), epoch, lane),
-            WorkerStep::HandlerEnds(delivery, outcome) => self.handler_ends(slot, delivery, *outcome),
+            WorkerStep::Watch(partition, epoch, lane) => {
+                self.watch(slot, Partition(partition), epoch, lane)
+            }
+            WorkerStep::HandlerEnds(delivery, outcome) => {
+                self.handler_ends(slot, delivery, *outcome)
+            }
         }
     }
 
@@ -323,7 +344,9 @@ impl World {
             if self.holds(slot, Micro::Event, || WorkerStep::Work) {
                 return;
             }
-            let Some(event) = self.slots[slot].inbox.front().cloned() else { return };
+            let Some(event) = self.slots[slot].inbox.front().cloned() else {
+                return;
+            };
             self.take(slot, event);
             if self.breach.is_some() {
                 return;
@@ -334,11 +357,18 @@ impl World {
 
     /// Lets the worker's core take in an event and carries out what it asks for.
     fn take(&mut self, slot: usize, event: Event) {
-        if let Event::Fetched { partition, epoch, lane, records } = &event {
+        if let Event::Fetched {
+            partition,
+            epoch,
+            lane,
+            records,
+        } = &event
+        {
             let worker = &self.slots[slot];
             let offsets = records.iter().map(|record| record.offset);
             let holding = (worker.process(), partition.0, *epoch);
-            self.checker.records_seen(holding, *lane, offsets, (self.now, worker.skew()));
+            self.checker
+                .records_seen(holding, *lane, offsets, (self.now, worker.skew()));
         }
         self.say(format_args!("w{slot} <- {}", describe::event(&event)));
         let clocks = self.slots[slot].clocks(self.now);
@@ -347,7 +377,11 @@ impl World {
         }
         loop {
             let life = self.slots[slot].life;
-            let Some(action) = self.slots[slot].machine.as_mut().and_then(|core| core.poll_action()) else {
+            let Some(action) = self.slots[slot]
+                .machine
+                .as_mut()
+                .and_then(|core| core.poll_action())
+            else {
                 break;
             };
             self.say(format_args!("w{slot} -> {}", describe::action(&action)));
@@ -360,7 +394,10 @@ impl World {
         let worker = &mut self.slots[slot];
         worker.tick += 1;
         let tick = worker.tick;
-        let wait = worker.machine.as_ref().and_then(|machine| machine.poll_timeout(clocks));
+        let wait = worker
+            .machine
+            .as_ref()
+            .and_then(|machine| machine.poll_timeout(clocks));
         if let Some(wait) = wait {
             let late = Duration::from_micros(self.random.below(500));
             self.worker_after(slot, wait + late, WorkerStep::Tick(tick));
@@ -374,25 +411,65 @@ impl World {
                 let wait = self.random.millis(0, 5);
                 self.worker_after(slot, wait, WorkerStep::Restore(partition.0, epoch));
             }
-            Action::Open { partition, epoch, lanes } => self.open_task(slot, partition, epoch, &lanes),
-            Action::Fetch { partition, epoch, lane, most } => {
+            Action::Open {
+                partition,
+                epoch,
+                lanes,
+            } => self.open_task(slot, partition, epoch, &lanes),
+            Action::Fetch {
+                partition,
+                epoch,
+                lane,
+                most,
+            } => {
                 self.ask_records(slot, partition, epoch, lane, most);
             }
-            Action::FindEnd { partition, epoch, lane } => self.find_end(slot, partition, epoch, lane),
+            Action::FindEnd {
+                partition,
+                epoch,
+                lane,
+            } => self.find_end(slot, partition, epoch, lane),
             Action::Sweep(_) => unreachable!("no order here forgets keys"),
             Action::Verify(delivery) => self.verify(slot, &delivery),
-            Action::Recall { partition, epoch, offsets } => self.recall(slot, partition, epoch, &offsets),
+            Action::Recall {
+                partition,
+                epoch,
+                offsets,
+            } => self.recall(slot, partition, epoch, &offsets),
             Action::ReadCases { partition, epoch } => self.ask_cases(slot, partition, epoch),
-            Action::Seek { partition, epoch, lane, offset } => {
-                self.seek(slot, DeliveryId { partition, epoch, lane, offset });
+            Action::Seek {
+                partition,
+                epoch,
+                lane,
+                offset,
+            } => {
+                self.seek(
+                    slot,
+                    DeliveryId {
+                        partition,
+                        epoch,
+                        lane,
+                        offset,
+                    },
+                );
             }
             Action::BeginAnew { .. } => self.nothing_is_lost(&action),
             Action::Handle(delivery) => self.handle(slot, delivery),
             Action::Transact(transaction) => self.begin_job(slot, transaction),
-            Action::ReadBack { transaction, partitions } => {
-                let partitions = partitions.into_iter().map(|partition| partition.0).collect();
+            Action::ReadBack {
+                transaction,
+                partitions,
+            } => {
+                let partitions = partitions
+                    .into_iter()
+                    .map(|partition| partition.0)
+                    .collect();
                 let mark = self.slots[slot].doubtful_mark;
-                let doubt = Doubt { transaction, partitions, mark };
+                let doubt = Doubt {
+                    transaction,
+                    partitions,
+                    mark,
+                };
                 let wait = self.random.millis(0, 2);
                 self.worker_after(slot, wait, WorkerStep::ReadBack(doubt));
             }
@@ -428,7 +505,9 @@ impl World {
     }
 
     fn is_done(&self) -> bool {
-        self.faults == Faults::Over && self.checker.is_finished() && !self.cluster.transactions.any_open()
+        self.faults == Faults::Over
+            && self.checker.is_finished()
+            && !self.cluster.transactions.any_open()
     }
 
     /// All workers are told to stop and stay down.
@@ -452,12 +531,16 @@ impl World {
         });
         lanes
             .map(|place| {
-                let from = self.cluster.committed(place).map_or(0, |committed| committed.offset);
+                let from = self
+                    .cluster
+                    .committed(place)
+                    .map_or(0, |committed| committed.offset);
                 match what {
                     Behind::Offsets => self.cluster.log(place).end() - from,
-                    Behind::Records => {
-                        self.cluster.read(place, from, usize::MAX, Isolation::Committed).len() as i64
-                    }
+                    Behind::Records => self
+                        .cluster
+                        .read(place, from, usize::MAX, Isolation::Committed)
+                        .len() as i64,
                 }
             })
             .sum()

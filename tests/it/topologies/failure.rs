@@ -26,17 +26,41 @@ fn with_defaults(own: &str) -> Policy {
 #[test]
 fn only_the_crash_limit_is_on_where_nothing_is_said() {
     let policy = pipeline("handler.passthrough = {}\nretry.tiers = []").policy;
-    assert_eq!(policy.failure, FailurePolicy { crash_limit: Some(5), ..FailurePolicy::default() });
-    assert_eq!((policy.limits, policy.due, policy.concurrency), (Limits::default(), None, None));
+    assert_eq!(
+        policy.failure,
+        FailurePolicy {
+            crash_limit: Some(5),
+            ..FailurePolicy::default()
+        }
+    );
+    assert_eq!(
+        (policy.limits, policy.due, policy.concurrency),
+        (Limits::default(), None, None)
+    );
 }
 
 #[test]
 fn defaults_give_the_whole_failure_policy() {
     let pipeline = pipeline(DEFAULTS);
-    assert_eq!(pipeline.handler.verify().unwrap().timeout, Duration::from_secs(3));
-    let Policy { failure, unknown, due, concurrency, .. } = pipeline.policy;
-    assert_eq!((unknown, due, concurrency), (UnknownOutcome::Verify, Some(HeaderName::new("at")), Some(7)));
-    assert_eq!((failure.expires_after, failure.crash_limit), (Some(Duration::from_secs(60)), Some(2)));
+    assert_eq!(
+        pipeline.handler.verify().unwrap().timeout,
+        Duration::from_secs(3)
+    );
+    let Policy {
+        failure,
+        unknown,
+        due,
+        concurrency,
+        ..
+    } = pipeline.policy;
+    assert_eq!(
+        (unknown, due, concurrency),
+        (UnknownOutcome::Verify, Some(HeaderName::new("at")), Some(7))
+    );
+    assert_eq!(
+        (failure.expires_after, failure.crash_limit),
+        (Some(Duration::from_secs(60)), Some(2))
+    );
     assert_eq!(failure.rules[0].when.status, [429..=429, 500..=599]);
     assert_eq!(failure.rules[0].tiers, Some(vec![TierIndex::at(1)]));
 }
@@ -46,17 +70,27 @@ fn limits_are_taken_key_by_key() {
     let own = "limits = { site-share = { env = 'UNSET', default = '0.25' }, shares.retry = 4, breaker.failing = '33.3%' }";
     let (seconds, part) = (Duration::from_secs, |part| Fraction::new(part).unwrap());
     let expected = Limits {
-        rate: Some(Rate { count: 10, per: seconds(60) }),
+        rate: Some(Rate {
+            count: 10,
+            per: seconds(60),
+        }),
         group: Some("bank".to_owned()),
         site_share: part(0.25),
-        shares: Shares(ByShare { new: 5, retry: 4, replay: 10 }),
+        shares: Shares(ByShare {
+            new: 5,
+            retry: 4,
+            replay: 10,
+        }),
         breaker: Some(BreakerPolicy {
             failing: part(0.333),
             over: seconds(30),
             min: 3,
             probe_every: seconds(5),
         }),
-        flood: Some(Rate { count: 100, per: seconds(300) }),
+        flood: Some(Rate {
+            count: 100,
+            per: seconds(300),
+        }),
     };
     assert_eq!(with_defaults(own).limits, expected);
 }
@@ -73,5 +107,11 @@ fn a_pipeline_can_take_back_what_defaults_turn_on() {
 
 #[test]
 fn a_rule_of_defaults_need_not_fit_every_handler() {
-    assert_eq!(with_defaults("handler.passthrough = {}").failure.rules.len(), 1);
+    assert_eq!(
+        with_defaults("handler.passthrough = {}")
+            .failure
+            .rules
+            .len(),
+        1
+    );
 }

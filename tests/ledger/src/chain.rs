@@ -52,9 +52,17 @@ impl Known<'_> {
     pub(crate) fn whereabouts(&self, commits: &Commits) -> Whereabouts {
         let last = self.life.last_step(self.partition);
         if let Some(end) = self.life.ends.first() {
-            return if end.reason.is_some() { Whereabouts::Dead } else { Whereabouts::Emitted };
+            return if end.reason.is_some() {
+                Whereabouts::Dead
+            } else {
+                Whereabouts::Emitted
+            };
         }
-        if self.ends.get(&last.part).is_some_and(|ends| last.offset < ends.start) {
+        if self
+            .ends
+            .get(&last.part)
+            .is_some_and(|ends| last.offset < ends.start)
+        {
             Whereabouts::Deleted(last)
         } else if commits.cover(last.part, last.offset) {
             Whereabouts::Lost(last)
@@ -77,7 +85,8 @@ impl Known<'_> {
         }
         for step in self.life.steps(self.partition) {
             if step.settled && !commits.cover(step.part, step.offset) {
-                let what = "what follows from it is written, its offset is not committed".to_owned();
+                let what =
+                    "what follows from it is written, its offset is not committed".to_owned();
                 findings.find(Kind::Torn, self.place(step), what);
             }
         }
@@ -96,9 +105,17 @@ impl Known<'_> {
 
     /// What is wrong with it whatever may still come.
     pub(crate) fn shape(&self, findings: &mut Findings) {
-        let dead = self.life.ends.iter().filter(|end| end.reason.is_some()).count();
+        let dead = self
+            .life
+            .ends
+            .iter()
+            .filter(|end| end.reason.is_some())
+            .count();
         if self.life.ends.len() > 1 {
-            let what = format!("`{}` outputs and `{dead}` dead letters", self.life.ends.len() - dead);
+            let what = format!(
+                "`{}` outputs and `{dead}` dead letters",
+                self.life.ends.len() - dead
+            );
             findings.find(Kind::Doubled, self.origin(), what);
         }
         self.attempts(findings);
@@ -114,8 +131,9 @@ impl Known<'_> {
             let hop = last.is_some_and(|last| copy.attempt == last.attempt);
             let twice = hop && last.is_some_and(|last| last.due <= self.lane_due(last));
             if twice {
-                let what =
-                    format!("attempt `{attempt}` has two copies, and the first had nothing left to wait for");
+                let what = format!(
+                    "attempt `{attempt}` has two copies, and the first had nothing left to wait for"
+                );
                 findings.find(Kind::Doubled, self.spot(&copy.at), what);
             } else if !hop && copy.attempt != attempt + 1 {
                 let what = format!("attempt `{}` follows attempt `{attempt}`", copy.attempt);
@@ -126,7 +144,11 @@ impl Known<'_> {
                 findings.find(Kind::AttemptGap, self.spot(&copy.at), what);
             }
             if let Some(last) = last.filter(|_| !twice) {
-                let due = if hop { self.lane_due(last) } else { self.lane_due(last).max(last.due) };
+                let due = if hop {
+                    self.lane_due(last)
+                } else {
+                    self.lane_due(last).max(last.due)
+                };
                 self.early(&copy.at, due, findings);
             }
             last = Some(copy);
@@ -185,12 +207,22 @@ impl Known<'_> {
             if !calls.insert((call.attempt, call.execution)) {
                 report.repeated += 1;
             }
-            let copy = life.copies.iter().rev().find(|copy| copy.attempt + 1 == call.attempt);
+            let copy = life
+                .copies
+                .iter()
+                .rev()
+                .find(|copy| copy.attempt + 1 == call.attempt);
             let lane_due = copy.map(|copy| self.lane_due(copy));
-            let due = [call.due, lane_due, copy.map(|copy| copy.due)].into_iter().flatten().max();
+            let due = [call.due, lane_due, copy.map(|copy| copy.due)]
+                .into_iter()
+                .flatten()
+                .max();
             if let Some(due) = due.filter(|due| call.at < *due) {
-                let what =
-                    format!("attempt `{}` began `{}` ms before it was due", call.attempt, due - call.at);
+                let what = format!(
+                    "attempt `{}` began `{}` ms before it was due",
+                    call.attempt,
+                    due - call.at
+                );
                 findings.find(Kind::Early, self.origin(), what);
             }
             if let Some(due) = call.due.filter(|_| call.execution == 1) {
@@ -200,26 +232,36 @@ impl Known<'_> {
         let seen: BTreeSet<u32> = life.calls.iter().map(|call| call.attempt).collect();
         let written = life.copies.last().map_or(0, |copy| copy.attempt);
         let (least, most) = match life.ends.first() {
-            Some(End { reason: Some(_), attempt, .. }) => (attempt.unwrap_or(0), attempt.unwrap_or(0)),
+            Some(End {
+                reason: Some(_),
+                attempt,
+                ..
+            }) => (attempt.unwrap_or(0), attempt.unwrap_or(0)),
             Some(End { reason: None, .. }) => (written + 1, written + 1),
             None => (written, written + 1),
         };
         let last = seen.last().copied().unwrap_or(0);
         if !seen.iter().copied().eq(1..=last) || last < least || last > most {
-            let what =
-                format!("the handler saw attempts {seen:?}, `{least}` to `{most}` are told by the topics");
+            let what = format!(
+                "the handler saw attempts {seen:?}, `{least}` to `{most}` are told by the topics"
+            );
             findings.find(Kind::AttemptGap, self.origin(), what);
         }
     }
 
     /// A lane is not read past a record before this.
     fn lane_due(&self, copy: &Copy) -> i64 {
-        let Role::Tier(tier) = copy.at.role else { return copy.at.timestamp };
-        copy.at.timestamp.saturating_add(self.rules.delays.get(tier).copied().unwrap_or(0))
+        let Role::Tier(tier) = copy.at.role else {
+            return copy.at.timestamp;
+        };
+        copy.at
+            .timestamp
+            .saturating_add(self.rules.delays.get(tier).copied().unwrap_or(0))
     }
 
     fn origin(&self) -> String {
-        self.rules.place(Role::Source, self.partition, self.life.offset)
+        self.rules
+            .place(Role::Source, self.partition, self.life.offset)
     }
 
     fn spot(&self, at: &Spot) -> String {

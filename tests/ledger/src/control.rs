@@ -29,17 +29,24 @@ pub(crate) fn foreign(record: &Seen) -> impl Iterator<Item = &(String, Option<Ve
 /// The bytes that redrive's own headers take.
 pub(crate) fn control_bytes(record: &Seen) -> usize {
     let own = record.headers.iter().filter(|(name, _)| is_control(name));
-    own.map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len)).sum()
+    own.map(|(name, value)| name.len() + value.as_ref().map_or(0, Vec::len))
+        .sum()
 }
 
 /// Reads the control headers; the error says what is missing, repeated or malformed.
 pub(crate) fn read(rules: &Rules, record: &Seen) -> Result<Control, String> {
     let topic: String = required(record, "redrive-origin-topic")?;
     if topic != rules.source {
-        return Err(format!("`redrive-origin-topic` is `{topic}`, not `{}`", rules.source));
+        return Err(format!(
+            "`redrive-origin-topic` is `{topic}`, not `{}`",
+            rules.source
+        ));
     }
     let control = Control {
-        origin: (required(record, "redrive-origin-partition")?, required(record, "redrive-origin-offset")?),
+        origin: (
+            required(record, "redrive-origin-partition")?,
+            required(record, "redrive-origin-offset")?,
+        ),
         event_id: required(record, "redrive-event-id")?,
         attempt: optional(record, "redrive-attempt")?,
         due: optional(record, "redrive-due")?,
@@ -67,12 +74,21 @@ pub(crate) fn required<T: FromStr>(record: &Seen, name: &str) -> Result<T, Strin
 }
 
 fn optional<T: FromStr>(record: &Seen, name: &str) -> Result<Option<T>, String> {
-    let mut values = record.headers.iter().filter(|(found, _)| found == name).map(|(_, value)| value);
-    let Some(value) = values.next() else { return Ok(None) };
+    let mut values = record
+        .headers
+        .iter()
+        .filter(|(found, _)| found == name)
+        .map(|(_, value)| value);
+    let Some(value) = values.next() else {
+        return Ok(None);
+    };
     if values.next().is_some() {
         return Err(format!("`{name}` stands there twice"));
     }
-    let text = value.as_deref().and_then(|bytes| std::str::from_utf8(bytes).ok());
+    let text = value
+        .as_deref()
+        .and_then(|bytes| std::str::from_utf8(bytes).ok());
     let read = text.and_then(|text| text.parse().ok());
-    read.map(Some).ok_or_else(|| format!("`{name}` is malformed"))
+    read.map(Some)
+        .ok_or_else(|| format!("`{name}` is malformed"))
 }

@@ -66,14 +66,20 @@ impl Ledger {
 
     /// As [`Self::record`]: the source record to which it belongs, where that is known.
     pub(crate) fn take(&mut self, seen: &Seen) -> Option<Origin> {
-        self.report.tally.entry((seen.role, seen.partition)).or_default().add(seen);
+        self.report
+            .tally
+            .entry((seen.role, seen.partition))
+            .or_default()
+            .add(seen);
         match seen.role {
             Role::Source => {
                 self.report.source += 1;
                 self.source(seen);
                 return Some((seen.partition, seen.offset));
             }
-            Role::Control | Role::Cases => self.requests.take(&self.rules, seen, &mut self.findings),
+            Role::Control | Role::Cases => {
+                self.requests.take(&self.rules, seen, &mut self.findings)
+            }
             Role::State => {}
             Role::Output => self.report.output += 1,
             Role::Tier(_) => self.report.copies += 1,
@@ -81,7 +87,8 @@ impl Ledger {
         }
         match seen.role {
             Role::Tier(_) | Role::DeadLetter => {
-                self.report.control_bytes = self.report.control_bytes.max(control::control_bytes(seen));
+                self.report.control_bytes =
+                    self.report.control_bytes.max(control::control_bytes(seen));
             }
             Role::Output => {}
             Role::Source | Role::Control | Role::Cases | Role::State => return None,
@@ -98,7 +105,9 @@ impl Ledger {
 
     /// Takes a committed offset, in place of the one before.
     pub fn commit(&mut self, commit: Commit) {
-        self.commits.0.insert((commit.role, commit.partition), commit.offset);
+        self.commits
+            .0
+            .insert((commit.role, commit.partition), commit.offset);
     }
 
     /// Takes the ends of a partition, in place of the ones before.
@@ -114,11 +123,26 @@ impl Ledger {
             let origin = self.lives.origin(&self.rules, &start.event_id);
             let Some(life) = origin.and_then(|origin| self.lives.at_mut(origin)) else {
                 let place = format!("handler, event id {}", start.event_id);
-                self.findings.find(Kind::Stray, place, "no source record has this event id".to_owned());
+                self.findings.find(
+                    Kind::Stray,
+                    place,
+                    "no source record has this event id".to_owned(),
+                );
                 continue;
             };
-            let Start { attempt, execution, due, at, event_id: _ } = *start;
-            life.call(Call { attempt, execution, due, at });
+            let Start {
+                attempt,
+                execution,
+                due,
+                at,
+                event_id: _,
+            } = *start;
+            life.call(Call {
+                attempt,
+                execution,
+                due,
+                at,
+            });
         }
     }
 
@@ -130,9 +154,25 @@ impl Ledger {
                 self.stray(&seen, what);
             }
         }
-        let Self { rules, lives, commits, ends, reasons, mut findings, mut report, requests, .. } = self;
+        let Self {
+            rules,
+            lives,
+            commits,
+            ends,
+            reasons,
+            mut findings,
+            mut report,
+            requests,
+            ..
+        } = self;
         for (partition, life) in lives.iter() {
-            let known = chain::Known { rules: &rules, reasons: &reasons, ends: &ends, partition, life };
+            let known = chain::Known {
+                rules: &rules,
+                reasons: &reasons,
+                ends: &ends,
+                partition,
+                life,
+            };
             known.fate(&commits, &mut report, &mut findings);
             known.shape(&mut findings);
             if self.logged {
@@ -174,14 +214,23 @@ impl Ledger {
                 .and_then(|id| lives::parse(&self.rules, &id)),
         };
         let deleted = origin.is_some_and(|(partition, offset)| {
-            self.ends.get(&(Role::Source, partition)).is_some_and(|ends| offset < ends.start)
+            self.ends
+                .get(&(Role::Source, partition))
+                .is_some_and(|ends| offset < ends.start)
         });
         match seen.role {
-            _ if !deleted => self.findings.find(Kind::Stray, self.rules.place_of(seen), what),
+            _ if !deleted => self
+                .findings
+                .find(Kind::Stray, self.rules.place_of(seen), what),
             Role::Output => self.report.unproved += 1,
             Role::DeadLetter => {
                 self.report.unproved += 1;
-                self.reasons.count(&control.ok().and_then(|control| control.reason).unwrap_or_default());
+                self.reasons.count(
+                    &control
+                        .ok()
+                        .and_then(|control| control.reason)
+                        .unwrap_or_default(),
+                );
             }
             Role::Source | Role::Tier(_) | Role::Control | Role::Cases | Role::State => {}
         }
@@ -191,8 +240,10 @@ impl Ledger {
         let id = event_id(&self.rules, seen);
         let life = Life::new(seen.offset, Print::of(seen), print::of(id.as_str()));
         if let Err(Ambiguous) = self.lives.add(&self.rules, seen, life) {
-            let what = format!("another record has the event id `{id}` too: outputs cannot be told apart");
-            self.findings.find(Kind::Ambiguous, self.rules.place_of(seen), what);
+            let what =
+                format!("another record has the event id `{id}` too: outputs cannot be told apart");
+            self.findings
+                .find(Kind::Ambiguous, self.rules.place_of(seen), what);
         }
     }
 
@@ -203,55 +254,102 @@ impl Ledger {
                 Err(what) => return self.unreadable(seen, what),
                 Ok(id) => match self.lives.origin(&self.rules, &id) {
                     Some(origin) => (origin, None),
-                    None => return Taken::Orphan(format!("no source record has the event id `{id}`")),
+                    None => {
+                        return Taken::Orphan(format!("no source record has the event id `{id}`"));
+                    }
                 },
             },
-            Role::Source | Role::Tier(_) | Role::DeadLetter | Role::Control | Role::Cases | Role::State => {
-                match control::read(&self.rules, seen) {
-                    Err(what) => return self.unreadable(seen, what),
-                    Ok(control) => (control.origin, Some(control)),
-                }
-            }
+            Role::Source
+            | Role::Tier(_)
+            | Role::DeadLetter
+            | Role::Control
+            | Role::Cases
+            | Role::State => match control::read(&self.rules, seen) {
+                Err(what) => return self.unreadable(seen, what),
+                Ok(control) => (control.origin, Some(control)),
+            },
         };
         let (origin, control) = origin;
         let Some(life) = self.lives.at_mut(origin) else {
-            return Taken::Orphan(format!("the source holds no record at `{}/{}`", origin.0, origin.1));
+            return Taken::Orphan(format!(
+                "the source holds no record at `{}/{}`",
+                origin.0, origin.1
+            ));
         };
-        let Seen { role, partition, offset, timestamp, .. } = *seen;
-        let at = Spot { timestamp, role, partition, offset };
-        let value = if role == Role::Output { self.rules.output } else { OutputValue::AsSource };
+        let Seen {
+            role,
+            partition,
+            offset,
+            timestamp,
+            ..
+        } = *seen;
+        let at = Spot {
+            timestamp,
+            role,
+            partition,
+            offset,
+        };
+        let value = if role == Role::Output {
+            self.rules.output
+        } else {
+            OutputValue::AsSource
+        };
         match control {
-            None => life.end(End { at, reason: None, attempt: None }),
-            Some(Control { attempt, due, reason, event_id, payload_ref, .. }) => {
+            None => life.end(End {
+                at,
+                reason: None,
+                attempt: None,
+            }),
+            Some(Control {
+                attempt,
+                due,
+                reason,
+                event_id,
+                payload_ref,
+                ..
+            }) => {
                 if print::of(lives::without_hash(&self.rules, &event_id)) != life.id {
                     let what = format!("event id `{event_id}` is not that of the source record");
-                    self.findings.find(Kind::BadHeader, self.rules.place_of(seen), what);
+                    self.findings
+                        .find(Kind::BadHeader, self.rules.place_of(seen), what);
                 }
                 let reason = reason.unwrap_or_default();
-                let referred = Referred { origin, reason: &reason, payload_ref: payload_ref.as_deref() };
+                let referred = Referred {
+                    origin,
+                    reason: &reason,
+                    payload_ref: payload_ref.as_deref(),
+                };
                 referred.compare(&self.rules, life.print, seen, value, &mut self.findings);
                 if role == Role::DeadLetter {
                     let reason = Some(self.reasons.count(&reason));
-                    life.end(End { at, reason, attempt });
+                    life.end(End {
+                        at,
+                        reason,
+                        attempt,
+                    });
                 } else {
                     // Both are there: the reader checked.
-                    life.copy(Copy { at, attempt: attempt.unwrap_or(0), due: due.unwrap_or(0) });
+                    life.copy(Copy {
+                        at,
+                        attempt: attempt.unwrap_or(0),
+                        due: due.unwrap_or(0),
+                    });
                 }
                 return Taken::By(origin);
             }
         }
-        Referred { origin, reason: "", payload_ref: None }.compare(
-            &self.rules,
-            life.print,
-            seen,
-            value,
-            &mut self.findings,
-        );
+        Referred {
+            origin,
+            reason: "",
+            payload_ref: None,
+        }
+        .compare(&self.rules, life.print, seen, value, &mut self.findings);
         Taken::By(origin)
     }
 
     fn unreadable(&mut self, seen: &Seen, what: String) -> Taken {
-        self.findings.find(Kind::BadHeader, self.rules.place_of(seen), what);
+        self.findings
+            .find(Kind::BadHeader, self.rules.place_of(seen), what);
         Taken::Unreadable
     }
 }
@@ -285,7 +383,10 @@ impl Referred<'_> {
         let by_reference = referred && seen.value.is_none();
         for (what, same) in [
             ("key", own.key == source.key),
-            ("value", value == OutputValue::Any || by_reference || own.value == source.value),
+            (
+                "value",
+                value == OutputValue::Any || by_reference || own.value == source.value,
+            ),
             ("foreign headers", unnamed || own.foreign == source.foreign),
         ] {
             if !same {
@@ -299,8 +400,16 @@ impl Referred<'_> {
 /// The last header of the configured name, if it holds 1 to 256 bytes of UTF-8; else the origin.
 fn event_id(rules: &Rules, source: &Seen) -> String {
     let header = rules.event_id.as_ref().and_then(|wanted| {
-        let value = source.headers.iter().rev().find(|(name, _)| name == wanted)?.1.clone()?;
-        String::from_utf8(value).ok().filter(|id| (1..=LONGEST_ID).contains(&id.len()))
+        let value = source
+            .headers
+            .iter()
+            .rev()
+            .find(|(name, _)| name == wanted)?
+            .1
+            .clone()?;
+        String::from_utf8(value)
+            .ok()
+            .filter(|id| (1..=LONGEST_ID).contains(&id.len()))
     });
     header.unwrap_or_else(|| rules.place_of(source))
 }
@@ -311,10 +420,14 @@ pub(crate) struct Reasons(Vec<(String, usize)>);
 
 impl Reasons {
     fn count(&mut self, reason: &str) -> u16 {
-        let place = self.0.iter().position(|(known, _)| known == reason).unwrap_or_else(|| {
-            self.0.push((reason.to_owned(), 0));
-            self.0.len() - 1
-        });
+        let place = self
+            .0
+            .iter()
+            .position(|(known, _)| known == reason)
+            .unwrap_or_else(|| {
+                self.0.push((reason.to_owned(), 0));
+                self.0.len() - 1
+            });
         if let Some((_, count)) = self.0.get_mut(place) {
             *count += 1;
         }
@@ -336,7 +449,12 @@ pub(crate) struct Commits(BTreeMap<Part, i64>);
 
 impl Commits {
     pub(crate) fn of(commits: &[Commit]) -> Self {
-        Self(commits.iter().map(|commit| ((commit.role, commit.partition), commit.offset)).collect())
+        Self(
+            commits
+                .iter()
+                .map(|commit| ((commit.role, commit.partition), commit.offset))
+                .collect(),
+        )
     }
 
     pub(crate) fn next(&self, part: Part) -> Option<i64> {

@@ -34,9 +34,18 @@ pub use watch::{Next, Watch};
 /// Checks a history against what the pipeline promises.
 pub fn audit(rules: &Rules, history: &History) -> Report {
     let mut ledger = Ledger::new(rules.clone());
-    let (source, others) = history.records.iter().partition::<Vec<_>, _>(|seen| seen.role == Role::Source);
-    source.into_iter().chain(others).for_each(|seen| ledger.record(seen));
-    history.commits.iter().for_each(|commit| ledger.commit(*commit));
+    let (source, others) = history
+        .records
+        .iter()
+        .partition::<Vec<_>, _>(|seen| seen.role == Role::Source);
+    source
+        .into_iter()
+        .chain(others)
+        .for_each(|seen| ledger.record(seen));
+    history
+        .commits
+        .iter()
+        .for_each(|commit| ledger.commit(*commit));
     history.ends.iter().for_each(|ends| ledger.ends(*ends));
     if let Some(starts) = &history.starts {
         ledger.calls(starts);

@@ -72,12 +72,22 @@ pub(crate) struct Step {
 
 impl Life {
     pub(crate) const fn new(offset: i64, print: Print, id: u64) -> Self {
-        Self { offset, print, id, copies: Vec::new(), ends: Vec::new(), calls: Vec::new(), stamp: 0 }
+        Self {
+            offset,
+            print,
+            id,
+            copies: Vec::new(),
+            ends: Vec::new(),
+            calls: Vec::new(),
+            stamp: 0,
+        }
     }
 
     /// Chains are short: room is made for one at a time.
     pub(crate) fn copy(&mut self, copy: Copy) {
-        let place = self.copies.partition_point(|other| (other.attempt, other.at) <= (copy.attempt, copy.at));
+        let place = self
+            .copies
+            .partition_point(|other| (other.attempt, other.at) <= (copy.attempt, copy.at));
         self.copies.reserve_exact(1);
         self.copies.insert(place, copy);
     }
@@ -99,7 +109,11 @@ impl Life {
 
     /// Everything that was or will be consumed of it, from the source record of this partition on.
     pub(crate) fn steps(&self, partition: i32) -> impl Iterator<Item = Step> {
-        let source = Step { part: (Role::Source, partition), offset: self.offset, settled: true };
+        let source = Step {
+            part: (Role::Source, partition),
+            offset: self.offset,
+            settled: true,
+        };
         let copies = self.copies.iter().map(|copy| Step {
             part: copy.at.part(),
             offset: copy.at.offset,
@@ -109,15 +123,26 @@ impl Life {
         std::iter::once(source)
             .chain(copies)
             .enumerate()
-            .map(move |(index, step)| Step { settled: index < last || !self.ends.is_empty(), ..step })
+            .map(move |(index, step)| Step {
+                settled: index < last || !self.ends.is_empty(),
+                ..step
+            })
     }
 
     /// The last of its steps, whether settled or not.
     pub(crate) fn last_step(&self, partition: i32) -> Step {
         let settled = !self.ends.is_empty();
         match self.copies.last() {
-            Some(copy) => Step { part: copy.at.part(), offset: copy.at.offset, settled },
-            None => Step { part: (Role::Source, partition), offset: self.offset, settled },
+            Some(copy) => Step {
+                part: copy.at.part(),
+                offset: copy.at.offset,
+                settled,
+            },
+            None => Step {
+                part: (Role::Source, partition),
+                offset: self.offset,
+                settled,
+            },
         }
     }
 }

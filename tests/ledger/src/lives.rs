@@ -22,7 +22,12 @@ pub(crate) struct Lives {
 pub(crate) struct Ambiguous;
 
 impl Lives {
-    pub(crate) fn add(&mut self, rules: &Rules, source: &Seen, life: Life) -> Result<(), Ambiguous> {
+    pub(crate) fn add(
+        &mut self,
+        rules: &Rules,
+        source: &Seen,
+        life: Life,
+    ) -> Result<(), Ambiguous> {
         let origin = (source.partition, source.offset);
         let by_origin = print::of(rules.place_of(source).as_str()) == life.id;
         let known = !by_origin && self.ids.insert(life.id, origin).is_some();
@@ -46,13 +51,16 @@ impl Lives {
     /// The source record with this event id.
     pub(crate) fn origin(&self, rules: &Rules, id: &str) -> Option<Origin> {
         let print = print::of(without_hash(rules, id));
-        let named = parse(rules, id).filter(|origin| self.at(*origin).is_some_and(|life| life.id == print));
+        let named =
+            parse(rules, id).filter(|origin| self.at(*origin).is_some_and(|life| life.id == print));
         named.or_else(|| self.ids.get(&print).copied())
     }
 
     /// With the partition of each, in the order of partitions and offsets.
     pub(crate) fn iter(&self) -> impl Iterator<Item = (i32, &Life)> {
-        self.partitions.iter().flat_map(|(partition, lives)| lives.iter().map(move |life| (*partition, life)))
+        self.partitions
+            .iter()
+            .flat_map(|(partition, lives)| lives.iter().map(move |life| (*partition, life)))
     }
 
     pub(crate) fn partitions(&self) -> impl Iterator<Item = i32> {
@@ -61,13 +69,21 @@ impl Lives {
 
     /// Those in this range of places of a partition, as far as there are some.
     pub(crate) fn range(&self, partition: i32, places: Range<usize>) -> &[Life] {
-        let lives = self.partitions.get(&partition).map(Vec::as_slice).unwrap_or_default();
-        lives.get(places.start.min(lives.len())..places.end.min(lives.len())).unwrap_or_default()
+        let lives = self
+            .partitions
+            .get(&partition)
+            .map(Vec::as_slice)
+            .unwrap_or_default();
+        lives
+            .get(places.start.min(lives.len())..places.end.min(lives.len()))
+            .unwrap_or_default()
     }
 
     /// How many of a partition lie before this offset.
     pub(crate) fn before(&self, partition: i32, offset: i64) -> usize {
-        self.partitions.get(&partition).map_or(0, |lives| lives.partition_point(|life| life.offset < offset))
+        self.partitions.get(&partition).map_or(0, |lives| {
+            lives.partition_point(|life| life.offset < offset)
+        })
     }
 }
 
@@ -82,7 +98,8 @@ pub(crate) fn parse(rules: &Rules, id: &str) -> Option<Origin> {
 
 /// The origin in a unique default id. Any other id is returned as it is.
 pub(crate) fn without_hash<'a>(rules: &Rules, id: &'a str) -> &'a str {
-    let is_hash = |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+    let is_hash =
+        |text: &str| text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
     match (rules.default_id, id.rsplit_once('-')) {
         (DefaultId::Unique, Some((origin, hash)))
             if is_hash(hash) && parse_origin(rules, origin).is_some() =>
@@ -94,6 +111,9 @@ pub(crate) fn without_hash<'a>(rules: &Rules, id: &'a str) -> &'a str {
 }
 
 fn parse_origin(rules: &Rules, id: &str) -> Option<Origin> {
-    let (partition, offset) = id.strip_prefix(&rules.source)?.strip_prefix('/')?.split_once('/')?;
+    let (partition, offset) = id
+        .strip_prefix(&rules.source)?
+        .strip_prefix('/')?
+        .split_once('/')?;
     Some((partition.parse().ok()?, offset.parse().ok()?))
 }

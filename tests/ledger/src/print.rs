@@ -19,7 +19,11 @@ impl Print {
     pub(crate) fn of(record: &Seen) -> Self {
         let mut headers = DefaultHasher::new();
         foreign(record).for_each(|header| header.hash(&mut headers));
-        Self { key: of(&record.key), value: of(&record.value), foreign: headers.finish() }
+        Self {
+            key: of(&record.key),
+            value: of(&record.value),
+            foreign: headers.finish(),
+        }
     }
 }
 
@@ -41,7 +45,13 @@ pub struct Tally {
 impl Tally {
     pub(crate) fn add(&mut self, record: &Seen) {
         self.records += 1;
-        let print = of((record.offset, record.timestamp, &record.key, &record.value, &record.headers));
+        let print = of((
+            record.offset,
+            record.timestamp,
+            &record.key,
+            &record.value,
+            &record.headers,
+        ));
         self.sum = self.sum.wrapping_add(print);
     }
 }

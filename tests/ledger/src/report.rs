@@ -87,24 +87,36 @@ impl Report {
     pub fn join(&mut self, rules: &Rules, watched: &Self) {
         self.cuts += watched.cuts;
         let mut findings = Findings::default();
-        let parts: Vec<Part> = self.tally.keys().chain(watched.tally.keys()).copied().collect();
-        let of = |tally: &BTreeMap<Part, Tally>, part| tally.get(&part).copied().unwrap_or_default();
+        let parts: Vec<Part> = self
+            .tally
+            .keys()
+            .chain(watched.tally.keys())
+            .copied()
+            .collect();
+        let of =
+            |tally: &BTreeMap<Part, Tally>, part| tally.get(&part).copied().unwrap_or_default();
         for part in parts.into_iter().filter(|(role, _)| *role != Role::State) {
             let (now, then) = (of(&self.tally, part), of(&watched.tally, part));
             if now != then {
                 let (then, now) = (then.records, now.records);
-                let what = format!("`{then}` records were read while it ran, `{now}` at the end, or others");
+                let what = format!(
+                    "`{then}` records were read while it ran, `{now}` at the end, or others"
+                );
                 findings.find(Kind::Unstable, rules.part(part), what);
             }
         }
-        self.findings.extend(findings.iter().chain(&watched.findings).cloned());
+        self.findings
+            .extend(findings.iter().chain(&watched.findings).cloned());
         self.findings.sort();
         self.findings.dedup();
     }
 
     /// How many findings there are of a kind.
     pub fn count(&self, kind: Kind) -> usize {
-        self.findings.iter().filter(|finding| finding.kind == kind).count()
+        self.findings
+            .iter()
+            .filter(|finding| finding.kind == kind)
+            .count()
     }
 
     /// Dead letters of every reason.
@@ -127,11 +139,19 @@ impl fmt::Display for Report {
             writeln!(f, "    {reason:<15}{count:>8}")?;
         }
         if self.waiting + self.unread > 0 {
-            writeln!(f, "  waiting          {:>8}\n  unread           {:>8}", self.waiting, self.unread)?;
+            writeln!(
+                f,
+                "  waiting          {:>8}\n  unread           {:>8}",
+                self.waiting, self.unread
+            )?;
         }
         writeln!(f, "  retry copies     {:>8}", self.copies)?;
         if self.asked > 0 {
-            writeln!(f, "  requests         {:>8}\n  obeyed           {:>8}", self.asked, self.obeyed)?;
+            writeln!(
+                f,
+                "  requests         {:>8}\n  obeyed           {:>8}",
+                self.asked, self.obeyed
+            )?;
         }
         if self.cuts > 0 {
             writeln!(
@@ -155,7 +175,8 @@ impl fmt::Display for Report {
                 writeln!(f, "  {:<17}{count:>8}", kind.word())?;
             }
         }
-        if let (Some(p50), Some(p99)) = (self.lateness.percentile(50), self.lateness.percentile(99)) {
+        if let (Some(p50), Some(p99)) = (self.lateness.percentile(50), self.lateness.percentile(99))
+        {
             let count = self.lateness.count();
             writeln!(
                 f,

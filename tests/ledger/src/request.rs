@@ -30,7 +30,8 @@ impl Requests {
             Role::Control => {
                 let request = self.0.entry(key.to_vec()).or_default();
                 if request.asked.replace(place).is_some() {
-                    let what = "another request has the same id: answers cannot be told apart".to_owned();
+                    let what =
+                        "another request has the same id: answers cannot be told apart".to_owned();
                     findings.find(Kind::Ambiguous, rules.place_of(seen), what);
                 }
             }
@@ -56,7 +57,11 @@ impl Requests {
             let Some((partition, offset)) = request.asked else {
                 for (partition, offset) in &request.answers {
                     let place = rules.place(Role::Cases, *partition, *offset);
-                    findings.find(Kind::Stray, place, "answers a request that is not there".to_owned());
+                    findings.find(
+                        Kind::Stray,
+                        place,
+                        "answers a request that is not there".to_owned(),
+                    );
                 }
                 continue;
             };
@@ -67,13 +72,25 @@ impl Requests {
                 (_, 0) => {}
                 (true, 1) => report.obeyed += 1,
                 (false, 1) => {
-                    findings.find(Kind::Torn, place, "answered, its offset is not committed".to_owned());
+                    findings.find(
+                        Kind::Torn,
+                        place,
+                        "answered, its offset is not committed".to_owned(),
+                    );
                 }
                 (_, count) => findings.find(Kind::Doubled, place, format!("`{count}` answers")),
             }
-            for (other, offset) in request.answers.iter().filter(|(other, _)| *other != partition) {
+            for (other, offset) in request
+                .answers
+                .iter()
+                .filter(|(other, _)| *other != partition)
+            {
                 let what = format!("comes from partition `{partition}`");
-                findings.find(Kind::Misplaced, rules.place(Role::Cases, *other, *offset), what);
+                findings.find(
+                    Kind::Misplaced,
+                    rules.place(Role::Cases, *other, *offset),
+                    what,
+                );
             }
         }
     }
@@ -81,10 +98,16 @@ impl Requests {
     /// Finds what was consumed and has no answer.
     pub(crate) fn unanswered(&self, rules: &Rules, commits: &Commits, findings: &mut Findings) {
         for request in self.0.values().filter(|request| request.answers.is_empty()) {
-            let Some((partition, offset)) = request.asked else { continue };
+            let Some((partition, offset)) = request.asked else {
+                continue;
+            };
             if commits.cover((Role::Control, partition), offset) {
                 let place = rules.place(Role::Control, partition, offset);
-                findings.find(Kind::Lost, place, "consumed, and it was never answered".to_owned());
+                findings.find(
+                    Kind::Lost,
+                    place,
+                    "consumed, and it was never answered".to_owned(),
+                );
             }
         }
     }
@@ -92,7 +115,9 @@ impl Requests {
     /// Everything that was asked.
     pub(crate) fn places(&self) -> impl Iterator<Item = (Part, i64)> {
         self.0.values().filter_map(|request| {
-            request.asked.map(|(partition, offset)| ((Role::Control, partition), offset))
+            request
+                .asked
+                .map(|(partition, offset)| ((Role::Control, partition), offset))
         })
     }
 }

@@ -96,14 +96,31 @@ impl Watch {
             self.pin(at, ends);
             self.ledger.ends(*ends);
         }
-        lanes::beyond(&self.ledger.rules, &self.ledger.ends, &taken, &mut self.findings);
-        commits.iter().for_each(|commit| self.ledger.commit(*commit));
-        let now: BTreeMap<Part, Ends> =
-            ends.iter().map(|ends| ((ends.role, ends.partition), *ends)).collect();
+        lanes::beyond(
+            &self.ledger.rules,
+            &self.ledger.ends,
+            &taken,
+            &mut self.findings,
+        );
+        commits
+            .iter()
+            .for_each(|commit| self.ledger.commit(*commit));
+        let now: BTreeMap<Part, Ends> = ends
+            .iter()
+            .map(|ends| ((ends.role, ends.partition), *ends))
+            .collect();
         self.before = taken.clone();
-        let open = self.open.get_or_insert_with(|| OpenCut { commits: taken, ends: now.clone() });
-        let stable = |(part, then): (&Part, &Ends)| now.get(part).is_some_and(|now| now.stable >= then.end);
-        if open.ends.iter().all(stable) { Next::Read } else { Next::Sample }
+        let open = self.open.get_or_insert_with(|| OpenCut {
+            commits: taken,
+            ends: now.clone(),
+        });
+        let stable =
+            |(part, then): (&Part, &Ends)| now.get(part).is_some_and(|now| now.stable >= then.end);
+        if open.ends.iter().all(stable) {
+            Next::Read
+        } else {
+            Next::Sample
+        }
     }
 
     /// Takes a record that was read with `read_committed`. What was taken before is passed over.
@@ -125,7 +142,9 @@ impl Watch {
 
     /// Proves the cut for which everything has been read; says how many cuts are proved.
     pub fn prove(&mut self, at: i64) -> u32 {
-        let Some(open) = self.open.take() else { return self.cuts };
+        let Some(open) = self.open.take() else {
+            return self.cuts;
+        };
         for origin in self.ledger.adopt() {
             self.learned(origin);
         }
@@ -151,12 +170,17 @@ impl Watch {
             self.ledger.calls(starts);
         }
         self.ledger.findings.extend(&self.findings);
-        Report { cuts: self.cuts, ..self.ledger.report() }
+        Report {
+            cuts: self.cuts,
+            ..self.ledger.report()
+        }
     }
 
     fn learned(&mut self, (partition, offset): Origin) {
         let place = self.ledger.lives.before(partition, offset);
-        let Some(life) = self.ledger.lives.at_mut((partition, offset)) else { return };
+        let Some(life) = self.ledger.lives.at_mut((partition, offset)) else {
+            return;
+        };
         life.stamp = self.cuts;
         let progress = self.progress.entry(partition).or_default();
         progress.closed = progress.closed.min(place);
@@ -165,25 +189,52 @@ impl Watch {
         }
     }
 
-    fn prove_partition(&mut self, partition: i32, open: &OpenCut, behind: &mut BTreeMap<Part, i64>) {
-        let Ledger { rules, reasons, lives, .. } = &self.ledger;
+    fn prove_partition(
+        &mut self,
+        partition: i32,
+        open: &OpenCut,
+        behind: &mut BTreeMap<Part, i64>,
+    ) {
+        let Ledger {
+            rules,
+            reasons,
+            lives,
+            ..
+        } = &self.ledger;
         let progress = self.progress.entry(partition).or_default();
-        let consumed = open.commits.next((super::Role::Source, partition)).unwrap_or(0);
+        let consumed = open
+            .commits
+            .next((super::Role::Source, partition))
+            .unwrap_or(0);
         let reach = progress.reach.max(lives.before(partition, consumed));
         let mut closing = true;
         for life in lives.range(partition, progress.closed..reach) {
-            let known = Known { rules, reasons, ends: &open.ends, partition, life };
+            let known = Known {
+                rules,
+                reasons,
+                ends: &open.ends,
+                partition,
+                life,
+            };
             match known.whereabouts(&open.commits) {
                 Whereabouts::Lost(step) => known.lost(step, &mut self.findings),
                 Whereabouts::Deleted(step) => known.deleted(step, &mut self.findings),
-                Whereabouts::Unread | Whereabouts::Waiting | Whereabouts::Emitted | Whereabouts::Dead => {}
+                Whereabouts::Unread
+                | Whereabouts::Waiting
+                | Whereabouts::Emitted
+                | Whereabouts::Dead => {}
             }
             let quiet = life.stamp < self.cuts;
             if quiet {
                 known.shape(&mut self.findings);
             }
             let mut closed = quiet && !life.ends.is_empty();
-            for Step { part, offset, settled } in life.steps(partition) {
+            for Step {
+                part,
+                offset,
+                settled,
+            } in life.steps(partition)
+            {
                 let covered = open.commits.cover(part, offset);
                 closed &= covered;
                 if settled && !covered {
@@ -197,15 +248,21 @@ impl Watch {
     }
 
     fn requests(&mut self, open: &OpenCut) {
-        let Ledger { rules, requests, .. } = &self.ledger;
+        let Ledger {
+            rules, requests, ..
+        } = &self.ledger;
         requests.unanswered(rules, &open.commits, &mut self.findings);
     }
 
     /// The offset of a fate that was seen comes within the longest time.
     fn catch_up(&mut self, at: i64, commits: &Commits, behind: &BTreeMap<Part, i64>) {
-        self.behind.retain(|part, since| !commits.cover(*part, since.offset));
+        self.behind
+            .retain(|part, since| !commits.cover(*part, since.offset));
         for (part, offset) in behind {
-            let since = self.behind.entry(*part).or_insert(Since { offset: *offset, at });
+            let since = self.behind.entry(*part).or_insert(Since {
+                offset: *offset,
+                at,
+            });
             if at - since.at > self.ledger.rules.longest_open {
                 let what = format!(
                     "what follows from it was there `{}` ms ago, its offset is not committed",
@@ -221,7 +278,9 @@ impl Watch {
         let rules = &self.ledger.rules;
         for (part, before) in self.before.iter() {
             let what = match (now.next(part), rules.offsets) {
-                (Some(next), _) if next < before => format!("`{before}` was committed, then `{next}`"),
+                (Some(next), _) if next < before => {
+                    format!("`{before}` was committed, then `{next}`")
+                }
                 (None, Offsets::Stay) => format!("`{before}` was committed, then nothing"),
                 (Some(_) | None, Offsets::Stay | Offsets::MayExpire) => continue,
             };
@@ -235,16 +294,23 @@ impl Watch {
             self.pinned.remove(&part);
             return;
         }
-        let since = self.pinned.entry(part).or_insert(Since { offset: ends.stable, at });
+        let since = self.pinned.entry(part).or_insert(Since {
+            offset: ends.stable,
+            at,
+        });
         if since.offset != ends.stable {
-            *since = Since { offset: ends.stable, at };
+            *since = Since {
+                offset: ends.stable,
+                at,
+            };
         } else if at - since.at > self.ledger.rules.longest_open {
             // Told once per transaction, not once per sample.
             let what = format!(
                 "stable up to `{}` for longer than `{}` ms while more is written",
                 ends.stable, self.ledger.rules.longest_open
             );
-            self.findings.find(Kind::OpenTransaction, self.ledger.rules.part(part), what);
+            self.findings
+                .find(Kind::OpenTransaction, self.ledger.rules.part(part), what);
         }
     }
 }

@@ -28,12 +28,18 @@ pub(crate) struct Books {
 
 impl Books {
     /// Reads all topics back; `sent` records were sent, and `group` has worked on them.
-    pub(crate) fn close(stage: &Stage, group: &str, handler: &HttpHandler, sent: usize) -> Result<Self> {
+    pub(crate) fn close(
+        stage: &Stage,
+        group: &str,
+        handler: &HttpHandler,
+        sent: usize,
+    ) -> Result<Self> {
         let topics = readback::topics(&stage.pipeline).context("the pipeline has an output")?;
         let starts = Some(handler.starts());
         let history = readback::history(&stage.bootstrap, group, &topics, starts)?;
         let report = audit(&readback::rules(&stage.pipeline), &history);
-        let [lost, doubled, early] = [Kind::Lost, Kind::Doubled, Kind::Early].map(|kind| report.count(kind));
+        let [lost, doubled, early] =
+            [Kind::Lost, Kind::Doubled, Kind::Early].map(|kind| report.count(kind));
         Ok(Self {
             lost,
             doubled,
@@ -51,8 +57,11 @@ impl Books {
 }
 
 fn differences(report: &Report, sent: usize) -> Vec<String> {
-    let mut counted: BTreeMap<Option<&str>, usize> =
-        report.dead.iter().map(|(reason, count)| (Some(reason.as_str()), *count)).collect();
+    let mut counted: BTreeMap<Option<&str>, usize> = report
+        .dead
+        .iter()
+        .map(|(reason, count)| (Some(reason.as_str()), *count))
+        .collect();
     counted.insert(None, report.output);
     let planned = load::ends(sent);
     let of = |counts: &BTreeMap<Option<&str>, usize>, end| counts.get(&end).copied().unwrap_or(0);
@@ -64,11 +73,18 @@ fn differences(report: &Report, sent: usize) -> Vec<String> {
         .filter(|end| of(&planned, *end) != of(&counted, *end))
         .map(|end| {
             let what = end.unwrap_or("output");
-            format!("{what}: `{}` planned, `{}` counted", of(&planned, end), of(&counted, end))
+            format!(
+                "{what}: `{}` planned, `{}` counted",
+                of(&planned, end),
+                of(&counted, end)
+            )
         })
         .collect();
     if report.source != sent {
-        found.push(format!("source: `{sent}` sent, `{}` counted", report.source));
+        found.push(format!(
+            "source: `{sent}` sent, `{}` counted",
+            report.source
+        ));
     }
     found
 }

@@ -25,7 +25,12 @@ impl Fates {
     pub(crate) fn of(stage: &Stage) -> Result<Self> {
         let topics = [stage.output()?, stage.dead_letters()];
         let reader = found::reader(&stage.bootstrap, &topics, Isolation::Committed)?;
-        Ok(Self { reader, seen: 0, at: Instant::now(), error: None })
+        Ok(Self {
+            reader,
+            seen: 0,
+            at: Instant::now(),
+            error: None,
+        })
     }
 
     pub(crate) fn seen(&self) -> usize {
@@ -56,6 +61,8 @@ impl Fates {
 
     /// What went wrong last, for people.
     pub(crate) fn last_words(&self) -> String {
-        self.error.as_ref().map_or_else(|| "the reader saw no error".to_owned(), ToString::to_string)
+        self.error
+            .as_ref()
+            .map_or_else(|| "the reader saw no error".to_owned(), ToString::to_string)
     }
 }

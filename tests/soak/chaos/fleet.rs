@@ -59,9 +59,20 @@ enum Member {
 impl Fleet {
     /// Starts all; their logs go to `folder`.
     pub(crate) fn start(program: Program, count: usize, folder: &Path) -> Result<Self> {
-        let away = (0..count).map(|_| Member::Away { until: Instant::now() }).collect();
-        let (folder, rolling, unplanned) = (folder.to_owned(), VecDeque::new(), Unplanned::default());
-        let mut fleet = Self { program, folder, members: away, rolling, unplanned };
+        let away = (0..count)
+            .map(|_| Member::Away {
+                until: Instant::now(),
+            })
+            .collect();
+        let (folder, rolling, unplanned) =
+            (folder.to_owned(), VecDeque::new(), Unplanned::default());
+        let mut fleet = Self {
+            program,
+            folder,
+            members: away,
+            rolling,
+            unplanned,
+        };
         fleet.look()?;
         Ok(fleet)
     }
@@ -70,7 +81,9 @@ impl Fleet {
     pub(crate) fn kill(&mut self, pick: usize, away: Duration) -> Result<Option<usize>> {
         self.with_one(pick, |mut process| {
             process.kill()?;
-            Ok(Member::Away { until: Instant::now() + away })
+            Ok(Member::Away {
+                until: Instant::now() + away,
+            })
         })
     }
 
@@ -78,7 +91,10 @@ impl Fleet {
     pub(crate) fn freeze(&mut self, pick: usize, away: Duration) -> Result<Option<usize>> {
         self.with_one(pick, |process| {
             process.freeze()?;
-            Ok(Member::Frozen { process, until: Instant::now() + away })
+            Ok(Member::Frozen {
+                process,
+                until: Instant::now() + away,
+            })
         })
     }
 
@@ -93,7 +109,11 @@ impl Fleet {
 
     /// Whether all run and none is to be ended.
     pub(crate) fn is_whole(&self) -> bool {
-        self.rolling.is_empty() && self.members.iter().all(|member| matches!(member, Member::Runs(_)))
+        self.rolling.is_empty()
+            && self
+                .members
+                .iter()
+                .all(|member| matches!(member, Member::Runs(_)))
     }
 
     /// Does what is due: thaws, starts again, goes on with ending in order.
@@ -104,7 +124,9 @@ impl Fleet {
                 Member::Runs(process) => {
                     if let Some(status) = process.ended()? {
                         self.unplanned.ended(number, status);
-                        *member = Member::Away { until: now + BACK_OFF };
+                        *member = Member::Away {
+                            until: now + BACK_OFF,
+                        };
                     }
                 }
                 Member::Frozen { until, .. } | Member::Away { until } if *until > now => {}
@@ -118,7 +140,9 @@ impl Fleet {
                             process.thaw()?;
                             Ok(Member::Runs(process))
                         }
-                        other @ (Member::Runs(_) | Member::Rolls { .. } | Member::Away { .. }) => Ok(other),
+                        other @ (Member::Runs(_) | Member::Rolls { .. } | Member::Away { .. }) => {
+                            Ok(other)
+                        }
                     })?;
                 }
                 Member::Rolls { process, since } => {
@@ -133,17 +157,30 @@ impl Fleet {
     }
 
     fn roll_on(&mut self) -> Result<()> {
-        let settled = self.members.iter().all(|member| !matches!(member, Member::Rolls { .. }));
-        let Some(next) = self.rolling.front().copied().filter(|_| settled) else { return Ok(()) };
-        let member = self.members.get_mut(next).context("a process of that number")?;
+        let settled = self
+            .members
+            .iter()
+            .all(|member| !matches!(member, Member::Rolls { .. }));
+        let Some(next) = self.rolling.front().copied().filter(|_| settled) else {
+            return Ok(());
+        };
+        let member = self
+            .members
+            .get_mut(next)
+            .context("a process of that number")?;
         if matches!(member, Member::Runs(_)) {
             self.rolling.pop_front();
             replace(member, |member| match member {
                 Member::Runs(process) => {
                     process.tell_to_end()?;
-                    Ok(Member::Rolls { process, since: Instant::now() })
+                    Ok(Member::Rolls {
+                        process,
+                        since: Instant::now(),
+                    })
                 }
-                other @ (Member::Frozen { .. } | Member::Rolls { .. } | Member::Away { .. }) => Ok(other),
+                other @ (Member::Frozen { .. } | Member::Rolls { .. } | Member::Away { .. }) => {
+                    Ok(other)
+                }
             })?;
         }
         Ok(())
@@ -186,14 +223,18 @@ impl Fleet {
         change: impl FnOnce(Process) -> Result<Member>,
     ) -> Result<Option<usize>> {
         let running = self.members.iter_mut().enumerate();
-        let mut running: Vec<_> = running.filter(|(_, member)| matches!(member, Member::Runs(_))).collect();
+        let mut running: Vec<_> = running
+            .filter(|(_, member)| matches!(member, Member::Runs(_)))
+            .collect();
         if running.len() < 2 {
             return Ok(None);
         }
         let (number, member) = running.swap_remove(pick % running.len());
         replace(member, |member| match member {
             Member::Runs(process) => change(process),
-            other @ (Member::Frozen { .. } | Member::Rolls { .. } | Member::Away { .. }) => Ok(other),
+            other @ (Member::Frozen { .. } | Member::Rolls { .. } | Member::Away { .. }) => {
+                Ok(other)
+            }
         })?;
         Ok(Some(number))
     }
@@ -212,7 +253,12 @@ impl Unplanned {
 
 /// In between it is away; after an error it stays so, and the run ends.
 fn replace(member: &mut Member, change: impl FnOnce(Member) -> Result<Member>) -> Result<()> {
-    let taken = std::mem::replace(member, Member::Away { until: Instant::now() });
+    let taken = std::mem::replace(
+        member,
+        Member::Away {
+            until: Instant::now(),
+        },
+    );
     *member = change(taken)?;
     Ok(())
 }
@@ -239,10 +285,14 @@ enum How {
 fn surprise(number: usize, how: How) -> Option<String> {
     match how {
         How::ByItself(status) if status.success() => None,
-        How::ByItself(status) => Some(format!("process {number} was told to end and did so with {status}")),
+        How::ByItself(status) => Some(format!(
+            "process {number} was told to end and did so with {status}"
+        )),
         How::Killed => {
             let bound = ENDS_WITHIN.as_secs();
-            Some(format!("process {number} did not end within {bound} s of being told to, and was killed"))
+            Some(format!(
+                "process {number} did not end within {bound} s of being told to, and was killed"
+            ))
         }
     }
 }

@@ -17,8 +17,7 @@ use crate::random::mix;
 /// Many records each, and far more than there may be calls at once.
 const KEYS: usize = 997;
 /// Makes records as long as small orders are.
-const FILLER: &str =
-    "....................................................................................................";
+const FILLER: &str = "....................................................................................................";
 /// A broker may be down meanwhile, and another in the next moment.
 const SENT_WITHIN: Duration = Duration::from_secs(120);
 
@@ -33,8 +32,13 @@ pub(crate) enum Plan {
 }
 
 impl Plan {
-    const ALL: [Self; 5] =
-        [Self::Succeeds, Self::FailsOnce, Self::FailsTwice, Self::FailsForEver, Self::Broken];
+    const ALL: [Self; 5] = [
+        Self::Succeeds,
+        Self::FailsOnce,
+        Self::FailsTwice,
+        Self::FailsForEver,
+        Self::Broken,
+    ];
 
     /// Of 100 records 30 fail: 20 once, 7 twice, 3 for ever; and 2 are broken.
     fn of(number: usize) -> Self {
@@ -61,7 +65,10 @@ impl Plan {
 /// Answers 200 with the value itself, 503 while it is to fail, 422 where it is broken.
 pub(crate) fn answer(attempt: u32, value: Bytes) -> Answer {
     let later = || told(StatusCode::SERVICE_UNAVAILABLE, "try later");
-    match Plan::ALL.into_iter().find(|plan| value.starts_with(plan.word().as_bytes())) {
+    match Plan::ALL
+        .into_iter()
+        .find(|plan| value.starts_with(plan.word().as_bytes()))
+    {
         None => told(StatusCode::BAD_REQUEST, "no plan"),
         Some(Plan::FailsOnce) if attempt <= 1 => later(),
         Some(Plan::FailsTwice) if attempt <= 2 => later(),
@@ -104,7 +111,11 @@ impl Sender {
             .set("linger.ms", "20")
             .create()
             .context("creating a producer")?;
-        Ok(Self { producer, source: source.to_owned(), sent: 0 })
+        Ok(Self {
+            producer,
+            source: source.to_owned(),
+            sent: 0,
+        })
     }
 
     pub(crate) fn sent(&self) -> usize {
@@ -120,8 +131,12 @@ impl Sender {
             let record = BaseRecord::to(&self.source).key(&key).payload(&value);
             match self.producer.send(record) {
                 Ok(()) => self.sent += 1,
-                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => return Ok(()),
-                Err((error, _)) => return Err(error).with_context(|| format!("sending record {number}")),
+                Err((KafkaError::MessageProduction(RDKafkaErrorCode::QueueFull), _)) => {
+                    return Ok(());
+                }
+                Err((error, _)) => {
+                    return Err(error).with_context(|| format!("sending record {number}"));
+                }
             }
         }
         Ok(())
@@ -130,7 +145,10 @@ impl Sender {
     /// Waits until all are there.
     pub(crate) fn finish(&self) -> Result<()> {
         self.producer.flush(SENT_WITHIN).context("sending")?;
-        ensure!(self.producer.in_flight_count() == 0, "not every record could be sent");
+        ensure!(
+            self.producer.in_flight_count() == 0,
+            "not every record could be sent"
+        );
         Ok(())
     }
 }

@@ -46,7 +46,13 @@ impl Work {
 
     pub(super) fn command(&self, soak: &Path, instance: usize) -> Command {
         let mut command = Command::new(soak);
-        command.args([Self::COMMAND, "--bootstrap", &self.bootstrap, "--group", &self.group]);
+        command.args([
+            Self::COMMAND,
+            "--bootstrap",
+            &self.bootstrap,
+            "--group",
+            &self.group,
+        ]);
         command.args(["--source", &self.source, "--output", &self.output]);
         command.args(["--dead-letters", &self.dead_letters, "--url", &self.url]);
         command.args(["--instance", &instance.to_string()]);

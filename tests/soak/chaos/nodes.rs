@@ -16,7 +16,10 @@ pub(crate) struct Nodes {
 
 impl Nodes {
     pub(crate) fn of(cluster: &Arc<Cluster>) -> Self {
-        Self { cluster: Arc::clone(cluster), absence: None }
+        Self {
+            cluster: Arc::clone(cluster),
+            absence: None,
+        }
     }
 
     /// Ends one by `end`, and starts it again after this time; says which. `None`: another one is away.
@@ -29,7 +32,10 @@ impl Nodes {
         if self.absence.is_some() {
             return None;
         }
-        let node = Cluster::NODES.into_iter().cycle().nth(pick % Cluster::NODES.len())?;
+        let node = Cluster::NODES
+            .into_iter()
+            .cycle()
+            .nth(pick % Cluster::NODES.len())?;
         let cluster = Arc::clone(&self.cluster);
         self.absence = Some(std::thread::spawn(move || {
             end(&cluster, node)?;
@@ -45,7 +51,9 @@ impl Nodes {
         match self.absence.take() {
             None => Ok(true),
             Some(absence) if absence.is_finished() => {
-                absence.join().map_err(|_| anyhow!("the thread that started a node again panicked"))??;
+                absence
+                    .join()
+                    .map_err(|_| anyhow!("the thread that started a node again panicked"))??;
                 Ok(true)
             }
             Some(absence) => {

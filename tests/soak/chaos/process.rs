@@ -29,12 +29,21 @@ const LISTENS_WITHIN: Duration = Duration::from_secs(1);
 impl Process {
     /// Starts it; what it says is appended to the log.
     pub(crate) fn start(mut command: Command, log: &PathBuf) -> Result<Self> {
-        let log = File::options().create(true).append(true).open(log).context("opening a log")?;
-        command.stdout(log.try_clone().context("opening a log")?).stderr(log);
+        let log = File::options()
+            .create(true)
+            .append(true)
+            .open(log)
+            .context("opening a log")?;
+        command
+            .stdout(log.try_clone().context("opening a log")?)
+            .stderr(log);
         // Out of the terminal's group: ^C is for the run, which stops its processes in order.
         command.process_group(0);
         let started = Instant::now();
-        Ok(Self { child: command.spawn().context("starting a process")?, started })
+        Ok(Self {
+            child: command.spawn().context("starting a process")?,
+            started,
+        })
     }
 
     /// By SIGKILL, and waits until it is gone.
@@ -68,8 +77,13 @@ impl Process {
     fn signal(&self, signal: i32) -> Result<()> {
         // The standard library sends no other signal than SIGKILL.
         let id = self.child.id().to_string();
-        let told = Command::new("kill").args([&format!("-{signal}"), &id]).status();
-        ensure!(told.context("running kill")?.success(), "process {id} is gone");
+        let told = Command::new("kill")
+            .args([&format!("-{signal}"), &id])
+            .status();
+        ensure!(
+            told.context("running kill")?.success(),
+            "process {id} is gone"
+        );
         Ok(())
     }
 }

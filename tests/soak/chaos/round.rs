@@ -96,7 +96,13 @@ impl Round<'_> {
         let runtime = Runtime::new().context("starting a runtime")?;
         let handler = runtime.block_on(HttpHandler::start("/work", load::answer))?;
         let name = format!("{}{}", self.subject.word(), self.number);
-        let stage = Stage::set(&name, self.cluster.bootstrap(), &handler.url, self.redrive, &runtime)?;
+        let stage = Stage::set(
+            &name,
+            self.cluster.bootstrap(),
+            &handler.url,
+            self.redrive,
+            &runtime,
+        )?;
         let begun = Instant::now();
         let program = self.subject.program(&stage, self.redrive, &handler.url)?;
         let mut flow = Flow {
@@ -110,7 +116,13 @@ impl Round<'_> {
         };
         flow.go(self, &handler)?;
         let took = begun.elapsed();
-        let Flow { sender, fleet, mut done, mut surprises, .. } = flow;
+        let Flow {
+            sender,
+            fleet,
+            mut done,
+            mut surprises,
+            ..
+        } = flow;
         let group = self.subject.group(&stage);
         if *self.subject == Subject::Redrive
             && let Err(error) = to_the_ends(&stage, &group)
@@ -126,7 +138,13 @@ impl Round<'_> {
         done.records = sender.sent();
         let books = Books::close(&stage, &group, &handler, done.records)?;
         stage.strike(&runtime)?;
-        Ok(Outcome { done, books, surprises, gave_up: unplanned.gave_up, took })
+        Ok(Outcome {
+            done,
+            books,
+            surprises,
+            gave_up: unplanned.gave_up,
+            took,
+        })
     }
 }
 
@@ -159,7 +177,8 @@ impl Flow {
             if enough {
                 self.planned.clear();
             } else {
-                self.sender.send(round.size.sent_after(whole - self.planned.len()))?;
+                self.sender
+                    .send(round.size.sent_after(whole - self.planned.len()))?;
                 self.strike(round)?;
             }
             self.fates.count(LOOK)?;
@@ -183,7 +202,9 @@ impl Flow {
                 next_line = Instant::now() + EVERY;
                 let seconds = begun.elapsed().as_secs();
                 let calls = handler.calls();
-                (round.tell)(&format!("{seconds} s: {sent} sent, {fated} fates, {calls} calls"));
+                (round.tell)(&format!(
+                    "{seconds} s: {sent} sent, {fated} fates, {calls} calls"
+                ));
             }
         }
     }
@@ -191,7 +212,9 @@ impl Flow {
     /// The first fault whose place is reached and that can be.
     fn strike(&mut self, round: &Round<'_>) -> Result<()> {
         for index in 0..self.planned.len() {
-            let Some(planned) = self.planned.get(index).copied() else { break };
+            let Some(planned) = self.planned.get(index).copied() else {
+                break;
+            };
             if planned.after > self.fates.seen() {
                 break;
             }
@@ -208,23 +231,31 @@ impl Flow {
     fn inject(&mut self, fault: Fault) -> Result<Option<String>> {
         let done = &mut self.done;
         let (count, what, whom) = match fault {
-            Fault::Kill { pick, away } => {
-                (&mut done.kills, "SIGKILL of process", self.fleet.kill(pick, away)?)
-            }
-            Fault::Freeze { pick, away } => {
-                (&mut done.freezes, "SIGSTOP of process", self.fleet.freeze(pick, away)?)
-            }
-            Fault::KillNode { pick, away } => {
-                (&mut done.node_kills, "SIGKILL of node", self.nodes.send_away(pick, away, Cluster::kill))
-            }
+            Fault::Kill { pick, away } => (
+                &mut done.kills,
+                "SIGKILL of process",
+                self.fleet.kill(pick, away)?,
+            ),
+            Fault::Freeze { pick, away } => (
+                &mut done.freezes,
+                "SIGSTOP of process",
+                self.fleet.freeze(pick, away)?,
+            ),
+            Fault::KillNode { pick, away } => (
+                &mut done.node_kills,
+                "SIGKILL of node",
+                self.nodes.send_away(pick, away, Cluster::kill),
+            ),
             Fault::StopNode { pick, away } => (
                 &mut done.node_stops,
                 "orderly stop of node",
                 self.nodes.send_away(pick, away, Cluster::stop),
             ),
-            Fault::Roll => {
-                (&mut done.rolls, "rolling restart of all processes, from", self.fleet.roll().then_some(0))
-            }
+            Fault::Roll => (
+                &mut done.rolls,
+                "rolling restart of all processes, from",
+                self.fleet.roll().then_some(0),
+            ),
         };
         Ok(whom.map(|whom| {
             *count += 1;

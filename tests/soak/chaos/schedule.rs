@@ -40,7 +40,8 @@ pub(crate) struct Planned {
 /// The faults of a round in their order. `session` is how long Kafka waits for a process before it gives it up.
 pub(crate) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) -> Vec<Planned> {
     let mut random = Random::new(seed ^ u64::try_from(round).unwrap_or(u64::MAX).rotate_left(32));
-    let mut pick = |low: Duration, high: Duration| (random.index(usize::MAX), random.time(low, high));
+    let mut pick =
+        |low: Duration, high: Duration| (random.index(usize::MAX), random.time(low, high));
     let (none, second) = (Duration::ZERO, Duration::from_secs(1));
     let mut faults = Vec::new();
     for _ in 0..size.kills {
@@ -66,7 +67,10 @@ pub(crate) fn schedule(seed: u64, round: usize, size: &Size, session: Duration) 
     }
     let part = size.part();
     let places = (1..).map(|number| number * part + random.index(part / 2));
-    places.zip(faults).map(|(after, fault)| Planned { after, fault }).collect()
+    places
+        .zip(faults)
+        .map(|(after, fault)| Planned { after, fault })
+        .collect()
 }
 
 impl Size {
@@ -81,7 +85,11 @@ impl Size {
 
     /// How many records may be sent when so many faults are done: what a fault is to meet is not worked off before it.
     pub(crate) fn sent_after(&self, faults: usize) -> usize {
-        if faults >= self.faults() { self.records } else { (faults + 2) * self.part() }
+        if faults >= self.faults() {
+            self.records
+        } else {
+            (faults + 2) * self.part()
+        }
     }
 }
 
@@ -89,7 +97,14 @@ impl Size {
 mod tests {
     use super::*;
 
-    const SIZE: Size = Size { records: 9_000, kills: 6, freezes: 1, node_kills: 2, node_stops: 1, rolls: 1 };
+    const SIZE: Size = Size {
+        records: 9_000,
+        kills: 6,
+        freezes: 1,
+        node_kills: 2,
+        node_stops: 1,
+        rolls: 1,
+    };
 
     #[test]
     fn a_seed_and_a_round_determine_the_schedule_and_every_fault_meets_work() {
@@ -99,18 +114,31 @@ mod tests {
         assert_ne!(faults, schedule(7, 2, &SIZE, session));
         assert_ne!(faults, schedule(8, 1, &SIZE, session));
         assert_eq!(faults.len(), SIZE.faults());
-        let kills = faults.iter().filter(|planned| matches!(planned.fault, Fault::Kill { .. }));
+        let kills = faults
+            .iter()
+            .filter(|planned| matches!(planned.fault, Fault::Kill { .. }));
         assert_eq!(kills.count(), SIZE.kills);
         for (done, planned) in faults.iter().enumerate() {
             let sent = SIZE.sent_after(done);
-            assert!(planned.after + SIZE.part() / 2 <= sent && sent <= SIZE.records, "{planned:?}");
+            assert!(
+                planned.after + SIZE.part() / 2 <= sent && sent <= SIZE.records,
+                "{planned:?}"
+            );
         }
     }
 
     #[test]
     fn who_is_frozen_stays_so_until_its_session_has_ended() {
         let session = Duration::from_secs(6);
-        for planned in schedule(1, 1, &Size { freezes: 100, ..SIZE }, session) {
+        for planned in schedule(
+            1,
+            1,
+            &Size {
+                freezes: 100,
+                ..SIZE
+            },
+            session,
+        ) {
             if let Fault::Freeze { away, .. } = planned.fault {
                 assert!(away > session);
             }

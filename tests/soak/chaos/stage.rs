@@ -45,10 +45,19 @@ impl Stage {
         let text = topology(name, bootstrap, handler);
         let compiled = Topology::compile(&text, "soak.toml", &Process);
         let topology = compiled.map_err(|problems| anyhow!("{problems}"))?;
-        let pipeline = topology.pipelines.into_iter().next().context("a pipeline")?;
+        let pipeline = topology
+            .pipelines
+            .into_iter()
+            .next()
+            .context("a pipeline")?;
         let mut file = NamedTempFile::new().context("making a file")?;
-        file.write_all(text.as_bytes()).context("writing the topology")?;
-        let stage = Self { pipeline, bootstrap: bootstrap.to_owned(), file };
+        file.write_all(text.as_bytes())
+            .context("writing the topology")?;
+        let stage = Self {
+            pipeline,
+            bootstrap: bootstrap.to_owned(),
+            file,
+        };
         stage.make_topics(redrive, runtime)?;
         Ok(stage)
     }
@@ -62,7 +71,12 @@ impl Stage {
     }
 
     pub(crate) fn output(&self) -> Result<&str> {
-        Ok(self.pipeline.output.as_ref().context("the pipeline has an output")?.as_str())
+        Ok(self
+            .pipeline
+            .output
+            .as_ref()
+            .context("the pipeline has an output")?
+            .as_str())
     }
 
     pub(crate) fn dead_letters(&self) -> &str {
@@ -89,7 +103,11 @@ impl Stage {
             // The node that is asked may not know the new topics yet.
             let told = [applied.stdout, applied.stderr].concat();
             let told = String::from_utf8_lossy(&told);
-            ensure!(Instant::now() < until, "redrive topics apply failed ({})\n{told}", applied.status);
+            ensure!(
+                Instant::now() < until,
+                "redrive topics apply failed ({})\n{told}",
+                applied.status
+            );
             std::thread::sleep(Duration::from_millis(200));
         }
     }
@@ -98,11 +116,16 @@ impl Stage {
     pub(crate) fn strike(self, runtime: &Runtime) -> Result<()> {
         let name = self.pipeline.name.as_str();
         let own = [format!("{name}."), format!("{APP}.{name}.")];
-        let client: BaseConsumer =
-            found::client(&self.bootstrap).create().context("creating a client for metadata")?;
-        let metadata = client.fetch_metadata(None, PATIENCE).context("asking for all topics")?;
+        let client: BaseConsumer = found::client(&self.bootstrap)
+            .create()
+            .context("creating a client for metadata")?;
+        let metadata = client
+            .fetch_metadata(None, PATIENCE)
+            .context("asking for all topics")?;
         let names = metadata.topics().iter().map(|topic| topic.name());
-        let names: Vec<&str> = names.filter(|name| own.iter().any(|own| name.starts_with(own))).collect();
+        let names: Vec<&str> = names
+            .filter(|name| own.iter().any(|own| name.starts_with(own)))
+            .collect();
         let removed = runtime.block_on(self.admin()?.delete_topics(&names, &options()));
         for removed in removed.context("deleting topics")? {
             removed.map_err(|(topic, error)| anyhow!("deleting topic `{topic}`: {error}"))?;
@@ -111,12 +134,16 @@ impl Stage {
     }
 
     fn admin(&self) -> Result<AdminClient<DefaultClientContext>> {
-        found::client(&self.bootstrap).create().context("creating an admin client")
+        found::client(&self.bootstrap)
+            .create()
+            .context("creating an admin client")
     }
 }
 
 fn options() -> AdminOptions {
-    AdminOptions::new().operation_timeout(Some(PATIENCE)).request_timeout(Some(PATIENCE))
+    AdminOptions::new()
+        .operation_timeout(Some(PATIENCE))
+        .request_timeout(Some(PATIENCE))
 }
 
 const APP: &str = "soak";

@@ -42,7 +42,14 @@ impl Subject {
                 let (redrive, file) = (redrive.to_owned(), stage.file().to_owned());
                 Ok(Box::new(move |instance| {
                     let mut command = Command::new(&redrive);
-                    command.args(["run", "--log-level", "warn", "--instance", &instance.to_string(), "-f"]);
+                    command.args([
+                        "run",
+                        "--log-level",
+                        "warn",
+                        "--instance",
+                        &instance.to_string(),
+                        "-f",
+                    ]);
                     command.arg(&file);
                     command
                 }))

@@ -6,7 +6,10 @@ const TOKEN: &str = "s3cret-s3cret-s3cret";
 const JSON: &str = "content-type: application/json; charset=utf-8";
 
 fn locked() -> Gate {
-    Gate::new("shop", Some(Tokens::read(&format!("[ada]\nrole = 'viewer'\ntoken = '{TOKEN}'")).unwrap()))
+    Gate::new(
+        "shop",
+        Some(Tokens::read(&format!("[ada]\nrole = 'viewer'\ntoken = '{TOKEN}'")).unwrap()),
+    )
 }
 
 fn headers(lines: &[&str]) -> HeaderMap {
@@ -27,10 +30,16 @@ fn post(gate: &Gate, lines: &[&str]) -> Result<String, u16> {
 
 #[test]
 fn a_token_counts_in_the_header_or_in_the_cookie_of_this_app() {
-    for line in
-        ["authorization: Bearer TOKEN", "authorization: bearer  TOKEN", "cookie: a=ü; redrive-shop=TOKEN"]
-    {
-        assert_eq!(post(&locked(), &[JSON, line]).as_deref(), Ok("ada"), "{line}");
+    for line in [
+        "authorization: Bearer TOKEN",
+        "authorization: bearer  TOKEN",
+        "cookie: a=ü; redrive-shop=TOKEN",
+    ] {
+        assert_eq!(
+            post(&locked(), &[JSON, line]).as_deref(),
+            Ok("ada"),
+            "{line}"
+        );
     }
     for line in [
         "host: localhost",
@@ -45,7 +54,13 @@ fn a_token_counts_in_the_header_or_in_the_cookie_of_this_app() {
 #[test]
 fn without_tokens_only_names_of_this_machine_are_answered_and_nobody_is_admin() {
     let gate = Gate::new("shop", None);
-    for host in ["localhost", "LOCALHOST:9401", "127.0.0.1:8000", "[::1]", "[::1]:9401"] {
+    for host in [
+        "localhost",
+        "LOCALHOST:9401",
+        "127.0.0.1:8000",
+        "[::1]",
+        "[::1]:9401",
+    ] {
         let person = gate.admit(&Method::GET, &headers(&[&format!("host: {host}")]));
         assert_eq!(person.unwrap().role, Role::Operator, "{host}");
     }
@@ -57,16 +72,39 @@ fn without_tokens_only_names_of_this_machine_are_answered_and_nobody_is_admin() 
         "0.0.0.0:9401",
         "ü",
     ] {
-        assert_eq!(post(&gate, &[JSON, &format!("host: {host}")]), Err(403), "{host}");
+        assert_eq!(
+            post(&gate, &[JSON, &format!("host: {host}")]),
+            Err(403),
+            "{host}"
+        );
     }
     assert_eq!(post(&gate, &[JSON]), Err(403));
-    assert_eq!(post(&gate, &[JSON, "host: localhost", "x-forwarded-for: 10.0.0.1"]), Err(403));
+    assert_eq!(
+        post(
+            &gate,
+            &[JSON, "host: localhost", "x-forwarded-for: 10.0.0.1"]
+        ),
+        Err(403)
+    );
 }
 
 #[test]
 fn what_another_site_or_port_has_a_browser_send_is_refused_with_any_token() {
-    let from = |line| post(&locked(), &[JSON, "host: ops.example:9401", "cookie: redrive-shop=TOKEN", line]);
-    for line in ["sec-fetch-site: same-origin", "origin: http://ops.example:9401"] {
+    let from = |line| {
+        post(
+            &locked(),
+            &[
+                JSON,
+                "host: ops.example:9401",
+                "cookie: redrive-shop=TOKEN",
+                line,
+            ],
+        )
+    };
+    for line in [
+        "sec-fetch-site: same-origin",
+        "origin: http://ops.example:9401",
+    ] {
         assert_eq!(from(line).as_deref(), Ok("ada"), "{line}");
     }
     for line in [
@@ -78,12 +116,24 @@ fn what_another_site_or_port_has_a_browser_send_is_refused_with_any_token() {
     ] {
         assert_eq!(from(line), Err(403), "{line}");
     }
-    assert_eq!(post(&locked(), &["content-type: text/plain", "cookie: redrive-shop=TOKEN"]), Err(415));
+    assert_eq!(
+        post(
+            &locked(),
+            &["content-type: text/plain", "cookie: redrive-shop=TOKEN"]
+        ),
+        Err(415)
+    );
 }
 
 #[test]
 fn the_cookie_is_kept_from_scripts_and_other_sites_and_from_plain_http_where_the_page_has_tls() {
     let cookie = |token, line| locked().cookie(token, &headers(&[line]))["set-cookie"].clone();
-    assert_eq!(cookie(Some("t"), "origin: https://a"), "redrive-shop=t; HttpOnly; SameSite=Strict; Secure");
-    assert_eq!(cookie(None, "origin: http://a"), "redrive-shop=; Max-Age=0; HttpOnly; SameSite=Strict");
+    assert_eq!(
+        cookie(Some("t"), "origin: https://a"),
+        "redrive-shop=t; HttpOnly; SameSite=Strict; Secure"
+    );
+    assert_eq!(
+        cookie(None, "origin: http://a"),
+        "redrive-shop=; Max-Age=0; HttpOnly; SameSite=Strict"
+    );
 }

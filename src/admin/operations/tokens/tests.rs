@@ -6,16 +6,25 @@ const ITS_SHA256: &str = "4a3057fd3371720d01f5d351fecab0d7948fd22e15a5c2c2b92b0b
 
 #[test]
 fn a_token_names_its_person_whether_the_file_has_it_or_its_hash() {
-    for secret in [format!("token = '{TOKEN}'"), format!("sha256 = '{ITS_SHA256}'")] {
+    for secret in [
+        format!("token = '{TOKEN}'"),
+        format!("sha256 = '{ITS_SHA256}'"),
+    ] {
         let text = format!(
             "['ada@shop.example']\nrole = 'admin'\n{secret}\n[bob]\nrole = 'viewer'\ntoken = '{TOKEN}2'"
         );
         let tokens = Tokens::read(&text).unwrap();
         assert_eq!(
             tokens.holder(TOKEN),
-            Some(&Person { name: "ada@shop.example".to_owned(), role: Role::Admin })
+            Some(&Person {
+                name: "ada@shop.example".to_owned(),
+                role: Role::Admin
+            })
         );
-        assert_eq!(tokens.holder(&format!("{TOKEN}2")).unwrap().role, Role::Viewer);
+        assert_eq!(
+            tokens.holder(&format!("{TOKEN}2")).unwrap().role,
+            Role::Viewer
+        );
         for wrong in ["", &TOKEN[..19], &TOKEN.to_uppercase(), ITS_SHA256] {
             assert_eq!(tokens.holder(wrong), None, "{wrong}");
         }
@@ -28,13 +37,28 @@ fn a_mistake_is_told_with_its_line_and_a_hint_and_never_with_a_token() {
         ("", "line 1: it names nobody"),
         ("[ada]\nrole = 'admin'\ntoken = TOKEN", "line 3: no TOML"),
         ("TOKEN = 'admin'", "line 1: this is no table"),
-        ("[ada]\nrole = 'TOKEN'", "line 2: `ada` has an unknown `role`"),
+        (
+            "[ada]\nrole = 'TOKEN'",
+            "line 2: `ada` has an unknown `role`",
+        ),
         ("[ada]\nTOKEN = 'admin'", "line 2: `ada` has an unknown key"),
-        ("[ada]\nrole = 'admin'\ntoken = 's3cret'", "line 3: `ada` has a `token` that is not 16 to"),
-        ("[ada]\nrole = 'admin'\ntoken = 'TOKEN; Path=/'", "line 3: `ada` has a `token`"),
-        ("[ada]\nrole = 'admin'\nsha256 = 'TOKEN'", "line 3: `ada` has a `sha256`"),
+        (
+            "[ada]\nrole = 'admin'\ntoken = 's3cret'",
+            "line 3: `ada` has a `token` that is not 16 to",
+        ),
+        (
+            "[ada]\nrole = 'admin'\ntoken = 'TOKEN; Path=/'",
+            "line 3: `ada` has a `token`",
+        ),
+        (
+            "[ada]\nrole = 'admin'\nsha256 = 'TOKEN'",
+            "line 3: `ada` has a `sha256`",
+        ),
         ("\n[ada]\ntoken = 'TOKEN'", "line 2: `ada` needs a `role`"),
-        ("['']\nrole = 'admin'\ntoken = 'TOKEN'", "line 1: a name has"),
+        (
+            "['']\nrole = 'admin'\ntoken = 'TOKEN'",
+            "line 1: a name has",
+        ),
         (
             "a = { role = 'admin', token = 'TOKEN' }\nb = { role = 'viewer', token = 'TOKEN' }",
             "line 2: `b` has the token of `a`",
@@ -42,22 +66,41 @@ fn a_mistake_is_told_with_its_line_and_a_hint_and_never_with_a_token() {
     ];
     for (text, expected) in mistakes {
         let told = Tokens::read(&text.replace("TOKEN", TOKEN)).unwrap_err();
-        assert!(told.contains(expected) && told.contains("\nhint: ") && !told.contains("s3cret"), "{told}");
+        assert!(
+            told.contains(expected) && told.contains("\nhint: ") && !told.contains("s3cret"),
+            "{told}"
+        );
     }
 }
 
 #[test]
 fn the_mistakes_of_all_people_are_told_at_once() {
-    assert_eq!(Tokens::read("[b]\n[a]").unwrap_err().matches("\nline ").count(), 2);
+    assert_eq!(
+        Tokens::read("[b]\n[a]")
+            .unwrap_err()
+            .matches("\nline ")
+            .count(),
+        2
+    );
 }
 
 #[test]
 fn a_file_from_windows_is_read_and_a_role_may_have_any_letter_case() {
     let text = format!("\u{feff}[ada]\r\nrole = 'Admin'\r\ntoken = '{TOKEN}'\r\n");
     let file = tempfile::NamedTempFile::new().unwrap();
-    for bytes in [text.encode_utf16().flat_map(u16::to_le_bytes).collect(), text.into_bytes()] {
+    for bytes in [
+        text.encode_utf16().flat_map(u16::to_le_bytes).collect(),
+        text.into_bytes(),
+    ] {
         std::fs::write(&file, bytes).unwrap();
-        assert_eq!(Tokens::load(file.path()).unwrap().holder(TOKEN).unwrap().role, Role::Admin);
+        assert_eq!(
+            Tokens::load(file.path())
+                .unwrap()
+                .holder(TOKEN)
+                .unwrap()
+                .role,
+            Role::Admin
+        );
     }
 }
 
@@ -66,9 +109,20 @@ fn a_file_beyond_the_limit_is_refused_and_a_long_list_of_mistakes_is_cut() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(100 << 20).unwrap();
     let told = Tokens::load(file.path()).unwrap_err().to_string();
-    assert!(told.ends_with("it is larger than the limit of 1MiB"), "{told}");
-    assert!(Tokens::read(&"[a]\n".repeat(15_001)).unwrap_err().contains("limit of 30000 keys"));
-    let told = Tokens::read(&(0..100).map(|n| format!("[p{n}]\n")).collect::<String>()).unwrap_err();
+    assert!(
+        told.ends_with("it is larger than the limit of 1MiB"),
+        "{told}"
+    );
+    assert!(
+        Tokens::read(&"[a]\n".repeat(15_001))
+            .unwrap_err()
+            .contains("limit of 30000 keys")
+    );
+    let told =
+        Tokens::read(&(0..100).map(|n| format!("[p{n}]\n")).collect::<String>()).unwrap_err();
     assert_eq!(told.matches("\nline ").count(), 25);
-    assert!(told.ends_with("the first 25 of 100 problems are shown"), "{told}");
+    assert!(
+        told.ends_with("the first 25 of 100 problems are shown"),
+        "{told}"
+    );
 }

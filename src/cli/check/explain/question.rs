@@ -43,14 +43,23 @@ impl FromStr for Question {
     fn from_str(text: &str) -> Result<Self, BadQuestion> {
         let mut parts = Parts::split(text)?;
         let attempt = parts.take("attempt", "a number from 1 to 1000000", |text| {
-            text.parse().ok().filter(|attempt| (1..=1_000_000).contains(attempt))
+            text.parse()
+                .ok()
+                .filter(|attempt| (1..=1_000_000).contains(attempt))
         })?;
         let elapsed = parts.take("elapsed", TIME, time)?;
-        let stage = parts.take("stage", "decode, connect, send, response or verify", |text| {
-            Stage::ALL.into_iter().find(|stage| stage.as_str().eq_ignore_ascii_case(text))
+        let stage = parts.take(
+            "stage",
+            "decode, connect, send, response or verify",
+            |text| {
+                Stage::ALL
+                    .into_iter()
+                    .find(|stage| stage.as_str().eq_ignore_ascii_case(text))
+            },
+        )?;
+        let sent: Option<bool> = parts.take("sent", "true or false", |text| {
+            text.to_ascii_lowercase().parse().ok()
         })?;
-        let sent: Option<bool> =
-            parts.take("sent", "true or false", |text| text.to_ascii_lowercase().parse().ok())?;
         let told = parts.failure()?;
         if let Some(name) = parts.0.keys().next() {
             return Err(BadQuestion {
@@ -67,9 +76,14 @@ impl FromStr for Question {
             (None, Some(Stage::Connect), _) | (None, None, Some(false)) => {
                 Call::Execution(bare(Cause::NotSent))
             }
-            (None, Some(Stage::Send), _) | (None, None, Some(true)) => Call::Execution(bare(Cause::TimedOut)),
+            (None, Some(Stage::Send), _) | (None, None, Some(true)) => {
+                Call::Execution(bare(Cause::TimedOut))
+            }
             (None, Some(Stage::Response), _) | (None, None, None) => {
-                return Err(BadQuestion { what: "how the call ended is not said".to_owned(), hint: PARTS });
+                return Err(BadQuestion {
+                    what: "how the call ended is not said".to_owned(),
+                    hint: PARTS,
+                });
             }
         };
         let at = match &call {
@@ -78,10 +92,21 @@ impl FromStr for Question {
             Call::Verification(_) => Stage::Verify,
         };
         if stage.is_some_and(|stage| stage != at) || sent.is_some_and(|sent| sent != at.is_sent()) {
-            let what = format!("such a call has `stage={}` and `sent={}`", at.as_str(), at.is_sent());
-            return Err(BadQuestion { what, hint: "leave out the part that says otherwise" });
+            let what = format!(
+                "such a call has `stage={}` and `sent={}`",
+                at.as_str(),
+                at.is_sent()
+            );
+            return Err(BadQuestion {
+                what,
+                hint: "leave out the part that says otherwise",
+            });
         }
-        Ok(Self { call, attempt: attempt.unwrap_or(1), elapsed: elapsed.unwrap_or_default() })
+        Ok(Self {
+            call,
+            attempt: attempt.unwrap_or(1),
+            elapsed: elapsed.unwrap_or_default(),
+        })
     }
 }
 
@@ -99,9 +124,19 @@ impl<'a> Parts<'a> {
         for word in words.filter(|word| !word.is_empty()) {
             let (name, value) = word.split_once('=').unwrap_or((word, ""));
             let name = name.to_ascii_lowercase();
-            let name = if name == "header.retry-after" { "retry-after" } else { &name };
-            if parts.insert(name.to_owned(), value.trim_matches('"')).is_some() {
-                return Err(BadQuestion { what: format!("`{name}` is given twice"), hint: "keep one" });
+            let name = if name == "header.retry-after" {
+                "retry-after"
+            } else {
+                &name
+            };
+            if parts
+                .insert(name.to_owned(), value.trim_matches('"'))
+                .is_some()
+            {
+                return Err(BadQuestion {
+                    what: format!("`{name}` is given twice"),
+                    hint: "keep one",
+                });
             }
         }
         if quoted {
@@ -119,12 +154,22 @@ impl<'a> Parts<'a> {
         hint: &'static str,
         read: impl Fn(&str) -> Option<T>,
     ) -> Result<Option<T>, BadQuestion> {
-        let bad = |text| BadQuestion { what: format!("`{name}` cannot be `{text}`"), hint };
-        self.0.remove(name).map(|text| read(text).ok_or_else(|| bad(text))).transpose()
+        let bad = |text| BadQuestion {
+            what: format!("`{name}` cannot be `{text}`"),
+            hint,
+        };
+        self.0
+            .remove(name)
+            .map(|text| read(text).ok_or_else(|| bad(text)))
+            .transpose()
     }
 
     fn has(&mut self, word: &str) -> Result<bool, BadQuestion> {
-        Ok(self.take(word, "the word stands alone", |text| text.is_empty().then_some(()))?.is_some())
+        Ok(self
+            .take(word, "the word stands alone", |text| {
+                text.is_empty().then_some(())
+            })?
+            .is_some())
     }
 
     fn failure(&mut self) -> Result<Option<Failure>, BadQuestion> {
@@ -135,46 +180,73 @@ impl<'a> Parts<'a> {
         }
         let retry_after = self.take("retry-after", TIME, time)?;
         let classes = "permanent, transient, throttled, unknown or poison";
-        if let Some(class) = self.take("class", classes, |text| text.to_ascii_lowercase().parse().ok())? {
+        if let Some(class) = self.take("class", classes, |text| {
+            text.to_ascii_lowercase().parse().ok()
+        })? {
             let hint = "a handler that names the class names a reason, too: 'class=transient code=no-stock'";
             let reason = self.take("code", hint, |text| text.parse().ok())?;
-            let reason =
-                reason.ok_or_else(|| BadQuestion { what: "`class` needs a `code`".to_owned(), hint })?;
-            return Ok(Some(Failure { retry_after, ..bare(Cause::Named { class, reason }) }));
+            let reason = reason.ok_or_else(|| BadQuestion {
+                what: "`class` needs a `code`".to_owned(),
+                hint,
+            })?;
+            return Ok(Some(Failure {
+                retry_after,
+                ..bare(Cause::Named { class, reason })
+            }));
         }
         let status = match self.has("success")? {
             true => Some(200),
             false => self.take("status", "a number from 200 to 599", |text| {
-                text.parse().ok().filter(|status| (200..600).contains(status))
+                text.parse()
+                    .ok()
+                    .filter(|status| (200..600).contains(status))
             })?,
         };
         let code = self.0.remove("code").map(str::to_owned);
-        let reason = self.0.get("header.redrive-reason").and_then(|text| text.parse().ok());
-        let mut headers =
-            Vec::from_iter(retry_after.map(|wait| ("retry-after".to_owned(), wait.as_secs().to_string())));
+        let reason = self
+            .0
+            .get("header.redrive-reason")
+            .and_then(|text| text.parse().ok());
+        let mut headers = Vec::from_iter(
+            retry_after.map(|wait| ("retry-after".to_owned(), wait.as_secs().to_string())),
+        );
         self.0.retain(|name, value| {
             let header = name.strip_prefix("header.");
             headers.extend(header.map(|name| (name.to_owned(), (*value).to_owned())));
             header.is_none()
         });
         if status.is_none() && (code.is_some() || !headers.is_empty()) {
-            let what = "a code or a header is part of an answer, whose status is not said".to_owned();
+            let what =
+                "a code or a header is part of an answer, whose status is not said".to_owned();
             return Err(BadQuestion {
                 what,
                 hint: "add status=, or class= for a handler that names its failures",
             });
         }
-        Ok(status
-            .map(|status| Failure { retry_after, ..bare(Cause::Status { status, reason, code, headers }) }))
+        Ok(status.map(|status| Failure {
+            retry_after,
+            ..bare(Cause::Status {
+                status,
+                reason,
+                code,
+                headers,
+            })
+        }))
     }
 }
 
 const TIME: &str = "seconds, or a time like 90s or 2h";
 
 fn time(text: &str) -> Option<Duration> {
-    duration::parse(text).or_else(|_| duration::parse(&format!("{text}s"))).ok()
+    duration::parse(text)
+        .or_else(|_| duration::parse(&format!("{text}s")))
+        .ok()
 }
 
 const fn bare(cause: Cause) -> Failure {
-    Failure { cause, detail: String::new(), retry_after: None }
+    Failure {
+        cause,
+        detail: String::new(),
+        retry_after: None,
+    }
 }

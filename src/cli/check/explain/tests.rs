@@ -6,7 +6,13 @@ use crate::topology::model::Topology;
 fn explained(topology: &str, question: &str, output: Output) -> String {
     let topology = Topology::compile(topology, "shop.toml", &Process).unwrap();
     let mut out = Vec::new();
-    print(&question.parse().unwrap(), &topology.pipelines, output, &mut out).unwrap();
+    print(
+        &question.parse().unwrap(),
+        &topology.pipelines,
+        output,
+        &mut out,
+    )
+    .unwrap();
     String::from_utf8(out).unwrap()
 }
 
@@ -28,7 +34,9 @@ pipeline payments
 
 #[test]
 fn scripts_are_told_the_same() {
-    let told: Value = explained(RULED, "status=500 attempt=3 elapsed=65", Output::Json).parse().unwrap();
+    let told: Value = explained(RULED, "status=500 attempt=3 elapsed=65", Output::Json)
+        .parse()
+        .unwrap();
     let expected = json!({
         "name": "payments", "outcome": "failure", "class": "transient", "reason": "http-500",
         "rule": { "number": 3, "line": 6 }, "verifies": false, "in_place": ["200ms", "400ms"],
@@ -45,23 +53,53 @@ fn every_part_of_a_question_counts() {
     for (question, expected) in [
         ("success", "success      the record is done"),
         ("status=200 code=\"no funds\"", "success"),
-        ("status=200 code=\"no funds\" header.X-Final=yes", "at 0ms → dead letter (declined)"),
-        ("status=400 header.redrive-reason=no-stock", "permanent, reason no-stock\n  rule         built-in"),
+        (
+            "status=200 code=\"no funds\" header.X-Final=yes",
+            "at 0ms → dead letter (declined)",
+        ),
+        (
+            "status=400 header.redrive-reason=no-stock",
+            "permanent, reason no-stock\n  rule         built-in",
+        ),
         ("status=429 header.Retry-After=1h", "retry.10m, waits 1h"),
-        ("status=429 retry-after=7195", "attempt 2    at 1h 59m 55s → dead letter (deadline)"),
-        ("status=429 retry-after=7196", "attempt 1    at 0ms → dead letter (deadline)"),
+        (
+            "status=429 retry-after=7195",
+            "attempt 2    at 1h 59m 55s → dead letter (deadline)",
+        ),
+        (
+            "status=429 retry-after=7196",
+            "attempt 1    at 0ms → dead letter (deadline)",
+        ),
         ("status=500 elapsed=3h", "not repeated"),
         ("status=408 retry-after=1", "not repeated"),
-        ("timeout", "unknown, reason timeout\n  rule         built-in\n  verify"),
+        (
+            "timeout",
+            "unknown, reason timeout\n  rule         built-in\n  verify",
+        ),
         ("cut sent=true", "unknown, reason cut"),
         ("sent=false", "transient, reason connect"),
-        ("stage=connect", "again after up to 200ms, then 400ms, within 10s"),
-        ("stage=decode", "no attempt   at 0ms → dead letter (decode-failed)"),
+        (
+            "stage=connect",
+            "again after up to 200ms, then 400ms, within 10s",
+        ),
+        (
+            "stage=decode",
+            "no attempt   at 0ms → dead letter (decode-failed)",
+        ),
         ("stage=verify status=200", "  applied  "),
-        ("stage=verify status=200 code=51 header.x-final=yes", "dead letter (declined)"),
+        (
+            "stage=verify status=200 code=51 header.x-final=yes",
+            "dead letter (declined)",
+        ),
         ("stage=verify status=404", "  not-applied  "),
-        ("stage=verify status=202", "no attempt   at 0ms → retry.5s, waits 5s"),
-        ("stage=verify status=500", "unknown, reason http-500\n  rule         built-in"),
+        (
+            "stage=verify status=202",
+            "no attempt   at 0ms → retry.5s, waits 5s",
+        ),
+        (
+            "stage=verify status=500",
+            "unknown, reason http-500\n  rule         built-in",
+        ),
         ("class=transient code=flaky", "impossible"),
     ] {
         let told = explained(RULED, question, Output::Text);
@@ -80,8 +118,14 @@ handler.rust.name = "stock"
 retry = { tiers = ["1s"], last-tier-repeats = 99 }
 failure = [{ code = "locked", class = "transient" }]"#;
     for (question, expected) in [
-        ("class=permanent code=locked", "88 more\n  attempt 100  at 1m 39s → dead letter (exhausted)"),
-        ("class=unknown code=lost", "attempt 1    at 0ms → dead letter (lost)"),
+        (
+            "class=permanent code=locked",
+            "88 more\n  attempt 100  at 1m 39s → dead letter (exhausted)",
+        ),
+        (
+            "class=unknown code=lost",
+            "attempt 1    at 0ms → dead letter (lost)",
+        ),
         ("stage=verify", "impossible"),
         ("stage=decode", "impossible"),
     ] {
@@ -117,5 +161,8 @@ fn parts_that_describe_no_call_are_refused() {
 fn a_record_that_is_too_old_for_its_next_attempt_expires() {
     let topology = RULED.replace("3d", "15m");
     let told = explained(&topology, "status=429 retry-after=90", Output::Text);
-    assert!(told.ends_with("no attempt   at 20m → dead letter (expired)\n"), "{told}");
+    assert!(
+        told.ends_with("no attempt   at 20m → dead letter (expired)\n"),
+        "{told}"
+    );
 }

@@ -40,9 +40,16 @@ fn those_that_wait_longest_are_first_and_what_is_left_off_is_counted() {
          next: redrive versions KEY --pipeline payments says why\n"
     );
     let json = serde_json::to_value(list(&log(), 100)).unwrap();
-    let keys: Vec<_> =
-        json["keys"].as_array().unwrap().iter().map(|line| line["key"].as_str().unwrap()).collect();
-    assert_eq!((keys, &json["left_off"]), (vec!["waits", "b", "a"], &0.into()));
+    let keys: Vec<_> = json["keys"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|line| line["key"].as_str().unwrap())
+        .collect();
+    assert_eq!(
+        (keys, &json["left_off"]),
+        (vec!["waits", "b", "a"], &0.into())
+    );
     assert_eq!(
         (&json["keys"][2]["since"], &json["keys"][2]["gap_left_ms"]),
         (&(AT + 2_000).into(), &30_000.into())

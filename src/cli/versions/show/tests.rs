@@ -44,18 +44,32 @@ fn a_gap_is_told_with_what_is_missing_and_until_when_it_is_waited_for() {
     );
     let json = serde_json::to_value(&shown).unwrap();
     let key = &json["keys"][0];
-    assert_eq!((&key["applied"]["version"], &key["applied"]["at"]), (&10.into(), &AT.into()));
     assert_eq!(
-        (&key["held"][0]["gap_left_ms"], &key["held"][1]["gap_left_ms"]),
+        (&key["applied"]["version"], &key["applied"]["at"]),
+        (&10.into(), &AT.into())
+    );
+    assert_eq!(
+        (
+            &key["held"][0]["gap_left_ms"],
+            &key["held"][1]["gap_left_ms"]
+        ),
         (&570_000.into(), &0.into())
     );
     assert_eq!(key["key_base64"], "b3JkZXItNw==");
-    assert_eq!((key.get("argument"), json["unknown"].as_array().unwrap().len()), (None, 0));
+    assert_eq!(
+        (
+            key.get("argument"),
+            json["unknown"].as_array().unwrap().len()
+        ),
+        (None, 0)
+    );
 }
 
 #[test]
 fn a_key_that_waits_for_what_waits_nowhere_is_told_how_it_goes_on() {
-    let log = Log::default().applied(0, "order 7", 4, 5).held(0, "order 7", 7, 60);
+    let log = Log::default()
+        .applied(0, "order 7", 4, 5)
+        .held(0, "order 7", 7, 60);
     let told = text(&shown(&counting(First::Any), &["order 7"], &log));
     let next = "  next: `redrive versions skip --base64 'b3JkZXIgNw==' --to 6 --pipeline payments` would let it go on without what is \
                 missing\n";
@@ -81,9 +95,18 @@ fn the_last_entry_counts_and_a_key_of_which_none_is_left_is_unknown() {
         .released(1, "gone", 7);
     let shown = shown(&counting(First::Any), &["k", "gone"], &log);
     let told = text(&shown);
-    assert!(told.contains("version 5") && !told.contains("version 4"), "{told}");
-    assert!(told.contains("`gone`  nothing is known of it\nnext: "), "{told}");
-    assert_eq!(serde_json::to_value(&shown).unwrap()["unknown"][0]["key"], "gone");
+    assert!(
+        told.contains("version 5") && !told.contains("version 4"),
+        "{told}"
+    );
+    assert!(
+        told.contains("`gone`  nothing is known of it\nnext: "),
+        "{told}"
+    );
+    assert_eq!(
+        serde_json::to_value(&shown).unwrap()["unknown"][0]["key"],
+        "gone"
+    );
 }
 
 #[test]
@@ -91,7 +114,8 @@ fn a_key_on_two_partitions_is_told_for_each() {
     let log = Log::default().applied(0, "k", 4, 1).applied(1, "k", 9, 1);
     let told = text(&shown(&counting(First::Any), &["k"], &log));
     assert!(
-        told.contains("task 0\n  applied  version 4") && told.contains("task 1\n  applied  version 9"),
+        told.contains("task 0\n  applied  version 4")
+            && told.contains("task 1\n  applied  version 9"),
         "{told}"
     );
 }
@@ -100,11 +124,11 @@ fn a_key_on_two_partitions_is_told_for_each() {
 fn what_cannot_be_read_is_told_until_an_entry_replaces_it() {
     use crate::core::state::{applied_key, held_key};
     let bad = || Some(bytes::Bytes::from_static(b"\xff"));
-    let log = Log::default().applied(0, "k", 4, 1).held(0, "k", 6, 1).raw(0, applied_key(b"k"), bad()).raw(
-        0,
-        held_key(b"k", 6),
-        bad(),
-    );
+    let log = Log::default()
+        .applied(0, "k", 4, 1)
+        .held(0, "k", 6, 1)
+        .raw(0, applied_key(b"k"), bad())
+        .raw(0, held_key(b"k", 6), bad());
     let told = text(&shown(&counting(First::Any), &["k"], &log));
     assert_eq!(told.matches("unreadable").count(), 2, "{told}");
     assert!(
@@ -112,16 +136,31 @@ fn what_cannot_be_read_is_told_until_an_entry_replaces_it() {
         "what stood there before is gone: {told}"
     );
     assert!(told.contains("next: redrive versions verify"), "{told}");
-    let mended = text(&shown(&counting(First::Any), &["k"], &log.applied(0, "k", 5, 1).released(0, "k", 6)));
-    assert!(mended.contains("version 5") && !mended.contains("unreadable"), "{mended}");
+    let mended = text(&shown(
+        &counting(First::Any),
+        &["k"],
+        &log.applied(0, "k", 5, 1).released(0, "k", 6),
+    ));
+    assert!(
+        mended.contains("version 5") && !mended.contains("unreadable"),
+        "{mended}"
+    );
 }
 
 #[test]
 fn of_many_held_records_the_first_are_told_and_how_many_more_there_are() {
     let log = (0..25).fold(Log::default(), |log, place| log.held(0, "k", place, 1));
-    let parks =
-        OrderPolicy { retrying: WhileRetrying::Park(OnExhausted::Continue), ..OrderPolicy::default() };
+    let parks = OrderPolicy {
+        retrying: WhileRetrying::Park(OnExhausted::Continue),
+        ..OrderPolicy::default()
+    };
     let told = text(&shown(&parks, &["k"], &log));
-    assert!(told.ends_with("  held     5 more, which --output json lists\n"), "{told}");
-    assert!(told.contains("place 0 (orders/3/0)") && !told.contains("gap"), "{told}");
+    assert!(
+        told.ends_with("  held     5 more, which --output json lists\n"),
+        "{told}"
+    );
+    assert!(
+        told.contains("place 0 (orders/3/0)") && !told.contains("gap"),
+        "{told}"
+    );
 }

@@ -24,19 +24,31 @@ pub(super) struct Place {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Flaw {
     /// Entries of one key on several partitions: the newest of each.
-    Apart { key: KeyHash, places: Vec<(Place, Option<Version>)> },
+    Apart {
+        key: KeyHash,
+        places: Vec<(Place, Option<Version>)>,
+    },
     /// An entry that cannot be read.
     Unreadable { place: Place, problem: String },
     /// A record whose key no version of redrive writes.
     Foreign { place: Place },
     /// A held record whose version is not after what is applied.
-    Passed { key: KeyHash, place: Place, version: Version, applied: Version },
+    Passed {
+        key: KeyHash,
+        place: Place,
+        version: Version,
+        applied: Version,
+    },
     /// A record that another order has held.
     Misfit { key: KeyHash, place: Place },
     /// A growth that is not finished.
     Growing { place: Place },
     /// A held record of a key whose count has not begun.
-    Uncounted { key: KeyHash, place: Place, version: Version },
+    Uncounted {
+        key: KeyHash,
+        place: Place,
+        version: Version,
+    },
 }
 
 impl Flaw {
@@ -141,7 +153,10 @@ impl Known {
     }
 
     const fn place(&self) -> Place {
-        Place { partition: self.partition, offset: self.newest }
+        Place {
+            partition: self.partition,
+            offset: self.newest,
+        }
     }
 }
 
@@ -154,7 +169,13 @@ impl Survey {
         Self {
             hasher,
             counts: rules.is_some(),
-            begins_anywhere: matches!(rules, Some(Contiguous { first: First::Any, .. })),
+            begins_anywhere: matches!(
+                rules,
+                Some(Contiguous {
+                    first: First::Any,
+                    ..
+                })
+            ),
             order: order.clone(),
             keys: HashMap::default(),
             apart: BTreeMap::new(),
@@ -166,14 +187,24 @@ impl Survey {
 
     /// Takes in one entry.
     pub(super) fn take(&mut self, logged: &Logged<'_>) {
-        let Logged { partition, offset, key, value, .. } = *logged;
+        let Logged {
+            partition,
+            offset,
+            key,
+            value,
+            ..
+        } = *logged;
         let of_entry = (partition, self.hasher.hash(key.unwrap_or_default()));
         if !self.unusable.is_empty() {
             self.unusable.remove(&of_entry);
         }
         let here = Place { partition, offset };
-        let unreadable = |bad: BadStateEntry| Flaw::Unreadable { place: here, problem: bad.to_string() };
-        let mut flaw = (key == Some(STAGE_KEY) && value.is_some()).then_some(Flaw::Growing { place: here });
+        let unreadable = |bad: BadStateEntry| Flaw::Unreadable {
+            place: here,
+            problem: bad.to_string(),
+        };
+        let mut flaw =
+            (key == Some(STAGE_KEY) && value.is_some()).then_some(Flaw::Growing { place: here });
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
                 let known = self.known(key, logged, applied.is_some());
@@ -191,10 +222,16 @@ impl Survey {
                     None => (self.held.remove(&at), 0),
                 };
                 let known = self.known(key, logged, held.is_some());
-                known.held = known.held.saturating_add(now).saturating_sub(u32::from(before.is_some()));
+                known.held = known
+                    .held
+                    .saturating_add(now)
+                    .saturating_sub(u32::from(before.is_some()));
                 flaw = held.and_then(|held| match held.envelope((logged.headers)()) {
                     Ok(envelope) if held.fits(&self.order, (key, place), &envelope) => None,
-                    Ok(_) => Some(Flaw::Misfit { key: hash, place: here }),
+                    Ok(_) => Some(Flaw::Misfit {
+                        key: hash,
+                        place: here,
+                    }),
                     Err(problem) => Some(unreadable(BadStateEntry::Held {
                         key: key.to_vec(),
                         place,
@@ -213,7 +250,8 @@ impl Survey {
             Err(BadStateEntry::Key) => self.foreign.push(here),
             Err(bad) => flaw = Some(unreadable(bad)),
         }
-        self.unusable.extend(flaw.map(|flaw| (of_entry, (here, flaw))));
+        self.unusable
+            .extend(flaw.map(|flaw| (of_entry, (here, flaw))));
     }
 
     fn known(&mut self, key: &[u8], logged: &Logged<'_>, says: bool) -> &mut Known {
@@ -239,9 +277,16 @@ impl Survey {
 
     /// How many keys there are.
     pub(super) fn keys(&self) -> usize {
-        let apart = self.apart.iter().filter(|((key, _), known)| known.is_live() && !self.is_live(*key));
+        let apart = self
+            .apart
+            .iter()
+            .filter(|((key, _), known)| known.is_live() && !self.is_live(*key));
         let apart: BTreeSet<KeyHash> = apart.map(|((key, _), _)| *key).collect();
-        self.keys.values().filter(|known| known.is_live()).count().saturating_add(apart.len())
+        self.keys
+            .values()
+            .filter(|known| known.is_live())
+            .count()
+            .saturating_add(apart.len())
     }
 
     fn is_live(&self, key: KeyHash) -> bool {
@@ -256,18 +301,43 @@ impl Survey {
             flaws.extend(apart.into_iter().filter_map(|key| self.apart(key)));
         }
         flaws.extend(self.unusable.values().cloned());
-        flaws.extend(self.foreign.iter().map(|place| (*place, Flaw::Foreign { place: *place })));
+        flaws.extend(
+            self.foreign
+                .iter()
+                .map(|place| (*place, Flaw::Foreign { place: *place })),
+        );
         for ((key, partition, version), offset) in self.held.iter().filter(|_| self.counts) {
             let (key, version) = (*key, Version(*version));
-            let place = Place { partition: *partition, offset: *offset };
-            let first = self.keys.get(&key).filter(|known| known.partition == *partition);
+            let place = Place {
+                partition: *partition,
+                offset: *offset,
+            };
+            let first = self
+                .keys
+                .get(&key)
+                .filter(|known| known.partition == *partition);
             let known = first.or_else(|| self.apart.get(&(key, *partition)));
             match known.and_then(Known::applied) {
                 Some(applied) if version <= applied => {
-                    flaws.push((place, Flaw::Passed { key, place, version, applied }));
+                    flaws.push((
+                        place,
+                        Flaw::Passed {
+                            key,
+                            place,
+                            version,
+                            applied,
+                        },
+                    ));
                 }
                 None if self.begins_anywhere => {
-                    flaws.push((place, Flaw::Uncounted { key, place, version }));
+                    flaws.push((
+                        place,
+                        Flaw::Uncounted {
+                            key,
+                            place,
+                            version,
+                        },
+                    ));
                 }
                 Some(_) | None => {}
             }
@@ -277,8 +347,14 @@ impl Survey {
     }
 
     fn apart(&self, key: KeyHash) -> Option<(Place, Flaw)> {
-        let of_key = self.apart.range((key, Partition(i32::MIN))..=(key, Partition(i32::MAX)));
-        let all = self.keys.get(&key).into_iter().chain(of_key.map(|(_, known)| known));
+        let of_key = self
+            .apart
+            .range((key, Partition(i32::MIN))..=(key, Partition(i32::MAX)));
+        let all = self
+            .keys
+            .get(&key)
+            .into_iter()
+            .chain(of_key.map(|(_, known)| known));
         let live = all.filter(|known| known.is_live());
         let mut places: Vec<_> = live.map(|known| (known.place(), known.applied())).collect();
         places.sort_unstable();
@@ -296,7 +372,10 @@ pub(super) struct Names {
 
 impl Names {
     pub(super) fn of<'a>(hasher: KeyHasher, flaws: impl Iterator<Item = &'a Flaw>) -> Self {
-        Self { hasher, names: flaws.filter_map(Flaw::key).map(|key| (key, None)).collect() }
+        Self {
+            hasher,
+            names: flaws.filter_map(Flaw::key).map(|key| (key, None)).collect(),
+        }
     }
 
     /// Whether no name is missing.
@@ -315,6 +394,9 @@ impl Names {
 
     /// A key by its hash; empty where it was deleted meanwhile.
     pub(super) fn get(&self, key: KeyHash) -> &[u8] {
-        self.names.get(&key).and_then(Option::as_deref).unwrap_or_default()
+        self.names
+            .get(&key)
+            .and_then(Option::as_deref)
+            .unwrap_or_default()
     }
 }

@@ -20,7 +20,10 @@ fn flaws(log: &Log) -> Vec<Flaw> {
 }
 
 fn at(partition: i32, offset: i64) -> Place {
-    Place { partition: Partition(partition), offset: Offset(offset) }
+    Place {
+        partition: Partition(partition),
+        offset: Offset(offset),
+    }
 }
 
 fn hash(key: &str) -> KeyHash {
@@ -36,7 +39,11 @@ fn a_topic_as_tasks_write_it_is_clean() {
         .blocked(1, "b", &[10], None)
         .clock(0, 60)
         .clock(1, 60)
-        .raw(0, &b"\0\0\0\x01z\0\0\0\0"[..], Some(Bytes::from_static(b"of a later version")));
+        .raw(
+            0,
+            &b"\0\0\0\x01z\0\0\0\0"[..],
+            Some(Bytes::from_static(b"of a later version")),
+        );
     let survey = survey(&log, &counting(First::Any));
     assert_eq!((survey.flaws(), survey.keys()), (vec![], 2));
 }
@@ -49,13 +56,33 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
         .applied(0, "a", 5, 1)
         .held(1, "a", 9, 1)
         .applied(1, "b", 1, 1);
-    let places = vec![(at(0, 2), Some(Version(5))), (at(1, 3), None), (at(2, 1), Some(Version(3)))];
-    let apart = Flaw::Apart { key: hash("a"), places };
+    let places = vec![
+        (at(0, 2), Some(Version(5))),
+        (at(1, 3), None),
+        (at(2, 1), Some(Version(3))),
+    ];
+    let apart = Flaw::Apart {
+        key: hash("a"),
+        places,
+    };
     let found = flaws(&log);
     assert_eq!(found[0], apart);
-    assert_eq!(found[1].word(), "held-and-uncounted", "what is held there has no count of its own");
-    let by_partition = OrderPolicy { key: OrderKey::Partition, ..OrderPolicy::default() };
-    assert_eq!(survey(&log, &by_partition).flaws(), [Flaw::Misfit { key: hash("a"), place: at(1, 3) }]);
+    assert_eq!(
+        found[1].word(),
+        "held-and-uncounted",
+        "what is held there has no count of its own"
+    );
+    let by_partition = OrderPolicy {
+        key: OrderKey::Partition,
+        ..OrderPolicy::default()
+    };
+    assert_eq!(
+        survey(&log, &by_partition).flaws(),
+        [Flaw::Misfit {
+            key: hash("a"),
+            place: at(1, 3)
+        }]
+    );
 
     let mut names = Names::of(KeyHasher::new(7), found.iter());
     assert!(!names.is_complete());
@@ -92,15 +119,34 @@ fn what_cannot_be_read_is_found_unless_it_was_replaced() {
 
 #[test]
 fn a_held_record_that_is_passed_or_has_no_count_is_found() {
-    let log = Log::default().applied(0, "a", 6, 1).held(0, "a", 6, 1).held(0, "a", 7, 1).held(1, "b", 3, 1);
-    let passed = Flaw::Passed { key: hash("a"), place: at(0, 1), version: Version(6), applied: Version(6) };
-    let uncounted = Flaw::Uncounted { key: hash("b"), place: at(1, 3), version: Version(3) };
+    let log = Log::default()
+        .applied(0, "a", 6, 1)
+        .held(0, "a", 6, 1)
+        .held(0, "a", 7, 1)
+        .held(1, "b", 3, 1);
+    let passed = Flaw::Passed {
+        key: hash("a"),
+        place: at(0, 1),
+        version: Version(6),
+        applied: Version(6),
+    };
+    let uncounted = Flaw::Uncounted {
+        key: hash("b"),
+        place: at(1, 3),
+        version: Version(3),
+    };
     assert_eq!(flaws(&log), [passed.clone(), uncounted]);
     // The first version is known before any is admitted.
-    assert_eq!(survey(&log, &counting(First::At(Version(1)))).flaws(), [passed]);
+    assert_eq!(
+        survey(&log, &counting(First::At(Version(1)))).flaws(),
+        [passed]
+    );
     // Places are no versions where nothing counts.
     let found = survey(&log, &OrderPolicy::default()).flaws();
-    assert_eq!(found.iter().map(Flaw::word).collect::<Vec<_>>(), ["held-by-another-order"; 3]);
+    assert_eq!(
+        found.iter().map(Flaw::word).collect::<Vec<_>>(),
+        ["held-by-another-order"; 3]
+    );
     assert_eq!(flaws(&log.released(0, "a", 6).released(1, "b", 3)), []);
 }
 

@@ -54,8 +54,14 @@ impl Shard {
         let removed = place.take()?;
         // Whatever does not stand at its home moves up.
         let homes = self.homes;
-        let moves = |(slot, at): (&Option<Slot>, usize)| slot.is_some_and(|slot| home(slot.key, homes) < at);
-        let moved = behind.iter().zip(at.saturating_add(1)..).take_while(|&it| moves(it)).count();
+        let moves = |(slot, at): (&Option<Slot>, usize)| {
+            slot.is_some_and(|slot| home(slot.key, homes) < at)
+        };
+        let moved = behind
+            .iter()
+            .zip(at.saturating_add(1)..)
+            .take_while(|&it| moves(it))
+            .count();
         if let Some(run) = self.slots.get_mut(at..=at.saturating_add(moved)) {
             run.rotate_left(1);
         }
@@ -86,7 +92,9 @@ impl Shard {
         let (Ok(at) | Err(at)) = self.find(slot.key);
         let behind = self.slots.get_mut(at..).unwrap_or_default();
         let gap = behind.iter().position(Option::is_none);
-        let Some(run) = gap.and_then(|gap| behind.get_mut(..=gap)) else { return false };
+        let Some(run) = gap.and_then(|gap| behind.get_mut(..=gap)) else {
+            return false;
+        };
         run.rotate_right(1);
         if let Some(place) = run.first_mut() {
             *place = Some(slot);
@@ -113,7 +121,11 @@ impl Shard {
             *slots.get_mut(at)? = Some(*slot);
             free = at.saturating_add(1);
         }
-        Some(Self { slots, homes, len: self.len })
+        Some(Self {
+            slots,
+            homes,
+            len: self.len,
+        })
     }
 }
 
@@ -146,7 +158,11 @@ fn smaller(homes: u32) -> u32 {
 /// More behind the homes as there are more, up to 32: at four hashes to five homes a run over the end that is longer is
 /// met once in a million.
 fn slots_of(homes: u32) -> usize {
-    let behind = if homes == 0 { 0 } else { (homes / 16).clamp(1, 32) };
+    let behind = if homes == 0 {
+        0
+    } else {
+        (homes / 16).clamp(1, 32)
+    };
     usize::try_from(homes.saturating_add(behind)).unwrap_or(usize::MAX)
 }
 

@@ -5,7 +5,10 @@ use std::collections::BTreeMap;
 use super::*;
 
 fn entry(number: u64) -> Entry {
-    Entry { version: Version(i64::try_from(number).unwrap()), tag: !number }
+    Entry {
+        version: Version(i64::try_from(number).unwrap()),
+        tag: !number,
+    }
 }
 
 fn table() -> VersionTable {
@@ -21,12 +24,26 @@ fn key(table: &VersionTable, number: u64) -> KeyHash {
 fn what_is_set_is_there_until_it_is_set_anew_or_removed() {
     let mut table = table();
     let (one, two) = (key(&table, 1), key(&table, 2));
-    assert_eq!((table.get(one), table.remove(one), table.len(), table.is_empty()), (None, None, 0, true));
+    assert_eq!(
+        (
+            table.get(one),
+            table.remove(one),
+            table.len(),
+            table.is_empty()
+        ),
+        (None, None, 0, true)
+    );
     table.set(one, entry(1));
     table.set(two, entry(2));
     table.set(one, entry(3));
-    assert_eq!((table.get(one), table.get(two), table.len()), (Some(entry(3)), Some(entry(2)), 2));
-    assert_eq!((table.remove(one), table.get(one), table.len()), (Some(entry(3)), None, 1));
+    assert_eq!(
+        (table.get(one), table.get(two), table.len()),
+        (Some(entry(3)), Some(entry(2)), 2)
+    );
+    assert_eq!(
+        (table.remove(one), table.get(one), table.len()),
+        (Some(entry(3)), None, 1)
+    );
     assert_eq!((table.get(two), table.is_empty()), (Some(entry(2)), false));
 }
 
@@ -38,7 +55,11 @@ fn compare(keys: u64, steps: u64, seed: u64) {
         let drawn = u64::try_from(draws.hash(&step.to_be_bytes()).first_bits(60)).unwrap();
         let number = drawn / 8 % keys;
         // There are times of more keys and times of fewer.
-        let sets = if (step / (keys * 2)).is_multiple_of(2) { 7 } else { 1 };
+        let sets = if (step / (keys * 2)).is_multiple_of(2) {
+            7
+        } else {
+            1
+        };
         let hash = key(&table, number);
         assert_eq!(table.get(hash), map.get(&number).copied());
         if drawn % 8 < sets {
@@ -72,12 +93,20 @@ fn memory_is_given_back_when_keys_leave() {
     for number in 0..150_000 {
         table.remove(key(&table, number));
     }
-    assert!(table.memory() * 5 < full * 2, "{} of {full} bytes", table.memory());
+    assert!(
+        table.memory() * 5 < full * 2,
+        "{} of {full} bytes",
+        table.memory()
+    );
     for number in 150_000..200_000 {
         assert_eq!(table.remove(key(&table, number)), Some(entry(number)));
     }
     assert_eq!(table, VersionTable::new(KeyHasher::new(7)));
-    assert!(table.memory() < empty + 1_024 * 200, "{} bytes of an empty table", table.memory());
+    assert!(
+        table.memory() < empty + 1_024 * 200,
+        "{} bytes of an empty table",
+        table.memory()
+    );
 }
 
 #[test]

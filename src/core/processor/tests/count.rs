@@ -50,7 +50,10 @@ fn all_that_follow_go_one_after_another_once_the_missing_one_is_there() {
     assert_eq!(guarding.held(), [12, 13, 14, 15]);
     guarding.take_over();
     arrive(&mut guarding, [11]);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![11, 12, 13, 14, 15], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![11, 12, 13, 14, 15], vec![])
+    );
 }
 
 #[test]
@@ -71,7 +74,11 @@ fn what_was_released_and_not_committed_is_held_for_the_next_owner() {
     arrive(&mut guarding, [12]);
     guarding.arrives(11, Some("eleven"));
     guarding.worker.answer(done());
-    assert_eq!(guarding.worker.deliveries.len(), 1, "it is released with what frees it");
+    assert_eq!(
+        guarding.worker.deliveries.len(),
+        1,
+        "it is released with what frees it"
+    );
     guarding.take_over();
     arrive(&mut guarding, [11]);
     assert_eq!(guarding.effects(), [11, 12]);
@@ -90,7 +97,10 @@ fn what_fails_when_it_is_released_waits_in_a_tier_and_what_follows_stays_held() 
     assert_eq!((guarding.effects(), guarding.held()), (vec![11], vec![13]));
     guarding.comes_back(1);
     guarding.run(fails_once);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![11, 12, 13], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![11, 12, 13], vec![])
+    );
 }
 
 #[test]
@@ -108,8 +118,7 @@ fn behind_a_dead_version_the_gap_is_waited_for_and_the_dead_letters_name_it() {
     let gone = |version: i64| ("version-gap".to_owned(), version);
     assert_eq!(guarding.dead()[1..], [gone(2), gone(3)]);
     let detail = header(&guarding.letters[1].headers, "redrive-detail").unwrap();
-    let words =
-        "version `11` of its key did not come in time: version `11` is the dead letter `orders/0/1#1`";
+    let words = "version `11` of its key did not come in time: version `11` is the dead letter `orders/0/1#1`";
     assert_eq!(detail, words);
 
     // A replay of it that succeeds is applied, and the count goes on.
@@ -123,7 +132,10 @@ fn a_replay_of_the_dead_version_frees_what_still_waits() {
     guarding.arrives(11, Some("eleven"));
     guarding.run(|_| fails(Class::Permanent));
     arrive(&mut guarding, [12, 13, 11]);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![11, 12, 13], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![11, 12, 13], vec![])
+    );
 }
 
 /// 1. version 11 is settled, 12 is released, handled and settled behind it,
@@ -140,7 +152,10 @@ fn what_followed_a_version_whose_output_is_refused_is_held_again() {
     guarding.worker.wait(100);
     guarding.refuse_the_output();
     guarding.run(echo);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![], vec![12, 13]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![], vec![12, 13])
+    );
     assert_eq!(guarding.dead(), [("too-large".to_owned(), 3)]);
     arrive(&mut guarding, [11]);
     assert_eq!(guarding.effects(), [11, 12, 13]);
@@ -206,7 +221,10 @@ fn without_room_behind_its_key_a_version_waits_in_the_first_tier_and_its_gap_goe
     let mut policy = contiguous(GAP);
     policy.order.held.per_key = 2;
     let mut guarding = without_room(policy);
-    let due = header(&guarding.copies["3"].headers.clone().into(), "redrive-gap-due");
+    let due = header(
+        &guarding.copies["3"].headers.clone().into(),
+        "redrive-gap-due",
+    );
     assert!(due.unwrap().parse::<u64>().unwrap() >= GAP * 1_000);
     // Still full.
     guarding.comes_back(3);
@@ -220,15 +238,31 @@ fn a_gap_is_not_over_before_the_source_is_read_as_far_as_it_was_then() {
     let mut guarding = from_ten();
     arrive(&mut guarding, [12]);
     guarding.worker.wait(GAP * 1_000 + 1_000);
-    let asked = |action: &mut Action| matches!(action, Action::FindEnd { lane: Lane::Source, .. });
+    let asked = |action: &mut Action| {
+        matches!(
+            action,
+            Action::FindEnd {
+                lane: Lane::Source,
+                ..
+            }
+        )
+    };
     assert_eq!(guarding.worker.others.extract_if(.., asked).count(), 1);
     let (epoch, end) = (guarding.worker.epoch(), Offset(5));
-    guarding.worker.tell(Event::End { partition: P, epoch, lane: Lane::Source, end });
+    guarding.worker.tell(Event::End {
+        partition: P,
+        epoch,
+        lane: Lane::Source,
+        end,
+    });
     guarding.worker.wait(1_000);
     assert!(guarding.letters.is_empty() && guarding.worker.transactions.is_empty());
     // The missing one was there, unread.
     arrive(&mut guarding, [11]);
-    assert_eq!((guarding.effects(), guarding.dead()), (vec![11, 12], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.dead()),
+        (vec![11, 12], vec![])
+    );
 }
 
 #[test]
@@ -250,8 +284,15 @@ fn the_clock_of_gaps_stands_while_a_topic_cannot_be_written() {
     }
     guarding.worker.wait(60_000);
     guarding.run(echo);
-    assert_eq!(guarding.dead(), [("permanent".to_owned(), 2)].map(|(_, at)| ("broken".to_owned(), at)));
-    assert_eq!(guarding.held(), [12], "for two minutes nothing could have filled the gap");
+    assert_eq!(
+        guarding.dead(),
+        [("permanent".to_owned(), 2)].map(|(_, at)| ("broken".to_owned(), at))
+    );
+    assert_eq!(
+        guarding.held(),
+        [12],
+        "for two minutes nothing could have filled the gap"
+    );
     guarding.worker.wait(GAP * 1_000);
     guarding.run(echo);
     assert!(guarding.held().is_empty());
@@ -309,7 +350,14 @@ fn what_was_handled_is_not_handled_again_for_a_copy_that_is_refused() {
     }
     guarding.run(echo);
     assert_eq!((guarding.applied(), guarding.held()), (Some(0), vec![3]));
-    assert_eq!(guarding.fates.iter().filter(|fate| **fate == FateKind::Drop(Dropped::Stale)).count(), 1);
+    assert_eq!(
+        guarding
+            .fates
+            .iter()
+            .filter(|fate| **fate == FateKind::Drop(Dropped::Stale))
+            .count(),
+        1
+    );
 }
 
 /// 1. there is room for one record behind the key, and 13 has it,
@@ -325,11 +373,18 @@ fn a_version_that_waits_for_room_is_no_reason_to_wait_for() {
     guarding.worker.answer(fails(Class::Transient));
     guarding.refuse_the_output();
     guarding.run(echo);
-    assert_eq!((guarding.dead(), guarding.copies.len()), (vec![("too-large".to_owned(), 1)], 1));
+    assert_eq!(
+        (guarding.dead(), guarding.copies.len()),
+        (vec![("too-large".to_owned(), 1)], 1)
+    );
     arrive(&mut guarding, [13]);
     guarding.comes_back(2);
     guarding.run(echo);
-    assert_eq!((guarding.held(), guarding.copies.len()), (vec![13], 1), "there is no room for 12");
+    assert_eq!(
+        (guarding.held(), guarding.copies.len()),
+        (vec![13], 1),
+        "there is no room for 12"
+    );
     guarding.worker.wait(GAP * 1_000);
     guarding.run(echo);
     assert_eq!(guarding.dead().last(), Some(&("version-gap".to_owned(), 3)));
@@ -347,7 +402,10 @@ fn another_key_goes_on_while_one_waits_for_its_version() {
     let mut guarding = from_ten();
     arrive(&mut guarding, [12]);
     let offset = guarding.offsets[&Lane::Source].0;
-    let other = Record { key: Some(Bytes::from_static(b"other")), ..versioned(offset, 7, Some("v")) };
+    let other = Record {
+        key: Some(Bytes::from_static(b"other")),
+        ..versioned(offset, 7, Some("v"))
+    };
     guarding.fetch(Lane::Source, other);
     guarding.run(echo);
     assert_eq!(guarding.effects(), [7]);
@@ -371,7 +429,10 @@ fn a_gap_is_not_over_while_the_next_version_waits_in_a_tier_for_want_of_room() {
     guarding.run(echo);
     guarding.comes_back(2);
     guarding.run(echo);
-    assert_eq!((guarding.effects(), guarding.dead()), (vec![11, 12, 13], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.dead()),
+        (vec![11, 12, 13], vec![])
+    );
     assert!(guarding.keys().blockers.is_empty());
 }
 
@@ -382,7 +443,10 @@ fn a_version_from_years_ago_may_wait_in_a_tier_for_want_of_room() {
     arrive(&mut guarding, [12, 13, 11]);
     guarding.comes_back(2);
     guarding.run(echo);
-    assert_eq!((guarding.effects(), guarding.dead()), (vec![11, 12, 13], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.dead()),
+        (vec![11, 12, 13], vec![])
+    );
 }
 
 #[test]
@@ -425,5 +489,8 @@ fn far_versions_take_no_room_from_those_that_are_soon_next() {
     let mut guarding = Guarding::new(policy);
     guarding.apply(10);
     arrive(&mut guarding, [30, 31, 32, 14, 13, 12]);
-    assert_eq!((guarding.held(), guarding.copies.len()), (vec![12, 13, 30, 31, 32], 1));
+    assert_eq!(
+        (guarding.held(), guarding.copies.len()),
+        (vec![12, 13, 30, 31, 32], 1)
+    );
 }

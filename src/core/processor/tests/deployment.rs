@@ -80,28 +80,54 @@ impl Deployment {
         };
         self.answers.clear();
         let all = self.tasks.unsigned_abs();
-        self.worker.tell(Event::Spread(Spread { pipeline: all, group: all }));
+        self.worker.tell(Event::Spread(Spread {
+            pipeline: all,
+            group: all,
+        }));
         for partition in (0..self.tasks).map(Partition) {
-            let own = || self.written.iter().filter(|write| write.partition == partition);
+            let own = || {
+                self.written
+                    .iter()
+                    .filter(|write| write.partition == partition)
+            };
             let (mut docket, mut withdrawn) = (Docket::default(), Withdrawn::default());
-            cases::steps(own()).iter().for_each(|step| docket.set(&step.id, &step.case));
-            if self.marks.get(&partition).is_some_and(|mark| mark.withdraws) {
+            cases::steps(own())
+                .iter()
+                .for_each(|step| docket.set(&step.id, &step.case));
+            if self
+                .marks
+                .get(&partition)
+                .is_some_and(|mark| mark.withdraws)
+            {
                 let state = own().filter(|write| write.target == Target::State);
-                state.for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
+                state
+                    .for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
             }
             self.worker.docket = Some(docket);
             self.worker.tell(Event::Assigned(vec![partition]));
-            let start =
-                |lane| LaneStart::Committed(*self.offsets.get(&(partition, lane)).unwrap_or(&Offset(0)));
+            let start = |lane| {
+                LaneStart::Committed(*self.offsets.get(&(partition, lane)).unwrap_or(&Offset(0)))
+            };
             let found = Box::new(Restored {
                 // Through its text, as Kafka keeps it.
-                mark: self.marks.get(&partition).map(|mark| mark.to_string().parse().unwrap()),
+                mark: self
+                    .marks
+                    .get(&partition)
+                    .map(|mark| mark.to_string().parse().unwrap()),
                 lanes: self.policy.lanes().map(start).collect(),
-                ends: self.policy.lanes().map(|lane| self.end(partition, lane)).collect(),
+                ends: self
+                    .policy
+                    .lanes()
+                    .map(|lane| self.end(partition, lane))
+                    .collect(),
                 withdrawn,
                 ..Restored::default()
             });
-            self.worker.tell(Event::Restored { partition, epoch: self.worker.core.last_epoch, found });
+            self.worker.tell(Event::Restored {
+                partition,
+                epoch: self.worker.core.last_epoch,
+                found,
+            });
         }
     }
 
@@ -114,33 +140,61 @@ impl Deployment {
     }
 
     fn end(&self, partition: Partition, lane: Lane) -> Offset {
-        Offset(self.logs.get(&(partition, lane)).map_or(0, Vec::len).try_into().unwrap())
+        Offset(
+            self.logs
+                .get(&(partition, lane))
+                .map_or(0, Vec::len)
+                .try_into()
+                .unwrap(),
+        )
     }
 
     pub(super) fn append(&mut self, partition: Partition, lane: Lane, record: Record) {
         let offset = self.end(partition, lane);
-        self.logs.entry((partition, lane)).or_default().push(Record { offset, ..record });
+        self.logs
+            .entry((partition, lane))
+            .or_default()
+            .push(Record { offset, ..record });
     }
 
     /// So many records for each task, of a hundred keys.
     pub(super) fn send(&mut self, count: usize) {
         for partition in (0..self.tasks).map(Partition) {
             (0..count).for_each(|number| {
-                self.append(partition, Lane::Source, record(0, &(number % 100).to_string()))
+                self.append(
+                    partition,
+                    Lane::Source,
+                    record(0, &(number % 100).to_string()),
+                )
             });
         }
     }
 
     pub(super) fn ask(&mut self, command: Command) {
         let (id, at) = ("1".parse().unwrap(), self.worker.now().wall);
-        let request = Request { id, by: "ada".to_owned(), at, ticket: None, command };
-        let record = Record { key: Some(request.key()), value: Some(request.value()), ..record(0, "") };
+        let request = Request {
+            id,
+            by: "ada".to_owned(),
+            at,
+            ticket: None,
+            command,
+        };
+        let record = Record {
+            key: Some(request.key()),
+            value: Some(request.value()),
+            ..record(0, "")
+        };
         (0..self.tasks)
             .for_each(|partition| self.append(Partition(partition), Lane::Control, record.clone()));
     }
 
     pub(super) fn status(&self) -> TaskStatus {
-        self.worker.core.task_statuses(self.worker.now()).next().unwrap().1
+        self.worker
+            .core
+            .task_statuses(self.worker.now())
+            .next()
+            .unwrap()
+            .1
     }
 
     pub(super) fn breaker(&self) -> BreakerState {
@@ -148,7 +202,10 @@ impl Deployment {
     }
 
     pub(super) fn to(&self, target: Target) -> Vec<&Write> {
-        self.written.iter().filter(|write| write.target == target).collect()
+        self.written
+            .iter()
+            .filter(|write| write.target == target)
+            .collect()
     }
 
     /// One control header of everything written to a target.
@@ -170,15 +227,26 @@ impl Deployment {
                 .core
                 .poll_timeout(self.worker.now())
                 .filter(|_| self.worker.core.mode != Mode::Stopped);
-            let tick = wait
-                .map(|wait| self.worker.millis + u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap());
-            let next = tick.into_iter().chain(self.answers.front().map(|(at, _)| *at)).min();
+            let tick = wait.map(|wait| {
+                self.worker.millis + u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap()
+            });
+            let next = tick
+                .into_iter()
+                .chain(self.answers.front().map(|(at, _)| *at))
+                .min();
             self.worker.millis = next.unwrap_or(until).min(until);
             if next != Some(self.worker.millis) {
                 return self.calls[before..].to_vec();
             }
-            let answers = self.answers.front().is_some_and(|(at, _)| Some(*at) == next);
-            self.worker.tell(if answers { self.answers.pop_front().unwrap().1 } else { Event::Tick });
+            let answers = self
+                .answers
+                .front()
+                .is_some_and(|(at, _)| Some(*at) == next);
+            self.worker.tell(if answers {
+                self.answers.pop_front().unwrap().1
+            } else {
+                Event::Tick
+            });
         }
     }
 
@@ -192,21 +260,56 @@ impl Deployment {
                 self.restart();
                 return true;
             };
-            self.answers.push_back((at + self.takes, Event::Handled { delivery: delivery.id, outcome }));
-            self.calls.push(Call { at, asks: false, delivery });
+            self.answers.push_back((
+                at + self.takes,
+                Event::Handled {
+                    delivery: delivery.id,
+                    outcome,
+                },
+            ));
+            self.calls.push(Call {
+                at,
+                asks: false,
+                delivery,
+            });
         }
         for action in std::mem::take(&mut self.worker.others) {
             match action {
                 Action::Verify(delivery) => {
                     let finding = self.findings.pop_front().unwrap_or(Finding::NotApplied);
-                    self.answers
-                        .push_back((at + self.takes, Event::Verified { delivery: delivery.id, finding }));
-                    self.calls.push(Call { at, asks: true, delivery });
+                    self.answers.push_back((
+                        at + self.takes,
+                        Event::Verified {
+                            delivery: delivery.id,
+                            finding,
+                        },
+                    ));
+                    self.calls.push(Call {
+                        at,
+                        asks: true,
+                        delivery,
+                    });
                 }
-                Action::Seek { partition, epoch, lane, offset } => {
+                Action::Seek {
+                    partition,
+                    epoch,
+                    lane,
+                    offset,
+                } => {
                     let mut log = self.logs.get(&(partition, lane)).into_iter().flatten();
-                    let record = log.find(|record| record.offset == offset).cloned().map(Box::new);
-                    let sought = Event::Sought { at: DeliveryId { partition, epoch, lane, offset }, record };
+                    let record = log
+                        .find(|record| record.offset == offset)
+                        .cloned()
+                        .map(Box::new);
+                    let sought = Event::Sought {
+                        at: DeliveryId {
+                            partition,
+                            epoch,
+                            lane,
+                            offset,
+                        },
+                        record,
+                    };
                     self.answers.push_back((at + self.takes, sought));
                 }
                 Action::Report(Report::Broken(_)) => self.worker.others.push(action),
@@ -214,22 +317,31 @@ impl Deployment {
             }
         }
         let core = &self.worker.core;
-        let floor =
-            (core.stance().wants && core.trials.floor == Floor::Shared).then_some(Event::Floor(Floor::Ours));
+        let floor = (core.stance().wants && core.trials.floor == Floor::Shared)
+            .then_some(Event::Floor(Floor::Ours));
         let event = floor.or_else(|| self.commit()).or_else(|| self.fetch());
         event.map(|event| self.worker.tell(event)).is_some()
     }
 
     fn commit(&mut self) -> Option<Event> {
-        let Transaction { id, tasks, writes, .. } = self.worker.transactions.pop()?;
+        let Transaction {
+            id, tasks, writes, ..
+        } = self.worker.transactions.pop()?;
         if self.aborts {
             // Halving what a transaction may take would hide how much is in flight.
             self.worker.core.pace.most_bytes = usize::MAX;
-            return Some(Event::Transacted { transaction: id, result: passing() });
+            return Some(Event::Transacted {
+                transaction: id,
+                result: passing(),
+            });
         }
         for task in tasks {
             self.marks.insert(task.partition, task.mark);
-            self.offsets.extend(task.offsets.iter().map(|(lane, offset)| ((task.partition, *lane), *offset)));
+            self.offsets.extend(
+                task.offsets
+                    .iter()
+                    .map(|(lane, offset)| ((task.partition, *lane), *offset)),
+            );
         }
         for write in &writes {
             let lane = match write.target {
@@ -240,17 +352,36 @@ impl Deployment {
             self.append(write.partition, lane, guarding::as_record(write, 0));
         }
         self.written.extend(writes);
-        Some(Event::Transacted { transaction: id, result: TransactionResult::Committed })
+        Some(Event::Transacted {
+            transaction: id,
+            result: TransactionResult::Committed,
+        })
     }
 
     /// The source first: nothing may rely on requests being quicker.
     fn fetch(&self) -> Option<Event> {
         self.logs.iter().find_map(|(&(partition, lane), log)| {
-            let task = self.worker.core.tasks.get(&partition).filter(|task| task.executes())?;
-            let state = task.lanes.get(lane.index()).filter(|state| state.fetching)?;
-            let records: Vec<Record> =
-                log[usize::try_from(state.next_read.0).unwrap()..].iter().take(8).cloned().collect();
-            (!records.is_empty()).then_some(Event::Fetched { partition, epoch: task.epoch, lane, records })
+            let task = self
+                .worker
+                .core
+                .tasks
+                .get(&partition)
+                .filter(|task| task.executes())?;
+            let state = task
+                .lanes
+                .get(lane.index())
+                .filter(|state| state.fetching)?;
+            let records: Vec<Record> = log[usize::try_from(state.next_read.0).unwrap()..]
+                .iter()
+                .take(8)
+                .cloned()
+                .collect();
+            (!records.is_empty()).then_some(Event::Fetched {
+                partition,
+                epoch: task.epoch,
+                lane,
+                records,
+            })
         })
     }
 }
@@ -258,7 +389,11 @@ impl Deployment {
 pub(super) const TIER: Target = Target::Tier(TierIndex(0));
 
 pub(super) fn failure(cause: Cause) -> Failure {
-    Failure { cause, detail: String::new(), retry_after: None }
+    Failure {
+        cause,
+        detail: String::new(),
+        retry_after: None,
+    }
 }
 
 pub(super) fn status(status: u16) -> Outcome {

@@ -18,7 +18,12 @@ fn aged(mut policy: Policy, millis: u64) -> Guarding {
 
 impl Guarding {
     fn asked_sweep(&mut self) -> Option<Box<Sweep>> {
-        match self.worker.others.extract_if(.., |action| matches!(action, Action::Sweep(_))).next()? {
+        match self
+            .worker
+            .others
+            .extract_if(.., |action| matches!(action, Action::Sweep(_)))
+            .next()?
+        {
             Action::Sweep(sweep) => Some(sweep),
             _ => None,
         }
@@ -28,10 +33,18 @@ impl Guarding {
     fn pass(&mut self, backlog: &[Timestamp], room: usize) -> Event {
         let sweep = self.asked_sweep().unwrap();
         let mut sieve = Sieve::new(&sweep, backlog, room);
-        for (offset, write) in (0..).map(Offset).zip(&self.state).filter(|(at, _)| *at >= sweep.from) {
+        for (offset, write) in (0..)
+            .map(Offset)
+            .zip(&self.state)
+            .filter(|(at, _)| *at >= sweep.from)
+        {
             sieve.take(offset, write.key.as_deref(), write.value.as_deref());
         }
-        Event::Swept { partition: P, epoch: sweep.epoch, found: sieve.end() }
+        Event::Swept {
+            partition: P,
+            epoch: sweep.epoch,
+            found: sieve.end(),
+        }
     }
 
     /// Reads the log, lets something happen, and answers.
@@ -64,7 +77,10 @@ fn a_key_is_forgotten_after_its_time_and_not_before() {
         let mut guarding = aged(guarded(latest()), age);
         guarding.sweep(|_| {});
         guarding.commit_all();
-        assert_eq!((guarding.applied(), guarding.handles(9, "nine")), (applied, verdict));
+        assert_eq!(
+            (guarding.applied(), guarding.handles(9, "nine")),
+            (applied, verdict)
+        );
     }
 }
 
@@ -83,7 +99,13 @@ fn a_sweep_follows_a_take_over_one_at_a_time_and_only_where_keys_are_forgotten()
 #[test]
 fn stale_records_and_duplicates_do_not_keep_a_key() {
     let mut guarding = aged(guarded(latest()), AGE);
-    assert_eq!([guarding.handles(9, "nine"), guarding.handles(10, "value-10")], ["STALE", "DUPLICATE"]);
+    assert_eq!(
+        [
+            guarding.handles(9, "nine"),
+            guarding.handles(10, "value-10")
+        ],
+        ["STALE", "DUPLICATE"]
+    );
     guarding.sweep(|_| {});
     assert_eq!(guarding.forgotten(), [1]);
 }
@@ -91,7 +113,10 @@ fn stale_records_and_duplicates_do_not_keep_a_key() {
 #[test]
 fn a_key_does_not_age_beyond_the_oldest_record_that_has_no_fate() {
     let mut guarding = aged(guarded(latest()), 2 * AGE);
-    let found = guarding.pass(&[guarding.worker.now().wall, Timestamp::from_millis(WALL + 1)], usize::MAX);
+    let found = guarding.pass(
+        &[guarding.worker.now().wall, Timestamp::from_millis(WALL + 1)],
+        usize::MAX,
+    );
     guarding.worker.tell(found);
     assert!(guarding.forgotten().is_empty());
 }
@@ -105,9 +130,18 @@ fn a_key_stays_that_has_gone_on_since_it_was_found() {
 
 #[test]
 fn a_key_stays_whose_version_and_value_were_applied_again_since_it_was_found() {
-    let mut guarding = aged(guarded(Latest { equal: Equal::Apply, ..latest() }), AGE);
+    let mut guarding = aged(
+        guarded(Latest {
+            equal: Equal::Apply,
+            ..latest()
+        }),
+        AGE,
+    );
     guarding.sweep(|guarding| {
-        assert_eq!(["other", "value-10"].map(|value| guarding.handles(10, value)), ["APPLIED"; 2])
+        assert_eq!(
+            ["other", "value-10"].map(|value| guarding.handles(10, value)),
+            ["APPLIED"; 2]
+        )
     });
     assert!(guarding.forgotten().is_empty());
 }
@@ -120,7 +154,10 @@ fn a_key_that_has_come_back_is_not_forgotten_for_its_old_entry() {
     guarding.apply(10);
     guarding.worker.wait(AGE / 10);
     guarding.sweep(|_| {});
-    assert_eq!((guarding.forgotten(), guarding.applied()), (vec![1], Some(10)));
+    assert_eq!(
+        (guarding.forgotten(), guarding.applied()),
+        (vec![1], Some(10))
+    );
 }
 
 #[test]
@@ -138,7 +175,10 @@ fn a_key_stays_of_which_an_effect_is_settled_and_not_committed() {
         guarding.worker.answer(done());
         guarding.worker.end(passing());
     });
-    assert_eq!((guarding.forgotten(), guarding.applied()), (vec![], Some(11)));
+    assert_eq!(
+        (guarding.forgotten(), guarding.applied()),
+        (vec![], Some(11))
+    );
 }
 
 #[test]
@@ -154,13 +194,19 @@ fn a_key_stays_of_which_a_record_waits_in_a_tier_or_is_held() {
 
 #[test]
 fn a_record_that_arrives_behind_the_tombstone_is_judged_by_what_becomes_of_that() {
-    for (result, verdict) in [(TransactionResult::Committed, "APPLIED"), (passing(), "DEFERRED")] {
+    for (result, verdict) in [
+        (TransactionResult::Committed, "APPLIED"),
+        (passing(), "DEFERRED"),
+    ] {
         let mut guarding = aged(contiguous(3_600), AGE);
         guarding.sweep(|_| {});
         guarding.arrives(12, None);
         guarding.worker.end(result);
         guarding.run(echo);
-        assert_eq!(guarding.fates.iter().map(word).collect::<Vec<_>>(), [verdict]);
+        assert_eq!(
+            guarding.fates.iter().map(word).collect::<Vec<_>>(),
+            [verdict]
+        );
     }
 }
 
@@ -180,7 +226,12 @@ fn what_was_found_for_a_task_that_was_lost_since_forgets_nothing() {
     let mut guarding = aged(guarded(latest()), AGE);
     guarding.sweep(|guarding| {
         guarding.worker.tell(Event::Assigned(vec![P]));
-        let lanes = guarding.offsets.values().copied().map(LaneStart::Committed).collect();
+        let lanes = guarding
+            .offsets
+            .values()
+            .copied()
+            .map(LaneStart::Committed)
+            .collect();
         let keys = Some(Box::new(guarding.keys()));
         let found = Restored {
             mark: None,
@@ -203,8 +254,13 @@ fn what_was_found_for_a_task_that_was_lost_since_forgets_nothing() {
 #[test]
 fn many_keys_go_in_several_passes_and_transactions() {
     let mut guarding = aged(guarded(latest()), 0);
-    let of = |offset| Record { key: Some(format!("{offset:020}").into()), ..versioned(offset, 1, None) };
-    guarding.worker.fetch(Lane::Source, (1..1_500).map(of).collect());
+    let of = |offset| Record {
+        key: Some(format!("{offset:020}").into()),
+        ..versioned(offset, 1, None)
+    };
+    guarding
+        .worker
+        .fetch(Lane::Source, (1..1_500).map(of).collect());
     guarding.run(echo);
     guarding.worker.wait(AGE);
     for _ in 0..2 {
@@ -212,6 +268,9 @@ fn many_keys_go_in_several_passes_and_transactions() {
         guarding.worker.tell(found);
         guarding.commit_all();
     }
-    assert_eq!((guarding.forgotten(), guarding.asked_sweep()), (vec![1_000, 201, 299], None));
+    assert_eq!(
+        (guarding.forgotten(), guarding.asked_sweep()),
+        (vec![1_000, 201, 299], None)
+    );
     assert!(guarding.versions().is_empty());
 }

@@ -11,7 +11,10 @@ fn a_revoked_task_commits_what_is_settled_before_it_is_given_back() {
     assert!(worker.deliveries.is_empty(), "nothing new begins");
     let given = |action: &Action| matches!(action, Action::GiveBack { .. });
     assert!(!worker.others.iter().any(given));
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(1));
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(1)
+    );
     assert!(worker.others.iter().any(given));
 }
 
@@ -21,9 +24,19 @@ fn a_revoked_task_waits_for_a_running_call_up_to_the_drain_time() {
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.tell(Event::Revoked(vec![P]));
     worker.wait(19_999);
-    assert!(!worker.others.iter().any(|action| matches!(action, Action::GiveBack { .. })));
+    assert!(
+        !worker
+            .others
+            .iter()
+            .any(|action| matches!(action, Action::GiveBack { .. }))
+    );
     worker.wait(1);
-    assert!(worker.others.iter().any(|action| matches!(action, Action::GiveBack { .. })));
+    assert!(
+        worker
+            .others
+            .iter()
+            .any(|action| matches!(action, Action::GiveBack { .. }))
+    );
     worker.answer(done());
     assert!(worker.transactions.is_empty(), "the answer came too late");
 }
@@ -47,8 +60,14 @@ fn draining_ends_with_everything_settled_committed_and_given_back() {
     worker.tell(Event::Drain);
     worker.answer(done());
     worker.answer(done());
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(2));
-    assert_eq!(worker.others.last(), Some(&Action::Stop(StopReason::Drained)));
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(2)
+    );
+    assert_eq!(
+        worker.others.last(),
+        Some(&Action::Stop(StopReason::Drained))
+    );
 }
 
 #[test]
@@ -64,7 +83,10 @@ fn draining_says_how_much_could_not_be_committed() {
     }
     worker.end(passing());
     worker.wait(1_000);
-    assert_eq!(worker.others.last(), Some(&Action::Stop(StopReason::CutOff { records: 2 })));
+    assert_eq!(
+        worker.others.last(),
+        Some(&Action::Stop(StopReason::CutOff { records: 2 }))
+    );
 }
 
 #[test]
@@ -77,10 +99,21 @@ fn draining_waits_for_an_open_transaction_no_longer_than_its_timeout() {
     let timeout = worker.core.policy.flow.transaction_timeout;
     let bound = u64::try_from((worker.core.policy.flow.drain + timeout).as_millis()).unwrap();
     worker.wait(bound - 1);
-    assert!(!worker.others.iter().any(|action| matches!(action, Action::Stop(_))));
-    assert_eq!(worker.core.poll_timeout(worker.now()), Some(Duration::from_millis(1)));
+    assert!(
+        !worker
+            .others
+            .iter()
+            .any(|action| matches!(action, Action::Stop(_)))
+    );
+    assert_eq!(
+        worker.core.poll_timeout(worker.now()),
+        Some(Duration::from_millis(1))
+    );
     worker.wait(1);
-    assert_eq!(worker.others.last(), Some(&Action::Stop(StopReason::CutOff { records: 1 })));
+    assert_eq!(
+        worker.others.last(),
+        Some(&Action::Stop(StopReason::CutOff { records: 1 }))
+    );
 }
 
 #[test]
@@ -89,9 +122,15 @@ fn draining_says_what_a_topic_that_cannot_be_written_keeps_from_its_commit() {
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
     let (target, detail) = (Target::Output, "unknown topic".to_owned());
-    worker.end(TransactionResult::Aborted(AbortCause::Unwritable { target, detail }));
+    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
+        target,
+        detail,
+    }));
     worker.tell(Event::Drain);
     let note = worker.end(TransactionResult::Committed);
     assert_eq!(note.records, 0, "where it stands is noted");
-    assert_eq!(worker.others.last(), Some(&Action::Stop(StopReason::CutOff { records: 1 })));
+    assert_eq!(
+        worker.others.last(),
+        Some(&Action::Stop(StopReason::CutOff { records: 1 }))
+    );
 }

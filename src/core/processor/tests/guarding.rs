@@ -60,8 +60,15 @@ pub(super) fn parking(on_exhausted: OnExhausted) -> Policy {
 pub(super) fn versioned(offset: i64, version: impl ToString, value: Option<&str>) -> Record {
     let value = value.map(|value| Bytes::copy_from_slice(value.as_bytes()));
     let rev = Bytes::from(version.to_string());
-    let headers = vec![Header { name: HeaderName::from_static("rev"), value: Some(rev) }];
-    Record { value, headers, ..record(offset, KEY) }
+    let headers = vec![Header {
+        name: HeaderName::from_static("rev"),
+        value: Some(rev),
+    }];
+    Record {
+        value,
+        headers,
+        ..record(offset, KEY)
+    }
 }
 
 /// A worker with task 0 and what the state topic says of its keys.
@@ -115,21 +122,51 @@ impl Guarding {
         self.worker.tell(Event::Assigned(vec![P]));
         let found = self.restored();
         let epoch = self.worker.epoch();
-        self.worker.tell(Event::Restored { partition: P, epoch, found: Box::new(found) });
+        self.worker.tell(Event::Restored {
+            partition: P,
+            epoch,
+            found: Box::new(found),
+        });
     }
 
     /// What Kafka knows of the task.
     pub(super) fn restored(&self) -> Restored {
-        let keys = self.policy.order.keeps_state().then(|| Box::new(self.keys()));
-        let lanes = self.policy.lanes().map(|lane| LaneStart::Committed(self.offsets[&lane])).collect();
-        Restored { mark: None, founding: Founding(1), lanes, topics: Vec::new(), keys, ..Restored::default() }
+        let keys = self
+            .policy
+            .order
+            .keeps_state()
+            .then(|| Box::new(self.keys()));
+        let lanes = self
+            .policy
+            .lanes()
+            .map(|lane| LaneStart::Committed(self.offsets[&lane]))
+            .collect();
+        Restored {
+            mark: None,
+            founding: Founding(1),
+            lanes,
+            topics: Vec::new(),
+            keys,
+            ..Restored::default()
+        }
     }
 
     /// What a new owner of the task reads.
     pub(super) fn keys(&self) -> Keys {
         let mut keys = Keys::new(KeyHasher::new(1), &self.policy.order);
-        for (offset, Write { key, value, headers, .. }) in (0..).zip(&self.state) {
-            let other = keys.take(Offset(offset), key.as_deref(), value.as_deref(), || headers.to_vec());
+        for (
+            offset,
+            Write {
+                key,
+                value,
+                headers,
+                ..
+            },
+        ) in (0..).zip(&self.state)
+        {
+            let other = keys.take(Offset(offset), key.as_deref(), value.as_deref(), || {
+                headers.to_vec()
+            });
             assert_eq!(other, Ok(None));
             assert_eq!(keys.unreadable(), None);
         }
@@ -142,23 +179,36 @@ impl Guarding {
 
     pub(super) fn applied(&self) -> Option<i64> {
         let versions = self.versions();
-        versions.get(versions.hash(KEY.as_bytes())).map(|entry| entry.version.0)
+        versions
+            .get(versions.hash(KEY.as_bytes()))
+            .map(|entry| entry.version.0)
     }
 
     /// The versions in the output, where the handler gave them back.
     pub(super) fn effects(&self) -> Vec<i64> {
-        let version = |write: &Write| String::from_utf8(write.value.clone().unwrap().to_vec()).unwrap();
-        self.outputs.iter().map(|write| version(write).parse().unwrap()).collect()
+        let version =
+            |write: &Write| String::from_utf8(write.value.clone().unwrap().to_vec()).unwrap();
+        self.outputs
+            .iter()
+            .map(|write| version(write).parse().unwrap())
+            .collect()
     }
 
     /// The places of what is held behind the key.
     pub(super) fn held(&self) -> Vec<i64> {
-        self.keys().held.into_keys().map(|(_, place)| place).collect()
+        self.keys()
+            .held
+            .into_keys()
+            .map(|(_, place)| place)
+            .collect()
     }
 
     pub(super) fn apply(&mut self, version: i64) {
         let offset = self.offsets[&Lane::Source].0;
-        self.fetch(Lane::Source, versioned(offset, version, Some(&format!("value-{version}"))));
+        self.fetch(
+            Lane::Source,
+            versioned(offset, version, Some(&format!("value-{version}"))),
+        );
         self.worker.answer(done());
         self.commit();
         self.fates.clear();
@@ -186,7 +236,10 @@ impl Guarding {
     /// Reasons of the dead letters, with the offsets of their origins.
     pub(super) fn dead(&self) -> Vec<(String, i64)> {
         let of = |write: &Write| {
-            let origin = header(&write.headers, "redrive-origin-offset").unwrap().parse().unwrap();
+            let origin = header(&write.headers, "redrive-origin-offset")
+                .unwrap()
+                .parse()
+                .unwrap();
             (header(&write.headers, "redrive-reason").unwrap(), origin)
         };
         self.letters.iter().map(of).collect()
@@ -225,10 +278,23 @@ impl Guarding {
 
     /// The source ends where it is read to.
     pub(super) fn answer_ends(&mut self) {
-        let asked = |action: &mut Action| matches!(action, Action::FindEnd { lane: Lane::Source, .. });
+        let asked = |action: &mut Action| {
+            matches!(
+                action,
+                Action::FindEnd {
+                    lane: Lane::Source,
+                    ..
+                }
+            )
+        };
         if self.worker.others.extract_if(.., asked).count() > 0 {
             let (epoch, end) = (self.worker.epoch(), self.offsets[&Lane::Source]);
-            self.worker.tell(Event::End { partition: P, epoch, lane: Lane::Source, end });
+            self.worker.tell(Event::End {
+                partition: P,
+                epoch,
+                lane: Lane::Source,
+                end,
+            });
         }
     }
 
@@ -236,12 +302,24 @@ impl Guarding {
     pub(super) fn answer_recalls(&mut self) {
         let asked = |action: &Action| matches!(action, Action::Recall { .. });
         while let Some(place) = self.worker.others.iter().position(asked)
-            && let Action::Recall { partition, epoch, offsets } = self.worker.others.remove(place)
+            && let Action::Recall {
+                partition,
+                epoch,
+                offsets,
+            } = self.worker.others.remove(place)
         {
             self.recalls.push(offsets.len());
-            let there = (0..).zip(&self.state).filter(|(offset, _)| offsets.contains(&Offset(*offset)));
-            let entries = there.map(|(offset, write)| as_record(write, offset)).collect();
-            self.worker.tell(Event::Recalled { partition, epoch, entries });
+            let there = (0..)
+                .zip(&self.state)
+                .filter(|(offset, _)| offsets.contains(&Offset(*offset)));
+            let entries = there
+                .map(|(offset, write)| as_record(write, offset))
+                .collect();
+            self.worker.tell(Event::Recalled {
+                partition,
+                epoch,
+                entries,
+            });
         }
     }
 
@@ -249,8 +327,13 @@ impl Guarding {
     pub(super) fn commit(&mut self) -> Transaction {
         let Transaction { id, writes, .. } = &self.worker.transactions[0];
         let places = (0..writes.len()).filter(|place| writes[*place].target == Target::State);
-        let offsets = places.zip((0..).map(Offset).skip(self.state.len())).collect();
-        self.worker.tell(Event::Stored { transaction: *id, offsets });
+        let offsets = places
+            .zip((0..).map(Offset).skip(self.state.len()))
+            .collect();
+        self.worker.tell(Event::Stored {
+            transaction: *id,
+            offsets,
+        });
         let transaction = self.worker.end(TransactionResult::Committed);
         self.note(&transaction);
         transaction
@@ -272,14 +355,18 @@ impl Guarding {
 
     /// The broker refuses the first write to a target of the transaction that is formed.
     pub(super) fn refuse(&mut self, target: Target) {
-        let place = self.worker.transactions[0].writes.iter().position(|write| write.target == target);
-        self.worker.end(TransactionResult::Aborted(AbortCause::Refused {
-            target,
-            partition: P,
-            flaw: Flaw::TooLarge,
-            suspects: Suspects::Each(vec![place.unwrap()]),
-            detail: "too large".to_owned(),
-        }));
+        let place = self.worker.transactions[0]
+            .writes
+            .iter()
+            .position(|write| write.target == target);
+        self.worker
+            .end(TransactionResult::Aborted(AbortCause::Refused {
+                target,
+                partition: P,
+                flaw: Flaw::TooLarge,
+                suspects: Suspects::Each(vec![place.unwrap()]),
+                detail: "too large".to_owned(),
+            }));
     }
 
     fn note(&mut self, transaction: &Transaction) {
@@ -295,7 +382,8 @@ impl Guarding {
                 _ => {}
             }
         }
-        self.offsets.extend(transaction.tasks[0].offsets.iter().copied());
+        self.offsets
+            .extend(transaction.tasks[0].offsets.iter().copied());
         self.drain_reports();
     }
 
@@ -305,7 +393,8 @@ impl Guarding {
             match action {
                 Action::Report(Report::Settled(fates)) => {
                     for fate in fates {
-                        self.fates.extend((0..fate.count).map(|_| fate.kind.clone()));
+                        self.fates
+                            .extend((0..fate.count).map(|_| fate.kind.clone()));
                         self.lanes.extend((0..fate.count).map(|_| fate.lane));
                     }
                 }
@@ -320,12 +409,21 @@ impl Guarding {
 /// A handler that gives back the version of what it is given.
 pub(super) fn echo(delivery: &Delivery) -> Outcome {
     let value = header(&delivery.envelope.foreign.clone().into(), "rev").map(Bytes::from);
-    Outcome::Done(vec![Output { to: OutputName::Main, key: None, value, headers: vec![] }])
+    Outcome::Done(vec![Output {
+        to: OutputName::Main,
+        key: None,
+        value,
+        headers: vec![],
+    }])
 }
 
 /// The waiting copy that a transaction writes.
 pub(super) fn copy_in(transaction: &Transaction, offset: i64) -> Record {
-    let write = transaction.writes.iter().find(|write| matches!(write.target, Target::Tier(_))).unwrap();
+    let write = transaction
+        .writes
+        .iter()
+        .find(|write| matches!(write.target, Target::Tier(_)))
+        .unwrap();
     as_record(write, offset)
 }
 
@@ -374,7 +472,9 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
     let begun = guarding.worker.millis;
     for arrival in case["arrivals"].as_array().unwrap() {
         let at = begun + arrival["at"].as_u64().unwrap() * 1_000;
-        guarding.worker.wait(at.saturating_sub(guarding.worker.millis));
+        guarding
+            .worker
+            .wait(at.saturating_sub(guarding.worker.millis));
         if let Some(until) = arrival["stopped_until"].as_u64() {
             guarding.worker.millis = begun + until * 1_000;
             guarding.take_over();
@@ -387,7 +487,11 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
         let version = arrival["version"].as_i64().or(arrival["retry_of"].as_i64());
         if let Some(version) = version {
             let retried = arrival.get("retry_of").is_some();
-            let lane = if retried { Lane::Tier(TierIndex(0)) } else { Lane::Source };
+            let lane = if retried {
+                Lane::Tier(TierIndex(0))
+            } else {
+                Lane::Source
+            };
             if retried {
                 guarding.worker.wait(10_000);
                 let copy = guarding.copies.remove(&origins[&version]).unwrap();
@@ -395,7 +499,9 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
             } else {
                 origins.insert(version, guarding.offsets[&Lane::Source].to_string());
                 let own = format!("value-{version}");
-                let value = arrival.get("value").map_or(Some(own.as_str()), |value| value.as_str());
+                let value = arrival
+                    .get("value")
+                    .map_or(Some(own.as_str()), |value| value.as_str());
                 guarding.arrives(version, value);
             }
             if expected == Some("transient") {
@@ -403,10 +509,17 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
             }
             let before = guarding.fates.len();
             guarding.run(echo);
-            let place = guarding.lanes.iter().skip(before).position(|of| *of == lane).unwrap();
+            let place = guarding
+                .lanes
+                .iter()
+                .skip(before)
+                .position(|of| *of == lane)
+                .unwrap();
             verdicts.push(match &guarding.fates[before + place] {
                 // A copy of what is held.
-                FateKind::Drop(Dropped::Duplicate) if guarding.held().contains(&version) => "DEFERRED",
+                FateKind::Drop(Dropped::Duplicate) if guarding.held().contains(&version) => {
+                    "DEFERRED"
+                }
                 fate => word(fate),
             });
         }
@@ -414,14 +527,25 @@ pub(super) fn play(case: &serde_json::Value, lives: Lives) {
     }
     if lives == Lives::OneEach && case.get("quarantined").is_some() {
         // What no transaction has noted of the clock is waited for again.
-        guarding.worker.wait(case["gap_timeout"].as_u64().unwrap() * 1_000);
+        guarding
+            .worker
+            .wait(case["gap_timeout"].as_u64().unwrap() * 1_000);
         guarding.run(echo);
     }
     let list = |name: &str| -> Vec<i64> {
-        case[name].as_array().into_iter().flatten().map(|entry| entry.as_i64().unwrap()).collect()
+        case[name]
+            .as_array()
+            .into_iter()
+            .flatten()
+            .map(|entry| entry.as_i64().unwrap())
+            .collect()
     };
-    let expected: Vec<&str> =
-        case["verdicts"].as_array().unwrap().iter().map(|word| word.as_str().unwrap()).collect();
+    let expected: Vec<&str> = case["verdicts"]
+        .as_array()
+        .unwrap()
+        .iter()
+        .map(|word| word.as_str().unwrap())
+        .collect();
     assert_eq!(verdicts, expected, "{name} {lives:?}");
     assert_eq!(guarding.effects(), list("effects"), "{name} {lives:?}");
     if let Some(applied) = case["applied"].as_i64() {

@@ -47,9 +47,11 @@ fn r1_a_commit_past_a_record_that_is_not_in_it_is_told() {
 
 #[test]
 fn r2_a_task_that_was_given_back_while_its_transaction_was_open_is_told() {
-    for (result, epochs) in
-        [(TransactionResult::Committed, 1), (passing(), 1), (TransactionResult::Committed, 2)]
-    {
+    for (result, epochs) in [
+        (TransactionResult::Committed, 1),
+        (passing(), 1),
+        (TransactionResult::Committed, 2),
+    ] {
         let mut worker = Worker::in_transaction();
         worker.core.forget(P);
         if epochs == 2 {
@@ -74,10 +76,14 @@ fn r2_a_task_that_the_group_took_while_its_transaction_was_open_is_no_breach() {
 #[test]
 fn r3_a_record_that_is_handled_before_its_lane_may_hand_it_on_is_told() {
     let mut worker = Worker::running(policy(&[5]));
-    worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 5_000), waiting(1, 5_000)]);
+    worker.fetch(
+        Lane::Tier(TierIndex(0)),
+        vec![waiting(0, 5_000), waiting(1, 5_000)],
+    );
     worker.wait(5_000);
     let later = worker.now().mono.plus(Duration::from_millis(1));
-    let Stage::Queued(second) = &mut worker.task().lane(Lane::Tier(TierIndex(0))).unwrap().window[1].stage
+    let Stage::Queued(second) =
+        &mut worker.task().lane(Lane::Tier(TierIndex(0))).unwrap().window[1].stage
     else {
         panic!("it waits for its key")
     };
@@ -92,11 +98,20 @@ fn r4_a_retry_after_the_last_attempt_is_told() {
     let mut worker = Worker::running(once(policy(&[5])));
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     let most = worker.core.policy.ladder.most_attempts();
-    let Stage::Running(pending) = &worker.task().lanes[0].window[0].stage else { panic!("it runs") };
+    let Stage::Running(pending) = &worker.task().lanes[0].window[0].stage else {
+        panic!("it runs")
+    };
     let mut pending = pending.clone();
     Arc::make_mut(&mut pending.envelope).life.attempt = most;
-    let verdict = Verdict { class: Class::Transient, reason: Reason::Timeout };
-    let fate = Disposition::Retry { tier: TierIndex(0), due: Timestamp::from_millis(WALL), verdict };
+    let verdict = Verdict {
+        class: Class::Transient,
+        reason: Reason::Timeout,
+    };
+    let fate = Disposition::Retry {
+        tier: TierIndex(0),
+        due: Timestamp::from_millis(WALL),
+        verdict,
+    };
     let (id, now) = (worker.deliveries[0].id, worker.now());
     worker.core.settle(id, pending, fate, now);
     worker.wait(50);

@@ -13,7 +13,10 @@ fn behind(change: impl FnOnce(&mut Policy)) -> Worker {
     policy.flow.batch = BATCH;
     change(&mut policy);
     let mut worker = Worker::running(policy);
-    worker.fetch(Lane::Source, (0..10_000).map(|offset| record(offset, "")).collect());
+    worker.fetch(
+        Lane::Source,
+        (0..10_000).map(|offset| record(offset, "")).collect(),
+    );
     worker
 }
 
@@ -21,7 +24,10 @@ fn behind(change: impl FnOnce(&mut Policy)) -> Worker {
 fn work_off(worker: &mut Worker, outcome: &Outcome) -> usize {
     let mut calls = 0;
     while !worker.deliveries.is_empty() {
-        assert!(worker.deliveries.len() <= SHARE, "the window bounds what the handler has");
+        assert!(
+            worker.deliveries.len() <= SHARE,
+            "the window bounds what the handler has"
+        );
         worker.answer(outcome.clone());
         calls += 1;
     }
@@ -40,7 +46,12 @@ fn sizes(worker: &mut Worker, outcome: &Outcome) -> Vec<usize> {
 #[test]
 fn under_load_transactions_grow_to_the_batch() {
     let sizes = sizes(&mut behind(|_| {}), &done());
-    assert!(sizes.iter().all(|size| (BATCH..=BATCH + SHARE).contains(size)), "{sizes:?}");
+    assert!(
+        sizes
+            .iter()
+            .all(|size| (BATCH..=BATCH + SHARE).contains(size)),
+        "{sizes:?}"
+    );
 }
 
 #[test]
@@ -54,14 +65,26 @@ fn among_records_that_an_earlier_owner_may_have_died_of_they_grow_step_by_step()
 
 #[test]
 fn without_a_batch_they_stay_within_the_window() {
-    assert_eq!(sizes(&mut behind(|policy| policy.flow.batch = 0), &done()), [SHARE; 40]);
+    assert_eq!(
+        sizes(&mut behind(|policy| policy.flow.batch = 0), &done()),
+        [SHARE; 40]
+    );
 }
 
 #[test]
 fn large_results_are_enough_by_their_bytes() {
     let value = Some(vec![0; 1 << 20].into());
-    let large = Outcome::Done(vec![Output { to: OutputName::Main, key: None, value, headers: vec![] }]);
-    assert_eq!(sizes(&mut behind(|_| {}), &large)[39], SHARE + 7, "and 8 MiB");
+    let large = Outcome::Done(vec![Output {
+        to: OutputName::Main,
+        key: None,
+        value,
+        headers: vec![],
+    }]);
+    assert_eq!(
+        sizes(&mut behind(|_| {}), &large)[39],
+        SHARE + 7,
+        "and 8 MiB"
+    );
 }
 
 #[test]
@@ -71,14 +94,22 @@ fn large_records_without_a_result_are_enough_by_their_bytes() {
     let (mut worker, value) = (Worker::running(policy), Some(Bytes::from(vec![0; 1 << 20])));
     worker.fetch(
         Lane::Source,
-        (0..1_000).map(|offset| Record { value: value.clone(), ..record(offset, "") }).collect(),
+        (0..1_000)
+            .map(|offset| Record {
+                value: value.clone(),
+                ..record(offset, "")
+            })
+            .collect(),
     );
     assert_eq!(sizes(&mut worker, &Outcome::done())[0], SHARE + 7);
 }
 
 #[test]
 fn with_verify_they_stay_within_the_window() {
-    let sizes = sizes(&mut behind(|policy| policy.unknown = UnknownOutcome::Verify), &done());
+    let sizes = sizes(
+        &mut behind(|policy| policy.unknown = UnknownOutcome::Verify),
+        &done(),
+    );
     assert_eq!(sizes.into_iter().max(), Some(SHARE));
 }
 
@@ -107,8 +138,16 @@ fn outcomes_that_are_told_together_lead_to_the_transaction_that_they_lead_to_alo
     let (mut alone, mut together) = (behind(strict), behind(strict));
     work_off(&mut alone, &done());
     let now = together.now();
-    together.core.handle_outcomes(together.deliveries.iter().map(|delivery| (delivery.id, done())), now);
-    let Some(Action::Transact(mut transaction)) = together.core.poll_action() else { panic!("none") };
+    together.core.handle_outcomes(
+        together
+            .deliveries
+            .iter()
+            .map(|delivery| (delivery.id, done())),
+        now,
+    );
+    let Some(Action::Transact(mut transaction)) = together.core.poll_action() else {
+        panic!("none")
+    };
     transaction.writes.retain(|write| !is_note(write));
     assert_eq!(alone.transactions, [*transaction]);
 }

@@ -24,14 +24,21 @@ fn acknowledges(worker: &mut Worker, seen: Timestamp) {
     };
     worker.fetch(
         Lane::Control,
-        vec![Record { key: Some(request.key()), value: Some(request.value()), ..record(0, "") }],
+        vec![Record {
+            key: Some(request.key()),
+            value: Some(request.value()),
+            ..record(0, "")
+        }],
     );
 }
 
 /// What the next commit says is lost.
 fn commits(worker: &mut Worker) -> Option<u64> {
     worker.wait(200);
-    worker.end(TransactionResult::Committed).tasks[0].mark.lost.map(|lost| lost.records)
+    worker.end(TransactionResult::Committed).tasks[0]
+        .mark
+        .lost
+        .map(|lost| lost.records)
 }
 
 #[test]
@@ -41,7 +48,12 @@ fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
     for lost in [Some(7), None] {
         deployment.run(200);
         deployment.restart();
-        assert_eq!(deployment.worker.core.tasks[&P].lost.map(|lost| lost.records), lost);
+        assert_eq!(
+            deployment.worker.core.tasks[&P]
+                .lost
+                .map(|lost| lost.records),
+            lost
+        );
         deployment.ask(Command::AcknowledgeLoss(seen));
     }
     assert_eq!(deployment.to(Target::Audit).len(), 1);
@@ -65,7 +77,10 @@ fn an_acknowledgement_covers_only_what_was_seen() {
     let seen = loses(&mut worker, 0, 7);
     loses(&mut worker, 7, 9);
     acknowledges(&mut worker, seen);
-    assert_eq!([commits(&mut worker), commits(&mut worker)], [Some(7), Some(2)]);
+    assert_eq!(
+        [commits(&mut worker), commits(&mut worker)],
+        [Some(7), Some(2)]
+    );
 }
 
 #[test]

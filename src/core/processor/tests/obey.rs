@@ -6,7 +6,12 @@ use crate::core::position::{OffsetRange, TopicName};
 
 fn asked(offset: i64, id: &str) -> Record {
     let topic = TopicName::new("orders");
-    let range = OffsetRange { topic, partition: P, from: Offset(0), to: Offset(5) };
+    let range = OffsetRange {
+        topic,
+        partition: P,
+        from: Offset(0),
+        to: Offset(5),
+    };
     let request = Request {
         id: id.parse().unwrap(),
         by: "ada".to_owned(),
@@ -14,27 +19,48 @@ fn asked(offset: i64, id: &str) -> Record {
         ticket: None,
         command: Command::AcceptRepeats(vec![range]),
     };
-    Record { key: Some(request.key()), value: Some(request.value()), ..record(offset, "") }
+    Record {
+        key: Some(request.key()),
+        value: Some(request.value()),
+        ..record(offset, "")
+    }
 }
 
 /// The answers in a transaction: request, and whether it was obeyed.
 fn answers(transaction: &Transaction) -> Vec<(String, Compliance)> {
-    let cases = transaction.writes.iter().filter(|write| write.target == Target::Cases);
-    let read = |write: &Write| Answer::read(write.key.as_ref().unwrap(), write.value.as_deref()).unwrap();
-    cases.map(read).map(|(id, answer)| (id.to_string(), answer.unwrap().compliance)).collect()
+    let cases = transaction
+        .writes
+        .iter()
+        .filter(|write| write.target == Target::Cases);
+    let read =
+        |write: &Write| Answer::read(write.key.as_ref().unwrap(), write.value.as_deref()).unwrap();
+    cases
+        .map(read)
+        .map(|(id, answer)| (id.to_string(), answer.unwrap().compliance))
+        .collect()
 }
 
 fn written(transaction: &Transaction, target: Target) -> usize {
-    transaction.writes.iter().filter(|write| write.target == target).count()
+    transaction
+        .writes
+        .iter()
+        .filter(|write| write.target == target)
+        .count()
 }
 
 fn control_offset(transaction: &Transaction) -> Option<Offset> {
     let offsets = &transaction.tasks[0].offsets;
-    offsets.iter().find(|(lane, _)| *lane == Lane::Control).map(|(_, offset)| *offset)
+    offsets
+        .iter()
+        .find(|(lane, _)| *lane == Lane::Control)
+        .map(|(_, offset)| *offset)
 }
 
 fn unwritable(target: Target) -> TransactionResult {
-    TransactionResult::Aborted(AbortCause::Unwritable { target, detail: "unknown topic".to_owned() })
+    TransactionResult::Aborted(AbortCause::Unwritable {
+        target,
+        detail: "unknown topic".to_owned(),
+    })
 }
 
 /// A worker whose task has a dead letter that cannot be written.
@@ -53,8 +79,17 @@ fn a_request_is_answered_and_audited_in_the_transaction_that_moves_its_lane() {
     let transaction = worker.end(TransactionResult::Committed);
     let refused = |id: &str| (id.to_owned(), Compliance::Refused);
     assert_eq!(answers(&transaction), [refused("one"), refused("two")]);
-    assert_eq!((written(&transaction, Target::Audit), transaction.writes.len()), (2, 4));
-    assert_eq!((control_offset(&transaction), transaction.records), (Some(Offset(2)), 2));
+    assert_eq!(
+        (
+            written(&transaction, Target::Audit),
+            transaction.writes.len()
+        ),
+        (2, 4)
+    );
+    assert_eq!(
+        (control_offset(&transaction), transaction.records),
+        (Some(Offset(2)), 2)
+    );
     let told = |action: &&Action| matches!(action, Action::Report(Report::Answered { .. }));
     assert_eq!(worker.others.iter().filter(told).count(), 2);
     assert!(worker.transactions.is_empty() && worker.breaches().is_empty());
@@ -68,7 +103,11 @@ fn an_answer_is_kept_over_an_abort_and_told_once() {
     worker.wait(20);
     let second = worker.end(TransactionResult::Committed);
     let values = |transaction: &Transaction| {
-        transaction.writes.iter().map(|write| (write.key.clone(), write.value.clone())).collect::<Vec<_>>()
+        transaction
+            .writes
+            .iter()
+            .map(|write| (write.key.clone(), write.value.clone()))
+            .collect::<Vec<_>>()
     };
     assert_eq!(values(&first), values(&second));
     let told = |action: &&Action| matches!(action, Action::Report(Report::Answered { .. }));
@@ -82,8 +121,15 @@ fn what_is_no_request_leaves_one_line_in_the_audit_and_nothing_waits_behind_it()
     junk.unnamed_headers = 1;
     worker.fetch(Lane::Control, vec![junk, asked(1, "one")]);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!(answers(&transaction), [("one".to_owned(), Compliance::Refused)]);
-    let targets: Vec<Target> = transaction.writes.iter().map(|write| write.target).collect();
+    assert_eq!(
+        answers(&transaction),
+        [("one".to_owned(), Compliance::Refused)]
+    );
+    let targets: Vec<Target> = transaction
+        .writes
+        .iter()
+        .map(|write| write.target)
+        .collect();
     assert_eq!(targets, [Target::Audit, Target::Cases, Target::Audit]);
     assert_eq!(control_offset(&transaction), Some(Offset(2)));
 }
@@ -93,12 +139,20 @@ fn requests_are_answered_while_handlers_fill_the_window() {
     let mut policy = policy(&[5]);
     policy.flow.window = 4;
     let mut worker = Worker::running(policy);
-    worker.fetch(Lane::Source, (0..4).map(|offset| record(offset, &format!("{offset}"))).collect());
+    worker.fetch(
+        Lane::Source,
+        (0..4)
+            .map(|offset| record(offset, &format!("{offset}")))
+            .collect(),
+    );
     assert!(!worker.deliveries.is_empty());
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     worker.wait(50);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!((answers(&transaction).len(), source_offset(&transaction)), (1, Offset(0)));
+    assert_eq!(
+        (answers(&transaction).len(), source_offset(&transaction)),
+        (1, Offset(0))
+    );
 }
 
 #[test]
@@ -108,14 +162,32 @@ fn a_blocked_task_answers_and_stays_blocked() {
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     let transaction = worker.end(TransactionResult::Committed);
     assert_eq!((answers(&transaction).len(), transaction.probe), (1, None));
-    assert_eq!((source_offset(&transaction), control_offset(&transaction)), (Offset(0), Some(Offset(1))));
+    assert_eq!(
+        (source_offset(&transaction), control_offset(&transaction)),
+        (Offset(0), Some(Offset(1)))
+    );
     assert!(worker.core.tasks[&P].block.is_some());
-    let fetches = |action: &&Action| matches!(action, Action::Fetch { lane: Lane::Control, .. });
-    assert_eq!(worker.others.iter().filter(fetches).count(), 1, "and it goes on to listen");
+    let fetches = |action: &&Action| {
+        matches!(
+            action,
+            Action::Fetch {
+                lane: Lane::Control,
+                ..
+            }
+        )
+    };
+    assert_eq!(
+        worker.others.iter().filter(fetches).count(),
+        1,
+        "and it goes on to listen"
+    );
 
     worker.wait(1_000);
     let probe = worker.end(TransactionResult::Committed);
-    assert_eq!((probe.probe, written(&probe, Target::DeadLetter)), (Some(Target::DeadLetter), 1));
+    assert_eq!(
+        (probe.probe, written(&probe, Target::DeadLetter)),
+        (Some(Target::DeadLetter), 1)
+    );
     assert!(worker.core.blocked.is_empty() && worker.breaches().is_empty());
 }
 
@@ -128,19 +200,36 @@ fn answers_that_cannot_be_written_keep_no_record_back() {
         worker.fetch(Lane::Control, vec![asked(0, "one")]);
         worker.wait(50);
         worker.end(unwritable(target));
-        let told =
-            |action: &&Action| matches!(action, Action::Report(Report::Blocked { part: Part::Requests, .. }));
+        let told = |action: &&Action| {
+            matches!(
+                action,
+                Action::Report(Report::Blocked {
+                    part: Part::Requests,
+                    ..
+                })
+            )
+        };
         assert_eq!(worker.others.iter().filter(told).count(), 1);
         let first = worker.end(TransactionResult::Committed);
-        assert_eq!((source_offset(&first), answers(&first).len()), (Offset(1), 0), "the record goes on");
+        assert_eq!(
+            (source_offset(&first), answers(&first).len()),
+            (Offset(1), 0),
+            "the record goes on"
+        );
 
         worker.wait(1_000);
         assert_eq!(worker.transactions[0].probe, Some(target));
         let answered = worker.end(TransactionResult::Committed);
-        assert_eq!((answers(&answered).len(), control_offset(&answered)), (1, Some(Offset(1))));
+        assert_eq!(
+            (answers(&answered).len(), control_offset(&answered)),
+            (1, Some(Offset(1)))
+        );
         worker.answer(done());
         let second = worker.end(TransactionResult::Committed);
-        assert_eq!((source_offset(&second), worker.core.blocked.len()), (Offset(2), 0));
+        assert_eq!(
+            (source_offset(&second), worker.core.blocked.len()),
+            (Offset(2), 0)
+        );
     }
 }
 
@@ -170,7 +259,11 @@ fn a_blocked_task_gives_its_answers_before_it_is_given_back() {
     assert_eq!(worker.others.iter().filter(back).count(), 0);
     worker.wait(20);
     assert_eq!(answers(&worker.end(TransactionResult::Committed)).len(), 1);
-    assert_eq!(worker.others.iter().filter(back).count(), 1, "what is blocked is the next owner's");
+    assert_eq!(
+        worker.others.iter().filter(back).count(),
+        1,
+        "what is blocked is the next owner's"
+    );
 }
 
 #[test]
@@ -178,12 +271,32 @@ fn an_audit_names_who_asked_what_of_which_pipeline_and_what_became_of_it() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Control, vec![asked(0, "one")]);
     let transaction = worker.end(TransactionResult::Committed);
-    let line = transaction.writes.iter().find(|write| write.target == Target::Audit).unwrap();
+    let line = transaction
+        .writes
+        .iter()
+        .find(|write| write.target == Target::Audit)
+        .unwrap();
     let line: serde_json::Value = serde_json::from_slice(line.value.as_ref().unwrap()).unwrap();
-    let told = ["by", "what", "pipeline", "result", "request"].map(|name| line[name].as_str().unwrap());
-    assert_eq!(told, ["ada", "accept-repeats orders/0/0-5", "orders", "refused", "one"]);
+    let told =
+        ["by", "what", "pipeline", "result", "request"].map(|name| line[name].as_str().unwrap());
+    assert_eq!(
+        told,
+        [
+            "ada",
+            "accept-repeats orders/0/0-5",
+            "orders",
+            "refused",
+            "one"
+        ]
+    );
     assert_eq!((&line["at"], &line["partition"]), (&WALL.into(), &0.into()));
-    assert!(line["words"].as_str().unwrap().contains("waits for nothing"), "{line}");
+    assert!(
+        line["words"]
+            .as_str()
+            .unwrap()
+            .contains("waits for nothing"),
+        "{line}"
+    );
 }
 
 #[test]
@@ -195,7 +308,11 @@ fn a_report_of_an_answer_names_its_request() {
         Action::Report(Report::Answered { reply, .. }) => Some(reply),
         _ => None,
     });
-    let Reply { head: Head { id, .. }, answer, .. } = &**reply.expect("a report");
+    let Reply {
+        head: Head { id, .. },
+        answer,
+        ..
+    } = &**reply.expect("a report");
     assert_eq!(id.as_ref().map(RequestId::as_str), Some("one"));
     assert_eq!(answer.compliance, Compliance::Refused);
 }

@@ -7,10 +7,19 @@ use crate::core::policy::{OnExhausted, OrderKey, WhileRetrying};
 /// Where a record stood in the source, as its output.
 pub(super) fn whence(delivery: &Delivery) -> Outcome {
     let value = Some(Bytes::from(delivery.envelope.origin.offset.to_string()));
-    Outcome::Done(vec![Output { to: OutputName::Main, key: None, value, headers: vec![] }])
+    Outcome::Done(vec![Output {
+        to: OutputName::Main,
+        key: None,
+        value,
+        headers: vec![],
+    }])
 }
 
-pub(super) fn arrive(guarding: &mut Guarding, count: usize, mut answer: impl FnMut(&Delivery) -> Outcome) {
+pub(super) fn arrive(
+    guarding: &mut Guarding,
+    count: usize,
+    mut answer: impl FnMut(&Delivery) -> Outcome,
+) {
     for _ in 0..count {
         let offset = guarding.offsets[&Lane::Source].0;
         guarding.fetch(Lane::Source, record(offset, "k"));
@@ -35,7 +44,10 @@ fn what_is_parked_goes_in_the_order_of_its_arrival_once_the_first_has_succeeded(
     guarding.comes_back(0);
     guarding.run(whence);
     arrive(&mut guarding, 1, whence);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![0, 1, 2, 3, 4, 5], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![0, 1, 2, 3, 4, 5], vec![])
+    );
 }
 
 /// 1. a record fails, and the verdict on its transaction is long in coming,
@@ -108,9 +120,13 @@ fn behind_a_dead_one_the_others_may_follow_it_and_what_comes_later_does_not() {
         guarding.run(whence);
         let reason = |origin: i64| ("predecessor-dead".to_owned(), origin);
         let dead = guarding.dead();
-        assert_eq!((&dead[0].0[..], &dead[1..]), ("broken", &[reason(1), reason(2), reason(3)][..]));
+        assert_eq!(
+            (&dead[0].0[..], &dead[1..]),
+            ("broken", &[reason(1), reason(2), reason(3)][..])
+        );
         let detail = header(&guarding.letters[1].headers, "redrive-detail").unwrap();
-        let words = "the record of its key that it was held behind is the dead letter `orders/0/0#1`";
+        let words =
+            "the record of its key that it was held behind is the dead letter `orders/0/0#1`";
         assert_eq!(detail, words);
         assert_eq!((guarding.effects(), guarding.held()), (vec![4, 5], vec![]));
     }
@@ -119,7 +135,10 @@ fn behind_a_dead_one_the_others_may_follow_it_and_what_comes_later_does_not() {
 #[test]
 fn what_dies_at_its_first_attempt_takes_nothing_along() {
     let mut guarding = Guarding::new(parking(OnExhausted::Follow));
-    guarding.worker.fetch(Lane::Source, (0..3).map(|offset| record(offset, "k")).collect());
+    guarding.worker.fetch(
+        Lane::Source,
+        (0..3).map(|offset| record(offset, "k")).collect(),
+    );
     guarding.run(|delivery| match delivery.envelope.origin.offset.0 {
         0 => fails(Class::Permanent),
         _ => whence(delivery),
@@ -130,16 +149,31 @@ fn what_dies_at_its_first_attempt_takes_nothing_along() {
 #[test]
 fn behind_one_that_runs_records_stay_in_the_window() {
     let mut guarding = Guarding::new(parking(OnExhausted::Continue));
-    guarding.worker.fetch(Lane::Source, (0..3).map(|offset| record(offset, "k")).collect());
-    assert_eq!((guarding.worker.deliveries.len(), guarding.worker.transactions.len()), (1, 0));
+    guarding.worker.fetch(
+        Lane::Source,
+        (0..3).map(|offset| record(offset, "k")).collect(),
+    );
+    assert_eq!(
+        (
+            guarding.worker.deliveries.len(),
+            guarding.worker.transactions.len()
+        ),
+        (1, 0)
+    );
     guarding.run(whence);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![0, 1, 2], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![0, 1, 2], vec![])
+    );
 }
 
 #[test]
 fn a_copy_that_cannot_be_written_is_dead_and_frees_what_was_parked_behind_it() {
     let mut guarding = Guarding::new(parking(OnExhausted::Continue));
-    guarding.worker.fetch(Lane::Source, (0..3).map(|offset| record(offset, "k")).collect());
+    guarding.worker.fetch(
+        Lane::Source,
+        (0..3).map(|offset| record(offset, "k")).collect(),
+    );
     guarding.worker.answer(fails(Class::Transient));
     guarding.worker.wait(100);
     // First without its words, then not at all.
@@ -157,17 +191,34 @@ fn without_room_behind_a_key_the_source_stops_until_there_is_some() {
     let mut policy = parking(OnExhausted::Continue);
     policy.order.held.per_key = 2;
     let mut guarding = Guarding::new(policy);
-    guarding.worker.fetch(Lane::Source, (0..6).map(|offset| record(offset, "k")).collect());
+    guarding.worker.fetch(
+        Lane::Source,
+        (0..6).map(|offset| record(offset, "k")).collect(),
+    );
     guarding.run(|_| fails(Class::Transient));
     assert_eq!(guarding.held(), [0, 1, 2, 3, 4], "what was read already");
     guarding.fetch(Lane::Source, record(6, "other"));
     guarding.run(whence);
-    assert_eq!((guarding.effects(), guarding.offsets[&Lane::Source]), (vec![], Offset(6)), "it stands");
+    assert_eq!(
+        (guarding.effects(), guarding.offsets[&Lane::Source]),
+        (vec![], Offset(6)),
+        "it stands"
+    );
     assert_eq!(guarding.reports, [Report::Full { partition: P }]);
     guarding.comes_back(0);
     guarding.run(whence);
-    assert_eq!(guarding.effects().into_iter().filter(|at| *at != 6).collect::<Vec<_>>(), [0, 1, 2, 3, 4, 5]);
-    assert_eq!((guarding.held(), guarding.offsets[&Lane::Source]), (vec![], Offset(7)));
+    assert_eq!(
+        guarding
+            .effects()
+            .into_iter()
+            .filter(|at| *at != 6)
+            .collect::<Vec<_>>(),
+        [0, 1, 2, 3, 4, 5]
+    );
+    assert_eq!(
+        (guarding.held(), guarding.offsets[&Lane::Source]),
+        (vec![], Offset(7))
+    );
     assert_eq!(guarding.reports[1..], [Report::Room { partition: P }]);
 }
 
@@ -195,12 +246,17 @@ fn replay(origin: i64) -> Record {
     });
     for header in &mut copy.headers {
         match header.name.as_str() {
-            "redrive-attempt" | "redrive-executions" => header.value = Some(Bytes::from_static(b"0")),
+            "redrive-attempt" | "redrive-executions" => {
+                header.value = Some(Bytes::from_static(b"0"))
+            }
             "redrive-origin-offset" => header.value = Some(Bytes::from(origin.to_string())),
             _ => {}
         }
     }
-    Record { key: Some(Bytes::from_static(b"k")), ..copy }
+    Record {
+        key: Some(Bytes::from_static(b"k")),
+        ..copy
+    }
 }
 
 #[test]
@@ -223,7 +279,10 @@ fn a_version_is_judged_when_it_is_released() {
     let at = |guarding: &Guarding| guarding.offsets[&Lane::Source].0;
     for version in [10, 12, 11, 13] {
         let offset = at(&guarding);
-        guarding.fetch(Lane::Source, versioned(offset, version, Some(&format!("v{version}"))));
+        guarding.fetch(
+            Lane::Source,
+            versioned(offset, version, Some(&format!("v{version}"))),
+        );
         guarding.run(|_| fails(Class::Transient));
     }
     assert_eq!(guarding.held(), [0, 1, 2]);
@@ -245,7 +304,13 @@ fn a_record_without_a_key_is_a_dead_letter() {
 #[test]
 fn a_later_record_that_is_dead_takes_nothing_along_that_was_parked_before_it() {
     let mut guarding = parked(OnExhausted::Follow);
-    guarding.fetch(Lane::Source, Record { unnamed_headers: 1, ..record(4, "k") });
+    guarding.fetch(
+        Lane::Source,
+        Record {
+            unnamed_headers: 1,
+            ..record(4, "k")
+        },
+    );
     guarding.run(whence);
     guarding.comes_back(0);
     guarding.run(whence);
@@ -266,7 +331,10 @@ fn a_dead_record_takes_nothing_along_that_is_parked_after_its_death() {
     guarding.refuse_the_output();
     guarding.run(whence);
     arrive(&mut guarding, 2, |_| fails(Class::Transient));
-    assert_eq!((guarding.dead(), guarding.held()), (vec![("too-large".to_owned(), 0)], vec![0]));
+    assert_eq!(
+        (guarding.dead(), guarding.held()),
+        (vec![("too-large".to_owned(), 0)], vec![0])
+    );
 }
 
 #[test]
@@ -275,7 +343,13 @@ fn parked_records_fit_no_order_that_would_not_release_them_in_turn() {
     let (mut by_partition, mut with_versions) = (guarding.policy.clone(), guarding.policy.clone());
     by_partition.order.key = OrderKey::Partition;
     with_versions.order.guard = guarded(latest()).order.guard;
-    for policy in [policy(&[5]), guarded(latest()), contiguous(60), by_partition, with_versions] {
+    for policy in [
+        policy(&[5]),
+        guarded(latest()),
+        contiguous(60),
+        by_partition,
+        with_versions,
+    ] {
         guarding.policy = policy;
         assert_eq!(guarding.keys().misfits(), 3, "{:?}", guarding.policy.order);
     }
@@ -289,9 +363,16 @@ fn a_task_has_room_again_when_the_one_that_filled_the_worker_leaves() {
         let mut guarding = parked(OnExhausted::Continue);
         guarding.policy.order.held.per_worker = 3;
         guarding.take_over();
-        let (partition, found) = (Partition(1), Guarding::new(guarding.policy.clone()).restored());
+        let (partition, found) = (
+            Partition(1),
+            Guarding::new(guarding.policy.clone()).restored(),
+        );
         guarding.worker.tell(Event::Assigned(vec![partition]));
-        guarding.worker.tell(Event::Restored { partition, epoch: Epoch(2), found: Box::new(found) });
+        guarding.worker.tell(Event::Restored {
+            partition,
+            epoch: Epoch(2),
+            found: Box::new(found),
+        });
         guarding.worker.tell(leaves(vec![P]));
         guarding.run(whence);
         assert_eq!(guarding.reports.last(), Some(&Report::Room { partition }));

@@ -27,7 +27,12 @@ fn noted(worker: &mut Worker) -> Vec<(String, Offset, Standing)> {
 
 fn pass(worker: &mut Worker, lane: Lane, next: i64) {
     let epoch = worker.epoch();
-    worker.tell(Event::Passed { partition: P, epoch, lane, next: Offset(next) });
+    worker.tell(Event::Passed {
+        partition: P,
+        epoch,
+        lane,
+        next: Offset(next),
+    });
 }
 
 #[test]
@@ -47,7 +52,10 @@ fn a_minute_later_a_resting_lane_is_noted_exactly_and_its_next_record_takes_that
     move_on(&mut worker, 1);
     noted(&mut worker);
     worker.wait(60_000);
-    assert_eq!(noted(&mut worker), [source(2, Standing::Exact), control(0), replay(0)]);
+    assert_eq!(
+        noted(&mut worker),
+        [source(2, Standing::Exact), control(0), replay(0)]
+    );
     worker.wait(600_000);
     assert_eq!(noted(&mut worker), [], "nothing has changed");
     move_on(&mut worker, 2);
@@ -63,7 +71,10 @@ fn a_lane_with_records_in_flight_is_noted_where_it_is_at_least() {
     worker.fetch(Lane::Source, vec![record(2, "a")]);
     noted(&mut worker);
     worker.wait(60_000);
-    assert_eq!(noted(&mut worker), [source(2, Standing::AtLeast), control(0), replay(0)]);
+    assert_eq!(
+        noted(&mut worker),
+        [source(2, Standing::AtLeast), control(0), replay(0)]
+    );
 }
 
 #[test]
@@ -72,18 +83,31 @@ fn a_task_that_goes_back_notes_exactly_where_it_stands_with_the_last_that_it_com
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.tell(Event::Drain);
     worker.answer(done());
-    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0), replay(0)]);
+    assert_eq!(
+        noted(&mut worker),
+        [source(1, Standing::Exact), control(0), replay(0)]
+    );
     worker.end(TransactionResult::Committed);
-    assert_eq!(worker.others.last(), Some(&Action::Stop(StopReason::Drained)));
+    assert_eq!(
+        worker.others.last(),
+        Some(&Action::Stop(StopReason::Drained))
+    );
 }
 
 #[test]
 fn a_task_without_anything_to_commit_notes_where_it_stands_before_it_goes_back() {
     let mut worker = Worker::running(policy(&[]));
     worker.tell(Event::Revoked(vec![P]));
-    let given =
-        |worker: &Worker| worker.others.iter().any(|action| matches!(action, Action::GiveBack { .. }));
-    assert_eq!(noted(&mut worker), [source(0, Standing::Exact), control(0), replay(0)]);
+    let given = |worker: &Worker| {
+        worker
+            .others
+            .iter()
+            .any(|action| matches!(action, Action::GiveBack { .. }))
+    };
+    assert_eq!(
+        noted(&mut worker),
+        [source(0, Standing::Exact), control(0), replay(0)]
+    );
     worker.end(passing());
     assert!(!given(&worker), "it is tried again");
     worker.wait(20);
@@ -96,8 +120,16 @@ fn a_task_that_cannot_note_where_it_stands_goes_back_all_the_same() {
     let mut worker = Worker::running(policy(&[]));
     worker.tell(Event::Revoked(vec![P]));
     let detail = "no such topic".to_owned();
-    worker.end(TransactionResult::Aborted(AbortCause::Unwritable { target: Target::State, detail }));
-    assert!(worker.others.iter().any(|action| matches!(action, Action::GiveBack { .. })));
+    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
+        target: Target::State,
+        detail,
+    }));
+    assert!(
+        worker
+            .others
+            .iter()
+            .any(|action| matches!(action, Action::GiveBack { .. }))
+    );
 }
 
 #[test]
@@ -108,10 +140,16 @@ fn a_task_whose_output_cannot_be_written_notes_what_is_committed() {
     worker.fetch(Lane::Source, vec![record(1, "a")]);
     worker.answer(done());
     let detail = "no such topic".to_owned();
-    worker.end(TransactionResult::Aborted(AbortCause::Unwritable { target: Target::Output, detail }));
+    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
+        target: Target::Output,
+        detail,
+    }));
     noted(&mut worker);
     worker.tell(Event::Drain);
-    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0), replay(0)]);
+    assert_eq!(
+        noted(&mut worker),
+        [source(1, Standing::Exact), control(0), replay(0)]
+    );
     assert!(matches!(worker.others.last(), Some(Action::Stop(_))));
 }
 
@@ -121,15 +159,24 @@ fn an_unwritable_state_topic_blocks_its_tasks_and_a_probe_notes_again() {
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
     let detail = "no such topic".to_owned();
-    worker.end(TransactionResult::Aborted(AbortCause::Unwritable { target: Target::State, detail }));
+    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
+        target: Target::State,
+        detail,
+    }));
     noted(&mut worker);
     worker.wait(1_000);
     assert_eq!(worker.transactions[0].probe, Some(Target::State));
-    assert_eq!(noted(&mut worker), [source(1, Standing::Exact), control(0), replay(0)]);
+    assert_eq!(
+        noted(&mut worker),
+        [source(1, Standing::Exact), control(0), replay(0)]
+    );
     worker.end(TransactionResult::Committed);
     let partitions = vec![P];
-    let unblocked =
-        Action::Report(Report::Unblocked { part: Part::Records, partitions, target: Target::State });
+    let unblocked = Action::Report(Report::Unblocked {
+        part: Part::Records,
+        partitions,
+        target: Target::State,
+    });
     assert!(worker.others.contains(&unblocked));
 }
 
@@ -139,8 +186,15 @@ fn an_idle_lane_is_committed_past_what_is_no_record_once() {
     move_on(&mut worker, 0);
     noted(&mut worker);
     pass(&mut worker, Lane::Source, 2);
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(2));
-    assert_eq!(noted(&mut worker), [], "nothing is repeated from the older note");
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(2)
+    );
+    assert_eq!(
+        noted(&mut worker),
+        [],
+        "nothing is repeated from the older note"
+    );
     pass(&mut worker, Lane::Source, 2);
     assert!(worker.transactions.is_empty(), "it is committed");
 }
@@ -152,12 +206,20 @@ fn a_lane_that_has_records_in_hand_passes_what_is_behind_them_with_them() {
     pass(&mut worker, Lane::Source, 2);
     assert!(worker.transactions.is_empty());
     worker.answer(done());
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(2), "with the record");
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(2),
+        "with the record"
+    );
     worker.fetch(Lane::Source, vec![record(2, "a")]);
     worker.tell(Event::Revoked(vec![P]));
     pass(&mut worker, Lane::Source, 4);
     worker.answer(done());
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(3), "it is going back");
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(3),
+        "it is going back"
+    );
 }
 
 #[test]
@@ -166,8 +228,15 @@ fn what_a_lane_passes_while_its_last_records_are_in_a_transaction_is_committed_a
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
     pass(&mut worker, Lane::Source, 2);
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(1), "formed before that");
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(2));
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(1),
+        "formed before that"
+    );
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(2)
+    );
 }
 
 #[test]
@@ -175,7 +244,11 @@ fn a_task_that_goes_back_has_not_passed_what_it_drops() {
     let mut worker = Worker::running(once(policy(&[5])));
     let tier = Lane::Tier(TierIndex(0));
     let of_tier = |transaction: Transaction| {
-        transaction.tasks[0].offsets.iter().find(|(lane, _)| *lane == tier).map(|(_, offset)| *offset)
+        transaction.tasks[0]
+            .offsets
+            .iter()
+            .find(|(lane, _)| *lane == tier)
+            .map(|(_, offset)| *offset)
     };
     worker.fetch(tier, vec![waiting(3, 5_000)]);
     pass(&mut worker, tier, 5);
@@ -194,5 +267,8 @@ fn what_a_lane_has_passed_is_committed_after_an_abort() {
     pass(&mut worker, Lane::Source, 2);
     worker.end(passing());
     worker.wait(20);
-    assert_eq!(source_offset(&worker.end(TransactionResult::Committed)), Offset(2));
+    assert_eq!(
+        source_offset(&worker.end(TransactionResult::Committed)),
+        Offset(2)
+    );
 }

@@ -26,7 +26,10 @@ fn what_memory_has_no_room_for_is_read_again_in_parts_and_stops_no_other_key() {
         guarding.run(whence);
         guarding.comes_back(0);
         guarding.run(whence);
-        assert_eq!(guarding.effects(), [21].into_iter().chain(0..=20).collect::<Vec<_>>());
+        assert_eq!(
+            guarding.effects(),
+            [21].into_iter().chain(0..=20).collect::<Vec<_>>()
+        );
         assert_eq!(guarding.recalls, recalls);
     }
 }
@@ -36,9 +39,14 @@ fn what_arrives_while_a_record_is_recalled_does_not_overtake_it() {
     let mut guarding = parked(OnExhausted::Continue);
     guarding.take_over();
     guarding.comes_back(0);
-    guarding.worker.answer(whence(&guarding.worker.deliveries[0]));
+    guarding
+        .worker
+        .answer(whence(&guarding.worker.deliveries[0]));
     arrive(&mut guarding, 1, whence);
-    assert_eq!((guarding.effects(), guarding.recalls), (vec![0, 1, 2, 3, 4], vec![3]));
+    assert_eq!(
+        (guarding.effects(), guarding.recalls),
+        (vec![0, 1, 2, 3, 4], vec![3])
+    );
 }
 
 #[test]
@@ -46,7 +54,10 @@ fn where_an_aborted_transaction_wrote_a_record_is_forgotten() {
     let mut guarding = with_room_for(0);
     guarding.fetch(Lane::Source, record(1, "k"));
     let transaction = guarding.worker.transactions[0].id;
-    guarding.worker.tell(Event::Stored { transaction, offsets: vec![(0, Offset(77))] });
+    guarding.worker.tell(Event::Stored {
+        transaction,
+        offsets: vec![(0, Offset(77))],
+    });
     guarding.worker.end(passing());
     guarding.worker.wait(100);
     // This time the broker tells no offset.
@@ -65,7 +76,11 @@ fn where_an_entry_is_missing_or_another_one_nothing_is_released_and_the_task_beg
         spoil(&mut guarding.state);
         guarding.comes_back(0);
         guarding.run(whence);
-        let anew = Action::BeginAnew { partition: P, epoch: guarding.worker.epoch(), missing: Offset(2) };
+        let anew = Action::BeginAnew {
+            partition: P,
+            epoch: guarding.worker.epoch(),
+            missing: Offset(2),
+        };
         assert!(guarding.worker.others.contains(&anew));
         assert_eq!(guarding.effects(), [0]);
     }

@@ -12,14 +12,33 @@ const TIER: Lane = Lane::Tier(TierIndex(0));
 fn roll_is_called(guarding: &mut Guarding) {
     guarding.worker.wait(60_000);
     let epoch = guarding.worker.epoch();
-    assert!(guarding.worker.others.contains(&Action::FindEnd { partition: P, epoch, lane: TIER }));
-    guarding.worker.tell(Event::End { partition: P, epoch, lane: TIER, end: Offset(1) });
-    guarding.worker.tell(Event::End { partition: P, epoch, lane: Lane::Replay, end: Offset(0) });
+    assert!(guarding.worker.others.contains(&Action::FindEnd {
+        partition: P,
+        epoch,
+        lane: TIER
+    }));
+    guarding.worker.tell(Event::End {
+        partition: P,
+        epoch,
+        lane: TIER,
+        end: Offset(1),
+    });
+    guarding.worker.tell(Event::End {
+        partition: P,
+        epoch,
+        lane: Lane::Replay,
+        end: Offset(0),
+    });
 }
 
 fn copy_is_deleted(guarding: &mut Guarding) {
     let epoch = guarding.worker.epoch();
-    guarding.worker.tell(Event::Passed { partition: P, epoch, lane: TIER, next: Offset(1) });
+    guarding.worker.tell(Event::Passed {
+        partition: P,
+        epoch,
+        lane: TIER,
+        next: Offset(1),
+    });
 }
 
 #[test]
@@ -34,7 +53,10 @@ fn what_is_parked_behind_a_copy_that_is_gone_goes_on_once_the_tiers_are_read() {
     let [Report::CopiesGone { origins, .. }] = &guarding.reports[..] else {
         panic!("{:?}", guarding.reports)
     };
-    assert_eq!(origins.iter().map(ToString::to_string).collect::<Vec<_>>(), ["orders/0/0"]);
+    assert_eq!(
+        origins.iter().map(ToString::to_string).collect::<Vec<_>>(),
+        ["orders/0/0"]
+    );
 }
 
 #[test]
@@ -81,9 +103,16 @@ fn no_roll_is_called_by_a_worker_that_does_not_read_every_tier() {
         found.keys.as_mut().unwrap().has_unread_tier = has_unread_tier;
         let mut worker = Worker::new(guarding.policy);
         worker.tell(Event::Assigned(vec![P]));
-        worker.tell(Event::Restored { partition: P, epoch: worker.epoch(), found: Box::new(found) });
+        worker.tell(Event::Restored {
+            partition: P,
+            epoch: worker.epoch(),
+            found: Box::new(found),
+        });
         assert_ne!(
-            worker.others.iter().any(|action| matches!(action, Action::FindEnd { .. })),
+            worker
+                .others
+                .iter()
+                .any(|action| matches!(action, Action::FindEnd { .. })),
             has_unread_tier
         );
     }

@@ -13,9 +13,16 @@ fn request(guarding: &Guarding, key: &str, to: i64) -> Record {
         by: "ada".to_owned(),
         at: Timestamp::from_millis(WALL),
         ticket: None,
-        command: Command::SkipVersions { key: Bytes::copy_from_slice(key.as_bytes()), to: Version(to) },
+        command: Command::SkipVersions {
+            key: Bytes::copy_from_slice(key.as_bytes()),
+            to: Version(to),
+        },
     };
-    Record { key: Some(request.key()), value: Some(request.value()), ..record(offset.0, "") }
+    Record {
+        key: Some(request.key()),
+        value: Some(request.value()),
+        ..record(offset.0, "")
+    }
 }
 
 fn ask(guarding: &mut Guarding, to: i64) {
@@ -25,7 +32,10 @@ fn ask(guarding: &mut Guarding, to: i64) {
 
 /// The answer in a transaction.
 fn answer(transaction: &Transaction) -> (Compliance, String) {
-    cases::answers(&transaction.writes).into_iter().next().expect("an answer")
+    cases::answers(&transaction.writes)
+        .into_iter()
+        .next()
+        .expect("an answer")
 }
 
 /// Commits until a request is answered: the clock may be noted before.
@@ -82,7 +92,10 @@ fn what_follows_a_skipped_version_goes_on_and_the_skipped_one_is_stale() {
             guarding.take_over();
         }
         guarding.run(echo);
-        assert_eq!((guarding.effects(), guarding.held()), (vec![12, 13], vec![]));
+        assert_eq!(
+            (guarding.effects(), guarding.held()),
+            (vec![12, 13], vec![])
+        );
         arrive(&mut guarding, [11]);
         assert_eq!(last(&guarding), "STALE");
         arrive(&mut guarding, [13]);
@@ -104,13 +117,19 @@ fn held_versions_that_are_skipped_end_without_effect() {
     assert_eq!((guarding.effects(), guarding.held()), (vec![], vec![16]));
     guarding.take_over();
     arrive(&mut guarding, [15]);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![15, 16], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![15, 16], vec![])
+    );
 }
 
 #[test]
 fn a_skip_is_refused_that_would_take_a_key_back_or_counts_nothing() {
     let mut guarding = holding(&[12]);
-    assert_eq!(refused(&mut guarding, 9), "version `10` counts as applied: `9` is before that");
+    assert_eq!(
+        refused(&mut guarding, 9),
+        "version `10` counts as applied: `9` is before that"
+    );
     assert!(refused(&mut guarding, i64::MAX).contains("there is none"));
     assert_eq!((guarding.applied(), guarding.held()), (Some(10), vec![12]));
     // Nothing is skipped, but the count begins behind it from now on.
@@ -174,7 +193,11 @@ fn a_version_that_runs_while_it_is_skipped_has_no_effect() {
             guarding.commit();
         }
         guarding.run(echo);
-        assert_eq!((guarding.effects(), guarding.held()), (vec![13], vec![]), "{committed_first}");
+        assert_eq!(
+            (guarding.effects(), guarding.held()),
+            (vec![13], vec![]),
+            "{committed_first}"
+        );
         arrive(&mut guarding, [14]);
         assert_eq!(guarding.effects(), [13, 14]);
     }
@@ -213,13 +236,18 @@ fn skipping_a_dead_version_forgets_it() {
     guarding.run(|_| fails(Class::Permanent));
     let dead = |guarding: &Guarding| {
         let keys = guarding.keys();
-        keys.blockers.get(KEY.as_bytes()).and_then(|Blockers { dead, .. }| dead.clone())
+        keys.blockers
+            .get(KEY.as_bytes())
+            .and_then(|Blockers { dead, .. }| dead.clone())
     };
     assert!(dead(&guarding).is_some());
     obeyed(&mut guarding, 11);
     assert_eq!(dead(&guarding), None);
     guarding.run(echo);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![12, 13], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![12, 13], vec![])
+    );
 }
 
 /// The skip was decided while 11 was to be applied; it stands though 11 is not.
@@ -229,12 +257,19 @@ fn a_skip_stands_though_what_was_settled_before_it_cannot_be_written() {
     guarding.arrives(11, Some("eleven"));
     guarding.worker.answer(echo_of(11));
     ask(&mut guarding, 12);
-    while !guarding.worker.transactions[0].writes.iter().any(|write| write.target == Target::Output) {
+    while !guarding.worker.transactions[0]
+        .writes
+        .iter()
+        .any(|write| write.target == Target::Output)
+    {
         guarding.commit();
     }
     guarding.refuse_the_output();
     guarding.run(echo);
-    assert_eq!((guarding.effects(), guarding.held(), guarding.dead().len()), (vec![13], vec![], 1));
+    assert_eq!(
+        (guarding.effects(), guarding.held(), guarding.dead().len()),
+        (vec![13], vec![], 1)
+    );
     assert_eq!(guarding.applied(), Some(13));
     guarding.take_over();
     arrive(&mut guarding, [12, 14]);
@@ -242,7 +277,10 @@ fn a_skip_stands_though_what_was_settled_before_it_cannot_be_written() {
 }
 
 fn unwritable(target: Target) -> TransactionResult {
-    TransactionResult::Aborted(AbortCause::Unwritable { target, detail: "unknown topic".to_owned() })
+    TransactionResult::Aborted(AbortCause::Unwritable {
+        target,
+        detail: "unknown topic".to_owned(),
+    })
 }
 
 /// It would hold up every other request.
@@ -253,7 +291,10 @@ fn a_skip_waits_for_no_record_that_blocks_its_task() {
     guarding.worker.answer(fails(Class::Permanent));
     guarding.worker.end(unwritable(Target::DeadLetter));
     let words = refused(&mut guarding, 11);
-    assert_eq!(words, "task `0` is blocked with a record of this key: ask again once it goes on");
+    assert_eq!(
+        words,
+        "task `0` is blocked with a record of this key: ask again once it goes on"
+    );
     let other = request(&guarding, "another key", 7);
     guarding.fetch(Lane::Control, other);
     assert_eq!(answered(&mut guarding).0, Compliance::Obeyed);
@@ -275,11 +316,19 @@ fn a_skip_whose_answer_cannot_be_written_frees_nothing_until_it_can() {
     assert!(guarding.effects().is_empty() && guarding.applied() == Some(10));
     guarding.worker.wait(1_000);
     guarding.run(echo);
-    assert_eq!((guarding.effects(), guarding.held()), (vec![12, 13], vec![]));
+    assert_eq!(
+        (guarding.effects(), guarding.held()),
+        (vec![12, 13], vec![])
+    );
     assert!(guarding.worker.core.blocked.is_empty());
 }
 
 fn echo_of(version: i64) -> Outcome {
     let value = Some(Bytes::from(version.to_string()));
-    Outcome::Done(vec![Output { to: OutputName::Main, key: None, value, headers: vec![] }])
+    Outcome::Done(vec![Output {
+        to: OutputName::Main,
+        key: None,
+        value,
+        headers: vec![],
+    }])
 }

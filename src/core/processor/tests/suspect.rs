@@ -14,8 +14,12 @@ fn settle_all(worker: &mut Worker, is_bad: fn(&Write) -> bool) -> (Vec<Write>, u
                 worker.end(TransactionResult::Aborted(cause));
             }
             None => {
-                committed
-                    .extend(transaction.writes.into_iter().filter(|write| write.target != Target::Cases));
+                committed.extend(
+                    transaction
+                        .writes
+                        .into_iter()
+                        .filter(|write| write.target != Target::Cases),
+                );
                 worker.end(TransactionResult::Committed);
             }
         }
@@ -25,7 +29,11 @@ fn settle_all(worker: &mut Worker, is_bad: fn(&Write) -> bool) -> (Vec<Write>, u
 
 fn refusal(transaction: &Transaction, is_bad: fn(&Write) -> bool) -> Option<AbortCause> {
     let bad = transaction.writes.iter().find(|write| is_bad(write))?;
-    let mates = transaction.writes.iter().enumerate().filter(|(_, write)| write.target == bad.target);
+    let mates = transaction
+        .writes
+        .iter()
+        .enumerate()
+        .filter(|(_, write)| write.target == bad.target);
     Some(AbortCause::Refused {
         target: bad.target,
         partition: bad.partition,
@@ -69,7 +77,9 @@ fn wide() -> Policy {
 }
 
 fn all(prefix: &str, count: i64) -> Vec<Record> {
-    (0..count).map(|offset| record(offset, &format!("{prefix}{offset}"))).collect()
+    (0..count)
+        .map(|offset| record(offset, &format!("{prefix}{offset}")))
+        .collect()
 }
 
 #[test]
@@ -78,8 +88,9 @@ fn one_refused_output_among_many_is_a_dead_letter_and_all_others_go_on() {
     worker.fetch(Lane::Source, all("k", 64));
     assert_eq!(answer_all(&mut worker), 64);
     let (committed, aborts) = settle_all(&mut worker, is_13);
-    let (dead, out): (Vec<Write>, Vec<Write>) =
-        committed.into_iter().partition(|write| write.target == Target::DeadLetter);
+    let (dead, out): (Vec<Write>, Vec<Write>) = committed
+        .into_iter()
+        .partition(|write| write.target == Target::DeadLetter);
     assert_eq!(dead.iter().map(key).collect::<Vec<_>>(), ["k13"]);
     assert_eq!(out.len(), 63);
     assert!(aborts <= 7, "{aborts} aborts for 64 records");
@@ -93,10 +104,16 @@ fn two_refused_outputs_are_found_one_after_the_other() {
     worker.fetch(Lane::Source, all("k", 64));
     answer_all(&mut worker);
     let (committed, _) = settle_all(&mut worker, is_2_or_13);
-    let mut dead: Vec<String> =
-        committed.iter().filter(|write| write.target == Target::DeadLetter).map(key).collect();
+    let mut dead: Vec<String> = committed
+        .iter()
+        .filter(|write| write.target == Target::DeadLetter)
+        .map(key)
+        .collect();
     dead.sort();
-    assert_eq!((committed.len(), dead), (64, vec!["k13".to_owned(), "k2".to_owned()]));
+    assert_eq!(
+        (committed.len(), dead),
+        (64, vec!["k13".to_owned(), "k2".to_owned()])
+    );
 }
 
 #[test]
@@ -104,11 +121,19 @@ fn a_record_is_found_among_those_of_another_task_in_its_batch() {
     let (mut worker, other, epoch) = two_tasks();
     worker.fetch(Lane::Source, all("k", 16));
     let records = all("other", 16);
-    worker.tell(Event::Fetched { partition: other, epoch, lane: Lane::Source, records });
+    worker.tell(Event::Fetched {
+        partition: other,
+        epoch,
+        lane: Lane::Source,
+        records,
+    });
     answer_all(&mut worker);
     let (committed, _) = settle_all(&mut worker, is_other_9);
-    let dead: Vec<String> =
-        committed.iter().filter(|write| write.target == Target::DeadLetter).map(key).collect();
+    let dead: Vec<String> = committed
+        .iter()
+        .filter(|write| write.target == Target::DeadLetter)
+        .map(key)
+        .collect();
     assert_eq!((committed.len(), dead), (32, vec!["other9".to_owned()]));
 }
 
@@ -118,14 +143,27 @@ fn transactions_of_other_tasks_take_turns_with_the_search() {
     worker.fetch(Lane::Source, all("k", 64));
     answer_all(&mut worker);
     let first = worker.transactions[0].clone();
-    worker.tell(Event::Fetched { partition: other, epoch, lane: Lane::Source, records: all("other", 1) });
+    worker.tell(Event::Fetched {
+        partition: other,
+        epoch,
+        lane: Lane::Source,
+        records: all("other", 1),
+    });
     answer_all(&mut worker);
     worker.end(TransactionResult::Aborted(refusal(&first, is_13).unwrap()));
     let search = worker.transactions[0].clone();
-    assert!(search.tasks.iter().all(|task| task.partition == P), "the search takes its own task alone");
+    assert!(
+        search.tasks.iter().all(|task| task.partition == P),
+        "the search takes its own task alone"
+    );
     assert_eq!(search.records, 32);
     worker.end(TransactionResult::Aborted(refusal(&search, is_13).unwrap()));
-    assert!(worker.transactions[0].writes.iter().all(|write| key(write) == "other0"));
+    assert!(
+        worker.transactions[0]
+            .writes
+            .iter()
+            .all(|write| key(write) == "other0")
+    );
 }
 
 #[test]
@@ -138,7 +176,11 @@ fn an_abort_that_names_no_record_accuses_none() {
         worker.wait(5_000);
     }
     let last = worker.end(TransactionResult::Committed);
-    assert!(last.writes.iter().all(|write| write.target == Target::Output));
+    assert!(
+        last.writes
+            .iter()
+            .all(|write| write.target == Target::Output)
+    );
 }
 
 #[test]
@@ -157,7 +199,12 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
     let other = Partition(1);
     worker.tell(Event::Assigned(vec![other]));
     let epoch = worker.core.tasks[&other].epoch;
-    let lanes = worker.core.policy.lanes().map(|_| LaneStart::Committed(Offset(0))).collect();
+    let lanes = worker
+        .core
+        .policy
+        .lanes()
+        .map(|_| LaneStart::Committed(Offset(0)))
+        .collect();
     let found = Restored {
         mark: None,
         founding: Founding(2),
@@ -166,6 +213,10 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
         keys: None,
         ..Restored::default()
     };
-    worker.tell(Event::Restored { partition: other, epoch, found: Box::new(found) });
+    worker.tell(Event::Restored {
+        partition: other,
+        epoch,
+        found: Box::new(found),
+    });
     (worker, other, epoch)
 }

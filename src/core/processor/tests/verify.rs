@@ -6,32 +6,53 @@ use crate::core::outcome::Finding::{self, NotApplied, Pending};
 use crate::core::policy::UnknownOutcome;
 
 fn verifying(executions: u32) -> Deployment {
-    let mut policy =
-        Policy { unknown: UnknownOutcome::Verify, deadline: Duration::from_secs(18), ..policy(&[5]) };
+    let mut policy = Policy {
+        unknown: UnknownOutcome::Verify,
+        deadline: Duration::from_secs(18),
+        ..policy(&[5])
+    };
     policy.in_place.executions = executions;
     Deployment::new(policy, 1)
 }
 
 /// Executions as `x`, verifications as `?`, each with its attempt.
 fn story(calls: &[Call]) -> String {
-    let word = |call: &Call| format!("{}{}", if call.asks { '?' } else { 'x' }, call.delivery.attempt);
+    let word = |call: &Call| {
+        format!(
+            "{}{}",
+            if call.asks { '?' } else { 'x' },
+            call.delivery.attempt
+        )
+    };
     calls.iter().map(word).collect::<Vec<_>>().join(" ")
 }
 
 fn asked(calls: &[Call]) -> Vec<i64> {
-    calls.iter().filter(|call| call.asks).map(|call| call.delivery.id.offset.0).collect()
+    calls
+        .iter()
+        .filter(|call| call.asks)
+        .map(|call| call.delivery.id.offset.0)
+        .collect()
 }
 
 #[test]
 fn every_finding_has_its_next_step() {
-    let (applied, silent) = (|| Finding::Applied(done()), || Finding::NoAnswer(failure(Cause::status(400))));
+    let (applied, silent) = (
+        || Finding::Applied(done()),
+        || Finding::NoAnswer(failure(Cause::status(400))),
+    );
     for (executions, findings, calls, dead) in [
         (1, vec![applied()], "x1 ?1", ""),
         (2, vec![NotApplied, applied()], "x1 ?1 x1 ?1", ""),
         (1, vec![NotApplied, applied()], "x1 ?1 ?2", ""),
         (1, vec![], "x1 ?1 ?2 x2 ?2", "exhausted"),
         (1, vec![Pending, Pending, applied()], "x1 ?1 ?1 ?1", ""),
-        (1, vec![Pending, NotApplied, Pending, NotApplied], "x1 ?1 ?1 x1 ?1 ?1", "exhausted"),
+        (
+            1,
+            vec![Pending, NotApplied, Pending, NotApplied],
+            "x1 ?1 ?1 x1 ?1 ?1",
+            "exhausted",
+        ),
         (1, vec![Pending; 9], "x1 ?1 ?1 ?1 ?1", "deadline"),
         (2, vec![silent(); 9], "x1 ?1 ?1 ?2 ?2", "exhausted"),
     ] {
@@ -40,8 +61,16 @@ fn every_finding_has_its_next_step() {
         deployment.findings = findings.into();
         deployment.send(1);
         assert_eq!(story(&deployment.run(60_000)), calls);
-        assert_eq!(deployment.told(Target::DeadLetter, "reason").concat(), dead, "{calls}");
-        assert_eq!(deployment.to(Target::Output).len(), usize::from(dead.is_empty()), "{calls}");
+        assert_eq!(
+            deployment.told(Target::DeadLetter, "reason").concat(),
+            dead,
+            "{calls}"
+        );
+        assert_eq!(
+            deployment.to(Target::Output).len(),
+            usize::from(dead.is_empty()),
+            "{calls}"
+        );
     }
 }
 
@@ -79,13 +108,18 @@ fn after_a_crash_what_was_there_is_verified_first_even_behind_a_stop_in_order() 
 }
 
 #[test]
-fn all_that_was_executed_while_nothing_could_be_committed_is_verified_whatever_the_window_is_then() {
+fn all_that_was_executed_while_nothing_could_be_committed_is_verified_whatever_the_window_is_then()
+{
     let mut deployment = verifying(1);
     deployment.send(500);
     deployment.run(0);
     deployment.aborts = true;
     deployment.run(60_000);
-    let executed: Vec<i64> = deployment.calls.iter().map(|call| call.delivery.id.offset.0).collect();
+    let executed: Vec<i64> = deployment
+        .calls
+        .iter()
+        .map(|call| call.delivery.id.offset.0)
+        .collect();
     (deployment.aborts, deployment.policy.flow.window) = (false, 4);
     deployment.restart();
     assert_eq!(asked(&deployment.run(60_000)), executed);
@@ -102,7 +136,10 @@ fn a_call_that_a_stop_cuts_off_is_verified_and_work_that_was_done_does_not_expir
     deployment.findings = [Finding::Applied(done())].into();
     assert_eq!(story(&deployment.run(200_000)), "?1 ?1");
     assert_eq!(
-        (deployment.to(Target::Output).len(), deployment.told(Target::DeadLetter, "reason")),
+        (
+            deployment.to(Target::Output).len(),
+            deployment.told(Target::DeadLetter, "reason")
+        ),
         (1, vec!["expired".to_owned()])
     );
 }

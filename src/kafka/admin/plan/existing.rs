@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use crate::core::position::TopicName;
 use crate::kafka::admin::plan::{Change, Found, MAX_MESSAGE_BYTES, New, Problem, Raise, hidden};
-use crate::kafka::admin::wanted::{BROKERS_OWN_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
+use crate::kafka::admin::wanted::{
+    BROKERS_OWN_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape,
+};
 use crate::topology::model::{Cleanup, TopicSettings};
 
 /// What is to be done with one of our topics, given the source that its shape follows.
@@ -17,13 +19,23 @@ pub(super) fn own(
 ) -> Change {
     let fleeting = *shape == Shape::Fleeting;
     let needed = match source {
-        None => Needed { partitions: 1, cleanup, fleeting },
+        None => Needed {
+            partitions: 1,
+            cleanup,
+            fleeting,
+        },
         Some((_, Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. })) => {
-            Needed { partitions: *partitions, cleanup, fleeting }
+            Needed {
+                partitions: *partitions,
+                cleanup,
+                fleeting,
+            }
         }
         Some((source, Found::Missing | Found::Hidden { .. })) => {
             return Change::Refuse(vec![Problem {
-                text: format!("has as many partitions as its source `{source}`, which is not there"),
+                text: format!(
+                    "has as many partitions as its source `{source}`, which is not there"
+                ),
                 hint: None,
             }]);
         }
@@ -38,7 +50,9 @@ pub(super) fn own(
             hint: Some("grant DESCRIBE_CONFIGS on the topic".to_owned()),
         }]),
         Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
-        Found::Present { partitions, config, .. } => {
+        Found::Present {
+            partitions, config, ..
+        } => {
             let mut problems = needed.problems(config);
             if let Some((source, _)) = source.filter(|_| *partitions > needed.partitions) {
                 problems.push(Problem {
@@ -53,8 +67,13 @@ pub(super) fn own(
             }
             match (problems.is_empty(), *partitions < needed.partitions) {
                 (false, _) => Change::Refuse(problems),
-                (true, true) => Change::Grow { from: *partitions, to: needed.partitions },
-                (true, false) => Change::Keep { partitions: *partitions },
+                (true, true) => Change::Grow {
+                    from: *partitions,
+                    to: needed.partitions,
+                },
+                (true, false) => Change::Keep {
+                    partitions: *partitions,
+                },
             }
         }
     }
@@ -67,8 +86,15 @@ pub(super) fn raise(
     source: Option<(&TopicName, &Found)>,
     here: &Found,
 ) -> Option<Raise> {
-    let (from, to) = (here.max_message_bytes()?, required_bytes(shape, source).ok()?);
-    (from < to).then(|| Raise { topic: topic.to_string(), from, to })
+    let (from, to) = (
+        here.max_message_bytes()?,
+        required_bytes(shape, source).ok()?,
+    );
+    (from < to).then(|| Raise {
+        topic: topic.to_string(),
+        from,
+        to,
+    })
 }
 
 /// The lowest `max.message.bytes` with which every record fits.
@@ -83,8 +109,12 @@ fn required_bytes(shape: &Shape, source: Option<(&TopicName, &Found)>) -> Result
             hint: Some(format!("grant DESCRIBE_CONFIGS on `{source}`")),
         }),
         Some((_, source)) => {
-            let bytes = source.max_message_bytes().unwrap_or(BROKERS_OWN_MAX_MESSAGE_BYTES);
-            Ok(bytes.saturating_add(ROOM_FOR_HEADERS).min(HIGHEST_MAX_MESSAGE_BYTES))
+            let bytes = source
+                .max_message_bytes()
+                .unwrap_or(BROKERS_OWN_MAX_MESSAGE_BYTES);
+            Ok(bytes
+                .saturating_add(ROOM_FOR_HEADERS)
+                .min(HIGHEST_MAX_MESSAGE_BYTES))
         }
     }
 }
@@ -98,8 +128,11 @@ const HOUR_MS: i128 = 60 * 60 * 1000;
 
 /// The settings of a state topic made by somebody else that let history pile up, each in words.
 pub(super) fn slow_compaction(config: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
-    let bounds =
-        [("segment.bytes", SEGMENT_BYTES), ("segment.ms", HOUR_MS), ("min.compaction.lag.ms", HOUR_MS)];
+    let bounds = [
+        ("segment.bytes", SEGMENT_BYTES),
+        ("segment.ms", HOUR_MS),
+        ("min.compaction.lag.ms", HOUR_MS),
+    ];
     bounds.into_iter().filter_map(|(name, most)| {
         let found = number(config, name).filter(|found| *found > most)?;
         Some(format!("`{name}` is `{found}`: every take-over reads what is not compacted yet; set it to `{most}` or less"))
@@ -116,9 +149,15 @@ impl Needed {
     /// Its `message.timestamp.type`, and why.
     const fn stamps(&self) -> (&'static str, &'static str) {
         if self.fleeting {
-            ("LogAppendTime", "workers compare their clocks with the broker's by it")
+            (
+                "LogAppendTime",
+                "workers compare their clocks with the broker's by it",
+            )
         } else {
-            ("CreateTime", "the wait in a tier counts from the writer's time")
+            (
+                "CreateTime",
+                "the wait in a tier counts from the writer's time",
+            )
         }
     }
 
@@ -151,8 +190,15 @@ impl Needed {
         if let Some(min_isr) = settings.min_isr {
             config.insert("min.insync.replicas", min_isr.to_string());
         }
-        let config = config.into_iter().map(|(name, value)| (name.to_owned(), value)).collect();
-        New { partitions: self.partitions, replication: settings.replication, config }
+        let config = config
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
+        New {
+            partitions: self.partitions,
+            replication: settings.replication,
+            config,
+        }
     }
 
     fn problems(&self, config: &BTreeMap<String, String>) -> Vec<Problem> {
@@ -174,10 +220,15 @@ impl Needed {
                 );
             }
             Cleanup::Compact if !is("cleanup.policy", "compact") => {
-                must("cleanup.policy", "`compact`", "deletion would forget what is still valid");
+                must(
+                    "cleanup.policy",
+                    "`compact`",
+                    "deletion would forget what is still valid",
+                );
             }
             Cleanup::CompactDelete(_)
-                if !is("cleanup.policy", "compact,delete") && !is("cleanup.policy", "delete,compact") =>
+                if !is("cleanup.policy", "compact,delete")
+                    && !is("cleanup.policy", "delete,compact") =>
             {
                 must(
                     "cleanup.policy",
@@ -198,7 +249,11 @@ impl Needed {
                     );
                 }
                 if number(config, "retention.bytes").is_none_or(|found| found >= 0) {
-                    must("retention.bytes", "`-1`", "records would be deleted by size, whatever their age");
+                    must(
+                        "retention.bytes",
+                        "`-1`",
+                        "records would be deleted by size, whatever their age",
+                    );
                 }
             }
             Cleanup::Compact => {}

@@ -89,7 +89,13 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     // A coordinator that loads, has moved or is busy with the last transaction.
     (
         Kind::Retried,
-        &[AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn, InitProducerId],
+        &[
+            AddPartitionsToTxn,
+            AddOffsetsToTxn,
+            TxnOffsetCommit,
+            EndTxn,
+            InitProducerId,
+        ],
         &[
             RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS,
             RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE,
@@ -100,7 +106,12 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     // A topic that is not known everywhere yet.
     (
         Kind::Retried,
-        &[AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, Produce],
+        &[
+            AddPartitionsToTxn,
+            AddOffsetsToTxn,
+            TxnOffsetCommit,
+            Produce,
+        ],
         &[RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART],
     ),
     // A leader that has moved, and replicas that lag.
@@ -117,7 +128,14 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     // A connection that breaks.
     (
         Kind::Retried,
-        &[Produce, AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn, InitProducerId],
+        &[
+            Produce,
+            AddPartitionsToTxn,
+            AddOffsetsToTxn,
+            TxnOffsetCommit,
+            EndTxn,
+            InitProducerId,
+        ],
         &[RD_KAFKA_RESP_ERR__TRANSPORT],
     ),
     // A member that the group has left behind.
@@ -138,9 +156,16 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     (
         Kind::Abortable,
         &[AddOffsetsToTxn, TxnOffsetCommit],
-        &[RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED],
+        &[
+            RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
+            RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
+        ],
     ),
-    (Kind::Abortable, &[AddPartitionsToTxn], &[RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED]),
+    (
+        Kind::Abortable,
+        &[AddPartitionsToTxn],
+        &[RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED],
+    ),
     // Records that are not taken.
     (
         Kind::Abortable,
@@ -158,22 +183,42 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     (
         Kind::Fatal,
         &[AddPartitionsToTxn, EndTxn],
-        &[RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH, RD_KAFKA_RESP_ERR_PRODUCER_FENCED],
+        &[
+            RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH,
+            RD_KAFKA_RESP_ERR_PRODUCER_FENCED,
+        ],
     ),
     // An id that may not be used.
     (
         Kind::Fatal,
-        &[AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn, InitProducerId, FindCoordinator],
+        &[
+            AddPartitionsToTxn,
+            AddOffsetsToTxn,
+            TxnOffsetCommit,
+            EndTxn,
+            InitProducerId,
+            FindCoordinator,
+        ],
         &[RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED],
     ),
-    (Kind::Fatal, &[InitProducerId], &[RD_KAFKA_RESP_ERR_INVALID_TRANSACTION_TIMEOUT]),
+    (
+        Kind::Fatal,
+        &[InitProducerId],
+        &[RD_KAFKA_RESP_ERR_INVALID_TRANSACTION_TIMEOUT],
+    ),
 ];
 
 /// The table.
 pub(super) fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     let mut add = |occasion, times, request, ends, errors: &[RDKafkaRespErr]| {
-        rows.extend(errors.iter().map(|error| Row { request, error: *error, times, occasion, ends }));
+        rows.extend(errors.iter().map(|error| Row {
+            request,
+            error: *error,
+            times,
+            occasion,
+            ends,
+        }));
     };
     let coordinator = [
         RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS,
@@ -190,8 +235,19 @@ pub(super) fn rows() -> Vec<Row> {
     for request in [AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn] {
         add(Occasion::Commit, 1, request, Ends::Committed, &coordinator);
     }
-    for request in [AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, Produce] {
-        add(Occasion::Commit, 1, request, Ends::Committed, &unknown_topic);
+    for request in [
+        AddPartitionsToTxn,
+        AddOffsetsToTxn,
+        TxnOffsetCommit,
+        Produce,
+    ] {
+        add(
+            Occasion::Commit,
+            1,
+            request,
+            Ends::Committed,
+            &unknown_topic,
+        );
     }
     add(
         Occasion::Commit,
@@ -208,8 +264,20 @@ pub(super) fn rows() -> Vec<Row> {
             RD_KAFKA_RESP_ERR__TRANSPORT,
         ],
     );
-    add(Occasion::Start, 1, InitProducerId, Ends::Committed, &coordinator);
-    add(Occasion::Start, 1, FindCoordinator, Ends::Committed, &[RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE]);
+    add(
+        Occasion::Start,
+        1,
+        InitProducerId,
+        Ends::Committed,
+        &coordinator,
+    );
+    add(
+        Occasion::Start,
+        1,
+        FindCoordinator,
+        Ends::Committed,
+        &[RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE],
+    );
 
     // Not answered within the transaction's time: nothing is to blame that the brokers can name, and nobody knows what the
     // producer still has under way.
@@ -218,14 +286,20 @@ pub(super) fn rows() -> Vec<Row> {
         FOR_EVER,
         Produce,
         Ends::PassingAndRemade,
-        &[RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS, RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION],
+        &[
+            RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS,
+            RD_KAFKA_RESP_ERR_NOT_LEADER_FOR_PARTITION,
+        ],
     );
     add(
         Occasion::Commit,
         FOR_EVER,
         AddPartitionsToTxn,
         Ends::PassingAndRemade,
-        &[RD_KAFKA_RESP_ERR_CONCURRENT_TRANSACTIONS, RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART],
+        &[
+            RD_KAFKA_RESP_ERR_CONCURRENT_TRANSACTIONS,
+            RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART,
+        ],
     );
     add(
         Occasion::Commit,
@@ -265,7 +339,10 @@ pub(super) fn rows() -> Vec<Row> {
             1,
             request,
             Ends::Passing,
-            &[RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED, RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED],
+            &[
+                RD_KAFKA_RESP_ERR_GROUP_AUTHORIZATION_FAILED,
+                RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED,
+            ],
         );
     }
 
@@ -320,14 +397,35 @@ pub(super) fn rows() -> Vec<Row> {
     );
 
     // Fenced, or given up by the broker since its time was over. Before the commit was sent.
-    let fenced = [RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH, RD_KAFKA_RESP_ERR_PRODUCER_FENCED];
-    add(Occasion::Commit, 1, AddPartitionsToTxn, Ends::Fenced, &fenced);
+    let fenced = [
+        RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH,
+        RD_KAFKA_RESP_ERR_PRODUCER_FENCED,
+    ];
+    add(
+        Occasion::Commit,
+        1,
+        AddPartitionsToTxn,
+        Ends::Fenced,
+        &fenced,
+    );
     add(Occasion::Abort, 1, EndTxn, Ends::Fenced, &fenced);
     for request in [Produce, AddOffsetsToTxn, TxnOffsetCommit] {
-        add(Occasion::Commit, 1, request, Ends::Fenced, &[RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH]);
+        add(
+            Occasion::Commit,
+            1,
+            request,
+            Ends::Fenced,
+            &[RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH],
+        );
     }
     // After it was sent nobody knows, whatever the error says.
-    add(Occasion::Commit, 1, EndTxn, Ends::UnknownAndReadBack, &fenced);
+    add(
+        Occasion::Commit,
+        1,
+        EndTxn,
+        Ends::UnknownAndReadBack,
+        &fenced,
+    );
     add(
         Occasion::Commit,
         1,
@@ -341,36 +439,84 @@ pub(super) fn rows() -> Vec<Row> {
             RD_KAFKA_RESP_ERR_UNKNOWN,
         ],
     );
-    add(Occasion::Commit, FOR_EVER, EndTxn, Ends::UnknownAndReadBack, &[RD_KAFKA_RESP_ERR__TRANSPORT]);
+    add(
+        Occasion::Commit,
+        FOR_EVER,
+        EndTxn,
+        Ends::UnknownAndReadBack,
+        &[RD_KAFKA_RESP_ERR__TRANSPORT],
+    );
     // An abort needs no verdict: a new producer ends what the old one left open.
     add(
         Occasion::Abort,
         1,
         EndTxn,
         Ends::PassingAndRemade,
-        &[RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED, RD_KAFKA_RESP_ERR_INVALID_TXN_STATE],
+        &[
+            RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED,
+            RD_KAFKA_RESP_ERR_INVALID_TXN_STATE,
+        ],
     );
     add(Occasion::Abort, 1, EndTxn, Ends::Passing, &coordinator);
 
     // The producer is dead; whether its id can be used again is asked by making it anew.
     for request in [AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit] {
-        add(Occasion::Commit, 1, request, Ends::PassingAndRemade, &denied_id);
-        add(Occasion::Commit, 1, request, Ends::PassingAndRemade, &[RD_KAFKA_RESP_ERR_INVALID_TXN_STATE]);
+        add(
+            Occasion::Commit,
+            1,
+            request,
+            Ends::PassingAndRemade,
+            &denied_id,
+        );
+        add(
+            Occasion::Commit,
+            1,
+            request,
+            Ends::PassingAndRemade,
+            &[RD_KAFKA_RESP_ERR_INVALID_TXN_STATE],
+        );
     }
     for request in [InitProducerId, FindCoordinator] {
-        add(Occasion::Start, FOR_EVER, request, Ends::RefusedAtStart, &denied_id);
+        add(
+            Occasion::Start,
+            FOR_EVER,
+            request,
+            Ends::RefusedAtStart,
+            &denied_id,
+        );
     }
     add(
         Occasion::Start,
         FOR_EVER,
         InitProducerId,
         Ends::RefusedAtStart,
-        &[RD_KAFKA_RESP_ERR_INVALID_TRANSACTION_TIMEOUT, RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED],
+        &[
+            RD_KAFKA_RESP_ERR_INVALID_TRANSACTION_TIMEOUT,
+            RD_KAFKA_RESP_ERR_CLUSTER_AUTHORIZATION_FAILED,
+        ],
     );
-    add(Occasion::Remake, FOR_EVER, InitProducerId, Ends::Fatal, &denied_id);
-    add(Occasion::Remake, 1, InitProducerId, Ends::PassingAndRemade, &coordinator);
+    add(
+        Occasion::Remake,
+        FOR_EVER,
+        InitProducerId,
+        Ends::Fatal,
+        &denied_id,
+    );
+    add(
+        Occasion::Remake,
+        1,
+        InitProducerId,
+        Ends::PassingAndRemade,
+        &coordinator,
+    );
     // Somebody else was initialised at the same moment: it is tried again with a newer epoch.
     add(Occasion::Start, 1, InitProducerId, Ends::Committed, &fenced);
-    add(Occasion::Remake, 1, InitProducerId, Ends::PassingAndRemade, &fenced);
+    add(
+        Occasion::Remake,
+        1,
+        InitProducerId,
+        Ends::PassingAndRemade,
+        &fenced,
+    );
     rows
 }

@@ -9,8 +9,17 @@ fn committed_records_are_visible_with_their_bytes() {
         name: HeaderName::from_static(name),
         value: value.map(Bytes::from_static),
     };
-    let headers = vec![header("a", None), header("a", Some(b"")), header("b", Some(b"\xff"))];
-    let bare = Write { key: None, value: None, headers: headers.into(), ..write(TIER, "") };
+    let headers = vec![
+        header("a", None),
+        header("a", Some(b"")),
+        header("b", Some(b"\xff")),
+    ];
+    let bare = Write {
+        key: None,
+        value: None,
+        headers: headers.into(),
+        ..write(TIER, "")
+    };
     let empty = Write {
         key: Some(Bytes::new()),
         value: Some(Bytes::new()),
@@ -27,7 +36,11 @@ fn committed_records_are_visible_with_their_bytes() {
     assert_eq!(found[0].value, None);
     assert_eq!(
         found[0].headers,
-        [("a".into(), None), ("a".into(), Some(vec![])), ("b".into(), Some(vec![0xff]))]
+        [
+            ("a".into(), None),
+            ("a".into(), Some(vec![])),
+            ("b".into(), Some(vec![0xff]))
+        ]
     );
     assert_eq!(found[1].key, Some(vec![]));
     assert_eq!(found[1].value, Some(vec![]));
@@ -36,24 +49,41 @@ fn committed_records_are_visible_with_their_bytes() {
 #[test]
 fn a_record_carries_the_time_that_it_was_given_or_that_of_its_writing() {
     let rig = Rig::new();
-    assert_eq!(rig.transact(transaction(1, vec![write(TIER, "now")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, vec![write(TIER, "now")])),
+        TransactionResult::Committed
+    );
     let now = rig.broker.read(rig.topic(TIER))[0].timestamp.unwrap();
 
     // Not long ago, or the topic's retention would take it away.
     let given = Timestamp::from_millis(now - 60_000);
-    let dated = Write { timestamp: Some(given), ..write(Target::DeadLetter, "dated") };
-    assert_eq!(rig.transact(transaction(2, vec![dated])), TransactionResult::Committed);
-    assert_eq!(rig.broker.read(rig.topic(Target::DeadLetter))[0].timestamp, Some(now - 60_000));
+    let dated = Write {
+        timestamp: Some(given),
+        ..write(Target::DeadLetter, "dated")
+    };
+    assert_eq!(
+        rig.transact(transaction(2, vec![dated])),
+        TransactionResult::Committed
+    );
+    assert_eq!(
+        rig.broker.read(rig.topic(Target::DeadLetter))[0].timestamp,
+        Some(now - 60_000)
+    );
 }
 
 #[test]
 fn output_goes_to_the_partition_of_its_key_as_other_producers_would_send_it() {
     let rig = Rig::new();
     let keys: Vec<String> = (0..20).map(|number| format!("key-{number}")).collect();
-    let writes =
-        keys.iter().map(|key| Write { key: Some(Bytes::from(key.clone())), ..write(Target::Output, "v") });
+    let writes = keys.iter().map(|key| Write {
+        key: Some(Bytes::from(key.clone())),
+        ..write(Target::Output, "v")
+    });
 
-    assert_eq!(rig.transact(transaction(1, writes.collect())), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, writes.collect())),
+        TransactionResult::Committed
+    );
 
     for found in rig.broker.read(rig.topic(Target::Output)) {
         assert_eq!(found.partition, java_partition(&found.key.unwrap(), 3));
@@ -98,8 +128,16 @@ fn two_producers_take_turns_and_the_order_of_a_partition_is_that_of_the_transact
 #[test]
 fn a_transaction_may_hold_more_records_than_the_queue_of_the_client() {
     let rig = Rig::new();
-    let writes = (0..120_000).map(|_| Write { headers: Default::default(), ..write(TIER, "v") }).collect();
-    assert_eq!(rig.transact(transaction(1, writes)), TransactionResult::Committed);
+    let writes = (0..120_000)
+        .map(|_| Write {
+            headers: Default::default(),
+            ..write(TIER, "v")
+        })
+        .collect();
+    assert_eq!(
+        rig.transact(transaction(1, writes)),
+        TransactionResult::Committed
+    );
     assert_eq!(rig.values(TIER).len(), 120_000);
 }
 
@@ -110,13 +148,22 @@ fn an_old_epoch_aborts_the_whole_transaction_and_nothing_of_it_is_visible() {
 
     let result = rig.transact(transaction(1, vec![write(TIER, "late")]));
 
-    assert!(matches!(result, TransactionResult::Aborted(AbortCause::Passing { .. })), "{result:?}");
+    assert!(
+        matches!(
+            result,
+            TransactionResult::Aborted(AbortCause::Passing { .. })
+        ),
+        "{result:?}"
+    );
     assert_eq!(rig.values(TIER), [""; 0]);
     assert_eq!(rig.broker.read_uncommitted(rig.topic(TIER)).len(), 1);
     assert_eq!(rig.read_back(), [(TASK, None)]);
 
     rig.epochs.set(TASK, EPOCH);
-    assert_eq!(rig.transact(transaction(1, vec![write(TIER, "mine")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, vec![write(TIER, "mine")])),
+        TransactionResult::Committed
+    );
     assert_eq!(rig.values(TIER), ["mine"]);
 }
 
@@ -127,9 +174,19 @@ fn a_member_that_left_the_group_cannot_commit() {
     drop(rig.member);
     let _successor = member(&rig.kafka, &rig.pipeline);
 
-    rig.transactor.transact(Box::new(transaction(1, vec![write(TIER, "late")])), stale);
+    rig.transactor
+        .transact(Box::new(transaction(1, vec![write(TIER, "late")])), stale);
 
     let result = super::result(&rig.answers);
-    assert!(matches!(result, TransactionResult::Aborted(AbortCause::Passing { .. })), "{result:?}");
-    assert_eq!(rig.broker.read(rig.pipeline.tiers[0].topic.name.as_str()), []);
+    assert!(
+        matches!(
+            result,
+            TransactionResult::Aborted(AbortCause::Passing { .. })
+        ),
+        "{result:?}"
+    );
+    assert_eq!(
+        rig.broker.read(rig.pipeline.tiers[0].topic.name.as_str()),
+        []
+    );
 }

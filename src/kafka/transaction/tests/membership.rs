@@ -16,7 +16,10 @@ fn reinits(rig: &Rig) -> bool {
 #[test]
 fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
     let rig = Rig::of(broker::Kafka::shared(), Protocol::Consumer, |_| {});
-    assert_eq!(rig.transact(transaction(1, vec![write(TIER, "a")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, vec![write(TIER, "a")])),
+        TransactionResult::Committed
+    );
     let old = rig.group();
 
     // The epochs of all members rise when one joins that gets something.
@@ -28,11 +31,15 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
         let _ = second.poll(Duration::from_millis(50));
     }
 
-    rig.transactor.transact(Box::new(transaction(2, vec![write(TIER, "b")])), old);
+    rig.transactor
+        .transact(Box::new(transaction(2, vec![write(TIER, "b")])), old);
     let result = result(&rig.answers);
     // The broker says to those who commit offsets in transactions what it says in the classic protocol.
     assert!(passed(&result, "generation"), "{result:?}");
-    assert_eq!(rig.transact(transaction(2, vec![write(TIER, "b")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(2, vec![write(TIER, "b")])),
+        TransactionResult::Committed
+    );
     assert!(!reinits(&rig), "{}", rig.metrics.text());
     assert_eq!(rig.values(TIER), ["a", "b"]);
 }
@@ -42,7 +49,10 @@ fn a_static_member_whose_place_another_has_taken_commits_nothing() {
     let rig = Rig::with(broker::Kafka::shared(), |pipeline| {
         pipeline.workers.membership = Membership::Static;
     });
-    assert_eq!(rig.transact(transaction(1, vec![write(TIER, "a")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, vec![write(TIER, "a")])),
+        TransactionResult::Committed
+    );
 
     let next = member(&rig.kafka, &rig.pipeline);
 

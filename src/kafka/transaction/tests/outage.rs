@@ -30,8 +30,10 @@ impl Run {
     /// What is missing, where the broker says itself that it ended as many transactions without a marker: the record is
     /// written and was not marked, and nothing else is wrong.
     fn forgotten_by_the_broker(&self) -> Option<Vec<&String>> {
-        let (kept, missing): (Vec<_>, Vec<_>) =
-            self.expected.iter().partition(|number| self.found.contains(number));
+        let (kept, missing): (Vec<_>, Vec<_>) = self
+            .expected
+            .iter()
+            .partition(|number| self.found.contains(number));
         let explained = kept.iter().copied().eq(&self.found)
             && missing.len() <= self.skipped.len()
             && missing.iter().all(|number| self.written.contains(number));
@@ -48,10 +50,17 @@ fn across_a_broker_that_goes_and_comes_back_every_record_is_there_once() {
             return;
         }
         let Some(missing) = run.forgotten_by_the_broker() else {
-            assert_eq!(run.found, run.expected, "the broker left out: {:#?}", run.skipped);
+            assert_eq!(
+                run.found, run.expected,
+                "the broker left out: {:#?}",
+                run.skipped
+            );
             return;
         };
-        println!("the broker left out markers and with them {missing:?}, once more: {:#?}", run.skipped);
+        println!(
+            "the broker left out markers and with them {missing:?}, once more: {:#?}",
+            run.skipped
+        );
     }
     panic!("the broker left out markers every time");
 }
@@ -100,16 +109,17 @@ fn settle(rig: &Rig, numbers: std::ops::RangeInclusive<u64>, fates: &mut Fates) 
     let next = numbers.end() + 1;
     for number in numbers {
         let settled = (0..100).any(|_| {
-            let (fate, settled) =
-                match rig.transact(transaction(number, vec![write(TIER, number.to_string())])) {
-                    TransactionResult::Committed => ("committed", true),
-                    TransactionResult::Aborted(_) => ("aborted", false),
-                    TransactionResult::Fenced { .. } => ("fenced", false),
-                    TransactionResult::Unknown if rig.read_back() == [(TASK, Some(mark(number)))] => {
-                        ("unknown, was committed", true)
-                    }
-                    TransactionResult::Unknown => ("unknown, was aborted", false),
-                };
+            let (fate, settled) = match rig
+                .transact(transaction(number, vec![write(TIER, number.to_string())]))
+            {
+                TransactionResult::Committed => ("committed", true),
+                TransactionResult::Aborted(_) => ("aborted", false),
+                TransactionResult::Fenced { .. } => ("fenced", false),
+                TransactionResult::Unknown if rig.read_back() == [(TASK, Some(mark(number)))] => {
+                    ("unknown, was committed", true)
+                }
+                TransactionResult::Unknown => ("unknown, was aborted", false),
+            };
             *fates.entry(fate).or_default() += 1;
             if !settled {
                 rejoin(rig);
@@ -126,14 +136,22 @@ fn rejoin(rig: &Rig) {
     let clock = Stopwatch::start();
     let _ = rig.member.poll(Duration::from_millis(200));
     while rig.member.assignment().unwrap().count() == 0 {
-        assert!(clock.elapsed() < PATIENCE, "the member does not come back to the group");
+        assert!(
+            clock.elapsed() < PATIENCE,
+            "the member does not come back to the group"
+        );
         let _ = rig.member.poll(Duration::from_millis(200));
     }
 }
 
 #[test]
 fn only_what_the_broker_says_it_left_unmarked_is_put_down_to_it() {
-    let texts = |numbers: &[&str]| numbers.iter().map(|number| (*number).to_owned()).collect::<Vec<_>>();
+    let texts = |numbers: &[&str]| {
+        numbers
+            .iter()
+            .map(|number| (*number).to_owned())
+            .collect::<Vec<_>>()
+    };
     let run = |found: &[&str], written: &[&str], skipped: usize| Run {
         expected: texts(&["1", "2", "3"]),
         found: texts(found),
@@ -141,10 +159,33 @@ fn only_what_the_broker_says_it_left_unmarked_is_put_down_to_it() {
         skipped: vec![MARKERS_SKIPPED.to_owned(); skipped],
     };
     let all = ["1", "2", "3"];
-    assert_eq!(run(&["1", "3"], &all, 1).forgotten_by_the_broker(), Some(vec![&"2".to_owned()]));
-    assert_eq!(run(&["1", "3"], &all, 0).forgotten_by_the_broker(), None, "it says nothing");
-    assert_eq!(run(&["1"], &all, 1).forgotten_by_the_broker(), None, "it says so of one");
-    assert_eq!(run(&["1", "3"], &["1", "3"], 1).forgotten_by_the_broker(), None, "it was never written");
-    assert_eq!(run(&["1", "3", "3"], &all, 1).forgotten_by_the_broker(), None, "one is doubled");
-    assert_eq!(run(&["3", "1"], &all, 1).forgotten_by_the_broker(), None, "the order is another");
+    assert_eq!(
+        run(&["1", "3"], &all, 1).forgotten_by_the_broker(),
+        Some(vec![&"2".to_owned()])
+    );
+    assert_eq!(
+        run(&["1", "3"], &all, 0).forgotten_by_the_broker(),
+        None,
+        "it says nothing"
+    );
+    assert_eq!(
+        run(&["1"], &all, 1).forgotten_by_the_broker(),
+        None,
+        "it says so of one"
+    );
+    assert_eq!(
+        run(&["1", "3"], &["1", "3"], 1).forgotten_by_the_broker(),
+        None,
+        "it was never written"
+    );
+    assert_eq!(
+        run(&["1", "3", "3"], &all, 1).forgotten_by_the_broker(),
+        None,
+        "one is doubled"
+    );
+    assert_eq!(
+        run(&["3", "1"], &all, 1).forgotten_by_the_broker(),
+        None,
+        "the order is another"
+    );
 }

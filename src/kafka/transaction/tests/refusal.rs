@@ -5,7 +5,9 @@ use crate::core::event::{AbortCause, Flaw, Suspects};
 
 fn incompressible(length: usize) -> Vec<u8> {
     let hasher = RandomState::new();
-    (0..length).map(|index| hasher.hash_one(index).to_be_bytes()[0]).collect()
+    (0..length)
+        .map(|index| hasher.hash_one(index).to_be_bytes()[0])
+        .collect()
 }
 
 fn unwritable(result: &TransactionResult) -> Option<Target> {
@@ -19,8 +21,12 @@ fn unwritable(result: &TransactionResult) -> Option<Target> {
 /// Tries until the result says more than "again": a producer that is made anew waits for the coordinator, which waits
 /// for the leader of a topic that is no more.
 fn until_named(rig: &Rig, transaction: &Transaction) -> TransactionResult {
-    let again =
-        |result: &TransactionResult| matches!(result, TransactionResult::Aborted(AbortCause::Passing { .. }));
+    let again = |result: &TransactionResult| {
+        matches!(
+            result,
+            TransactionResult::Aborted(AbortCause::Passing { .. })
+        )
+    };
     let mut result = rig.transact(transaction.clone());
     for _ in 0..10 {
         if !again(&result) {
@@ -38,13 +44,26 @@ fn a_record_too_large_for_its_topic_is_refused_and_the_next_transactions_commit(
 
     let result = rig.transact(transaction(1, vec![write(TIER, "small"), large]));
 
-    let TransactionResult::Aborted(AbortCause::Refused { target, flaw, suspects, .. }) = result else {
+    let TransactionResult::Aborted(AbortCause::Refused {
+        target,
+        flaw,
+        suspects,
+        ..
+    }) = result
+    else {
         panic!("{result:?}");
     };
     assert_eq!((target, flaw), (Target::DeadLetter, Flaw::TooLarge));
-    assert_eq!(suspects, Suspects::Each(vec![1]), "it is larger than a batch: nobody else fell with it");
+    assert_eq!(
+        suspects,
+        Suspects::Each(vec![1]),
+        "it is larger than a batch: nobody else fell with it"
+    );
     for number in 1..=4 {
-        let next = transaction(number, vec![write(Target::DeadLetter, "fits"), write(TIER, "again")]);
+        let next = transaction(
+            number,
+            vec![write(Target::DeadLetter, "fits"), write(TIER, "again")],
+        );
         assert_eq!(rig.transact(next), TransactionResult::Committed);
     }
     assert_eq!(rig.values(TIER), ["again"; 4]);
@@ -62,7 +81,11 @@ fn a_record_too_large_for_the_client_is_refused_and_the_next_transactions_commit
     let TransactionResult::Aborted(AbortCause::Refused { suspects, .. }) = result else {
         panic!("{result:?}");
     };
-    assert_eq!(suspects, Suspects::Each(vec![500]), "the client names it, and no search is needed");
+    assert_eq!(
+        suspects,
+        Suspects::Each(vec![500]),
+        "the client names it, and no search is needed"
+    );
     for number in 1..=4 {
         let result = rig.transact(transaction(number, vec![write(TIER, "again")]));
         assert_eq!(result, TransactionResult::Committed);
@@ -74,11 +97,17 @@ fn a_record_too_large_for_the_client_is_refused_and_the_next_transactions_commit
 fn a_missing_topic_is_unwritable_until_it_is_there() {
     let rig = Rig::new();
     let topic = rig.topic(TIER).to_owned();
-    assert_eq!(rig.transact(transaction(1, vec![write(TIER, "1")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, vec![write(TIER, "1")])),
+        TransactionResult::Committed
+    );
     rig.broker.delete(&topic);
 
     let both = || vec![write(Target::Output, "out"), write(TIER, "2")];
-    let probed = || Transaction { probe: Some(TIER), ..transaction(2, both()) };
+    let probed = || Transaction {
+        probe: Some(TIER),
+        ..transaction(2, both())
+    };
     for transaction in [transaction(2, both()), transaction(2, both()), probed()] {
         let result = until_named(&rig, &transaction);
         assert_eq!(unwritable(&result), Some(TIER), "{result:?}");
@@ -101,10 +130,19 @@ fn a_missing_topic_is_unwritable_until_it_is_there() {
 #[test]
 fn of_several_topics_the_missing_one_is_named() {
     let rig = Rig::new();
-    let all = || vec![write(Target::Output, "out"), write(TIER, "late"), write(Target::DeadLetter, "dead")];
+    let all = || {
+        vec![
+            write(Target::Output, "out"),
+            write(TIER, "late"),
+            write(Target::DeadLetter, "dead"),
+        ]
+    };
     // Both producers know every topic, so it is the coordinator that refuses all of them together.
     for number in 1..=2 {
-        assert_eq!(rig.transact(transaction(number, all())), TransactionResult::Committed);
+        assert_eq!(
+            rig.transact(transaction(number, all())),
+            TransactionResult::Committed
+        );
     }
     rig.broker.delete(rig.topic(Target::DeadLetter));
 
@@ -118,19 +156,26 @@ fn of_several_topics_the_missing_one_is_named() {
 fn a_missing_partition_is_unwritable() {
     let rig = Rig::new();
     rig.epochs.set(Partition(7), EPOCH);
-    let beyond = Write { partition: Partition(7), ..write(TIER, "nowhere") };
+    let beyond = Write {
+        partition: Partition(7),
+        ..write(TIER, "nowhere")
+    };
 
     let result = rig.transact(transaction(1, vec![beyond]));
 
     assert_eq!(unwritable(&result), Some(TIER), "{result:?}");
-    assert_eq!(rig.transact(transaction(1, vec![write(TIER, "here")])), TransactionResult::Committed);
+    assert_eq!(
+        rig.transact(transaction(1, vec![write(TIER, "here")])),
+        TransactionResult::Committed
+    );
 }
 
 #[test]
 fn small_records_go_through_a_topic_that_takes_small_batches_only() {
     let rig = Rig::new();
     let topic = rig.broker.name("small");
-    rig.broker.create(&topic, 3, &[("max.message.bytes", "10000")]);
+    rig.broker
+        .create(&topic, 3, &[("max.message.bytes", "10000")]);
     let mut pipeline = fixture::pipeline(&rig.pipeline.name);
     pipeline.dead_letter.name = crate::core::position::TopicName::new(&topic);
     let pipeline = Arc::new(pipeline);
@@ -151,8 +196,12 @@ fn small_records_go_through_a_topic_that_takes_small_batches_only() {
         },
     );
 
-    let writes = (0..1_000).map(|_| write(Target::DeadLetter, incompressible(500))).collect();
-    transactor.unwrap().transact(Box::new(transaction(1, writes)), rig.group());
+    let writes = (0..1_000)
+        .map(|_| write(Target::DeadLetter, incompressible(500)))
+        .collect();
+    transactor
+        .unwrap()
+        .transact(Box::new(transaction(1, writes)), rig.group());
 
     assert_eq!(result(&answers), TransactionResult::Committed);
     assert_eq!(rig.broker.read(&topic).len(), 1_000);

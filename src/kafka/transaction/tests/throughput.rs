@@ -9,7 +9,10 @@ fn a_thousand_records_a_transaction_at_a_rate_that_is_printed() {
         let template: Vec<Write> = (0..records).map(|_| write(TIER, value.clone())).collect();
         let clock = Stopwatch::start();
         for number in 1..=u64::from(transactions) {
-            assert_eq!(rig.transact(transaction(number, template.clone())), TransactionResult::Committed);
+            assert_eq!(
+                rig.transact(transaction(number, template.clone())),
+                TransactionResult::Committed
+            );
         }
         let took = clock.elapsed().as_secs_f64();
         let total = f64::from(records) * f64::from(transactions);

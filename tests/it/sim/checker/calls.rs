@@ -60,16 +60,26 @@ impl Checker {
         let holding = (process, id.partition.0, id.epoch);
         self.calling.insert(holding);
         let origin = &delivery.envelope.origin;
-        let root = Root::new(origin.topic.as_str(), origin.partition.0.into(), origin.offset.0);
+        let root = Root::new(
+            origin.topic.as_str(),
+            origin.partition.0.into(),
+            origin.offset.0,
+        );
         let found = match (id.lane, root) {
             (Lane::Held, Some(root)) => {
-                self.holds.calls.insert((process, id.partition.0, id.epoch, root), key_of(process, id));
+                self.holds.calls.insert(
+                    (process, id.partition.0, id.epoch, root),
+                    key_of(process, id),
+                );
                 self.held_record(cluster, id.partition.0, root)
             }
             (Lane::Held, None) => None,
             _ => {
                 let place = Place::lane(id.lane, id.partition.0);
-                let stored = cluster.log(place).at(id.offset.0).filter(|stored| cluster.counts(stored.by));
+                let stored = cluster
+                    .log(place)
+                    .at(id.offset.0)
+                    .filter(|stored| cluster.counts(stored.by));
                 if let Some(stored) = stored {
                     self.never_early(slot, holding, id.lane, place, stored, now)?;
                 }
@@ -77,7 +87,10 @@ impl Checker {
             }
         };
         let Some(stored) = found else {
-            return broken(InvariantId::R1, format!("handled a record that is none: {id:?}"));
+            return broken(
+                InvariantId::R1,
+                format!("handled a record that is none: {id:?}"),
+            );
         };
         let stored = &stored;
         let before = match id.lane {
@@ -88,7 +101,10 @@ impl Checker {
         };
         let most = self.policy.ladder.most_attempts();
         if i64::from(delivery.attempt) != before + 1 || delivery.attempt > most {
-            let detail = format!("{id:?} is attempt {} after {before}, of {most}", delivery.attempt);
+            let detail = format!(
+                "{id:?} is attempt {} after {before}, of {most}",
+                delivery.attempt
+            );
             return broken(InvariantId::R4, detail);
         }
         let envelope = &delivery.envelope;
@@ -107,7 +123,9 @@ impl Checker {
         stored: &Stored,
         now: Duration,
     ) -> Result<(), Breach> {
-        let Some(delay) = self.policy.lane_delay(lane) else { return Ok(()) };
+        let Some(delay) = self.policy.lane_delay(lane) else {
+            return Ok(());
+        };
         let offset = stored.record.offset.0;
         let Some((seen_at, skew)) = self.seen.get(&(holding, lane, offset)).copied() else {
             return broken(
@@ -121,7 +139,10 @@ impl Checker {
         let lane_due = written.min(seen_at.as_millis() as i64) + delay;
         let is_at = now.as_millis() as i64 + 1;
         if is_at < lane_due {
-            let detail = format!("{place:?} {offset} is handled {} ms before its lane due", lane_due - is_at);
+            let detail = format!(
+                "{place:?} {offset} is handled {} ms before its lane due",
+                lane_due - is_at
+            );
             return broken(InvariantId::R3, detail);
         }
         let writer_skew = self.due_skews.get(&(place, offset)).copied().unwrap_or(0);
@@ -129,18 +150,29 @@ impl Checker {
         let due = lineage::number(&stored.record.headers, "redrive-due").unwrap_or(i64::MAX);
         let due = true_millis(due, most);
         if is_at < due {
-            let detail = format!("{place:?} {offset} is handled {} ms before it is due", due - is_at);
+            let detail = format!(
+                "{place:?} {offset} is handled {} ms before it is due",
+                due - is_at
+            );
             return broken(InvariantId::R3, detail);
         }
         Ok(())
     }
 
-    fn once(&mut self, holding: Holding, process: Process, delivery: &Delivery) -> Result<(), Breach> {
+    fn once(
+        &mut self,
+        holding: Holding,
+        process: Process,
+        delivery: &Delivery,
+    ) -> Result<(), Breach> {
         let id = delivery.id;
         let formed = self.formed.get(&(holding, id.lane)).copied().unwrap_or(0);
         // One that a guard dropped for an output that was refused may be handled after all.
         let first = self.policy.order.keeps_state()
-            && self.calls.get(&key_of(process, id)).is_none_or(|call| call.executions == 0);
+            && self
+                .calls
+                .get(&key_of(process, id))
+                .is_none_or(|call| call.executions == 0);
         if id.offset.0 < formed && first {
             self.formed.insert((holding, id.lane), id.offset.0);
         } else if id.offset.0 < formed {
@@ -148,7 +180,11 @@ impl Checker {
             return broken(InvariantId::R6, detail);
         }
         let call = self.calls.entry(key_of(process, id)).or_default();
-        call.key = self.policy.order.key_of(&delivery.envelope).map(<[u8]>::to_vec);
+        call.key = self
+            .policy
+            .order
+            .key_of(&delivery.envelope)
+            .map(<[u8]>::to_vec);
         // What fails behind a flood does not count.
         if self.policy.limits.flood.is_some()
             && matches!(call.answer, Some(Answer::Failed | Answer::NotSent))
@@ -161,7 +197,8 @@ impl Checker {
         }
         // Where versions are counted, one that was handled is handled again behind another record of the version before it, whose
         // first one is dead: its output was refused.
-        let again = call.answer == Some(Answer::Done) && delivery.execution == 1 && !call.is_running;
+        let again =
+            call.answer == Some(Answer::Done) && delivery.execution == 1 && !call.is_running;
         if again && count(&self.policy.order).is_some() {
             (call.executions, call.answer) = (0, None);
         }
@@ -173,7 +210,10 @@ impl Checker {
             return broken(InvariantId::R6, detail);
         }
         if delivery.execution > self.policy.in_place.executions {
-            return broken(InvariantId::R4, format!("{id:?}: execution {}", delivery.execution));
+            return broken(
+                InvariantId::R4,
+                format!("{id:?}: execution {}", delivery.execution),
+            );
         }
         call.executions += 1;
         call.is_running = true;
@@ -183,18 +223,29 @@ impl Checker {
 
     fn one_per_key(&mut self, holding: Holding, delivery: &Delivery) -> Result<(), Breach> {
         let policy = Arc::clone(&self.policy);
-        let Some(key) = policy.order.key_of(&delivery.envelope) else { return Ok(()) };
+        let Some(key) = policy.order.key_of(&delivery.envelope) else {
+            return Ok(());
+        };
         let id = delivery.id;
         if !self.running_keys.insert((holding, key.to_vec())) {
-            return broken(InvariantId::R9, format!("{id:?}: a record with its key is being handled"));
+            return broken(
+                InvariantId::R9,
+                format!("{id:?}: a record with its key is being handled"),
+            );
         }
         if delivery.execution == 1 {
             let version = delivery.envelope.version;
-            let last = self.last_started.insert((holding, id.lane, key.to_vec()), (id.offset.0, version));
+            let last = self
+                .last_started
+                .insert((holding, id.lane, key.to_vec()), (id.offset.0, version));
             // An older version may be handled late that was dropped for an output that was refused.
-            if last.is_some_and(|(last, newer)| last >= id.offset.0 && (version.is_none() || newer < version))
-            {
-                return broken(InvariantId::R9, format!("{id:?} is handled after {last:?} of its key"));
+            if last.is_some_and(|(last, newer)| {
+                last >= id.offset.0 && (version.is_none() || newer < version)
+            }) {
+                return broken(
+                    InvariantId::R9,
+                    format!("{id:?} is handled after {last:?} of its key"),
+                );
             }
         }
         Ok(())
@@ -211,10 +262,19 @@ impl Checker {
         }
     }
 
-    pub(crate) fn verified(&mut self, process: Process, delivery: &Delivery, root: Root, finding: &Finding) {
+    pub(crate) fn verified(
+        &mut self,
+        process: Process,
+        delivery: &Delivery,
+        root: Root,
+        finding: &Finding,
+    ) {
         let id = delivery.id;
         if id.lane == Lane::Held {
-            self.holds.calls.insert((process, id.partition.0, id.epoch, root), key_of(process, id));
+            self.holds.calls.insert(
+                (process, id.partition.0, id.epoch, root),
+                key_of(process, id),
+            );
         }
         let answer = match finding {
             Finding::Applied(_) => Answer::Done,
@@ -227,18 +287,33 @@ impl Checker {
     }
 
     pub(crate) fn handler_ends(&mut self, process: Process, id: DeliveryId) {
-        let Some(call) = self.calls.get_mut(&key_of(process, id)) else { return };
+        let Some(call) = self.calls.get_mut(&key_of(process, id)) else {
+            return;
+        };
         call.is_running = false;
         if let Some(key) = call.key.clone() {
-            self.running_keys.remove(&((process, id.partition.0, id.epoch), key));
+            self.running_keys
+                .remove(&((process, id.partition.0, id.epoch), key));
         }
     }
 
     /// What the handler said last to the author of a transaction of the record at this place.
-    pub(super) fn answer_of(&self, by: &Author<'_>, place: Place, offset: i64, root: Root) -> Option<Answer> {
-        let (_, epoch) = by.tasks.iter().find(|(partition, _)| *partition == place.partition)?;
+    pub(super) fn answer_of(
+        &self,
+        by: &Author<'_>,
+        place: Place,
+        offset: i64,
+        root: Root,
+    ) -> Option<Answer> {
+        let (_, epoch) = by
+            .tasks
+            .iter()
+            .find(|(partition, _)| *partition == place.partition)?;
         if place.topic == Topic::State {
-            let call = self.holds.calls.get(&(by.process, place.partition, *epoch, root))?;
+            let call = self
+                .holds
+                .calls
+                .get(&(by.process, place.partition, *epoch, root))?;
             return self.calls.get(call)?.answer;
         }
         let lane = match place.topic {
@@ -253,6 +328,8 @@ impl Checker {
             | Topic::Cases
             | Topic::Audit => Lane::Source,
         };
-        self.calls.get(&(by.process, place.partition, lane, offset, *epoch))?.answer
+        self.calls
+            .get(&(by.process, place.partition, lane, offset, *epoch))?
+            .answer
     }
 }

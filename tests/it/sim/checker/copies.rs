@@ -30,7 +30,13 @@ pub(super) fn same_bytes(
     } else {
         return Ok(());
     };
-    broken(InvariantId::R7, format!("the {what} of {:?} changed in {key:?} {value:?} {headers:?}", record))
+    broken(
+        InvariantId::R7,
+        format!(
+            "the {what} of {:?} changed in {key:?} {value:?} {headers:?}",
+            record
+        ),
+    )
 }
 
 /// One consumed record, where it stood, and what its handler said to whoever gave it its fate.
@@ -55,13 +61,17 @@ impl Checker {
         };
         let headers = &copy.record.headers;
         self.not_less(source, original, place, copy)?;
-        let leads = lineage::text(headers, "redrive-origin-topic") == Some(&topic_name(source.place.topic))
+        let leads = lineage::text(headers, "redrive-origin-topic")
+            == Some(&topic_name(source.place.topic))
             && lineage::number(headers, "redrive-origin-timestamp")
                 == Some(original.record.timestamp.as_millis())
             && place.partition == source.place.partition
             && lineage::text(headers, "redrive-event-id").is_some();
         if !leads {
-            return broken(InvariantId::R7, format!("{headers:?} does not lead to {source:?}"));
+            return broken(
+                InvariantId::R7,
+                format!("{headers:?} does not lead to {source:?}"),
+            );
         }
         let mut names: Vec<&str> = headers.iter().map(|header| header.name.as_str()).collect();
         names.retain(|name| name.starts_with("redrive-"));
@@ -73,9 +83,10 @@ impl Checker {
             );
         }
         let tale = &self.tales[&source];
-        for (name, known) in
-            [("redrive-first-attempt-at", tale.first_attempt_at), ("redrive-deadline-at", tale.deadline_at)]
-        {
+        for (name, known) in [
+            ("redrive-first-attempt-at", tale.first_attempt_at),
+            ("redrive-deadline-at", tale.deadline_at),
+        ] {
             let now = lineage::number(headers, name);
             if known.is_some() && now != known {
                 return broken(
@@ -88,26 +99,38 @@ impl Checker {
     }
 
     /// How many attempts a write counts, which is the same as before or one more.
-    fn attempt_of(&self, consumed: &Consumed, copy: &Stored) -> Result<(i64, Option<Answer>), Breach> {
+    fn attempt_of(
+        &self,
+        consumed: &Consumed,
+        copy: &Stored,
+    ) -> Result<(i64, Option<Answer>), Breach> {
         let source = consumed.source;
         let before = self.tales[&source].attempt;
         let attempt = lineage::number(&copy.record.headers, "redrive-attempt").unwrap_or(0);
         // A success behind a version whose output was refused is taken back, and is no attempt: the record is deferred instead.
         let headers = &copy.record.headers;
-        let is_deferred =
-            lineage::text(headers, "redrive-gap-due").or(lineage::text(headers, "redrive-case")).is_some();
-        let taken_back = self.policy.order.gap_timeout().is_some() && is_deferred && attempt == before;
-        let answer = consumed.answer.filter(|answer| !(taken_back && *answer == Answer::Done));
+        let is_deferred = lineage::text(headers, "redrive-gap-due")
+            .or(lineage::text(headers, "redrive-case"))
+            .is_some();
+        let taken_back =
+            self.policy.order.gap_timeout().is_some() && is_deferred && attempt == before;
+        let answer = consumed
+            .answer
+            .filter(|answer| !(taken_back && *answer == Answer::Done));
         let expected = before + i64::from(answer.is_some_and(|answer| answer != Answer::Pending));
         // Behind an open breaker a record keeps its rung; one that ends at the gate may not have been executed.
         let counts_outages = options(&self.policy).breaker_counts == BreakerCounts::Outages;
         let is_spared = self.policy.limits.breaker.is_some() && before > 0
             || counts_outages && answer == Some(Answer::NotSent)
-            || matches!(lineage::text(headers, "redrive-reason"), Some("expired" | "lethal"));
+            || matches!(
+                lineage::text(headers, "redrive-reason"),
+                Some("expired" | "lethal")
+            );
         let most = i64::from(self.policy.ladder.most_attempts());
         if attempt != expected && !(is_spared && attempt == before) || attempt > most {
-            let detail =
-                format!("{source:?} counts {attempt} attempts after {before} and {answer:?}, most {most}");
+            let detail = format!(
+                "{source:?} counts {attempt} attempts after {before} and {answer:?}, most {most}"
+            );
             return broken(InvariantId::R4, detail);
         }
         Ok((attempt, answer))
@@ -122,18 +145,27 @@ impl Checker {
         by: &Author<'_>,
     ) -> Result<(), Breach> {
         let (source, skew) = (consumed.source, by.skew);
-        let Some(copy) = cluster.log(place).at(offset) else { return Ok(()) };
+        let Some(copy) = cluster.log(place).at(offset) else {
+            return Ok(());
+        };
         self.kept(cluster, source, place, copy)?;
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
         self.tells_why(source, answer, place, headers)?;
-        let asked = self.policy.due.as_ref().and_then(|name| lineage::number(headers, name.as_str()));
+        let asked = self
+            .policy
+            .due
+            .as_ref()
+            .and_then(|name| lineage::number(headers, name.as_str()));
         let scheduled = asked.filter(|_| answer.is_none() && attempt == 0);
         if scheduled.is_some()
             && consumed.place.topic == Topic::Source
             && lineage::number(headers, "redrive-due") < scheduled
         {
-            return broken(InvariantId::R3, format!("{source:?} is due before {scheduled:?}"));
+            return broken(
+                InvariantId::R3,
+                format!("{source:?} is due before {scheduled:?}"),
+            );
         }
         // A replay may ask for a tier to begin with.
         let begins = self.tales[&source].is_replayed() && answer.is_none() && attempt == 0;
@@ -153,7 +185,10 @@ impl Checker {
             lineage::number(headers, "redrive-first-attempt-at"),
             lineage::number(headers, "redrive-deadline-at"),
         ) else {
-            return broken(InvariantId::R7, format!("a retry copy of {source:?} lacks headers: {headers:?}"));
+            return broken(
+                InvariantId::R7,
+                format!("a retry copy of {source:?} lacks headers: {headers:?}"),
+            );
         };
         let ladder = &by.policy.ladder;
         let delays = ladder.delays.len() as i64;
@@ -162,11 +197,17 @@ impl Checker {
             (Some(Answer::Failed | Answer::NotSent), _)
                 if i64::from(tier.0) != attempt.max(1).min(delays) - 1 =>
             {
-                let detail = format!("{source:?} waits in tier {} after attempt {attempt}", tier.0);
+                let detail = format!(
+                    "{source:?} waits in tier {} after attempt {attempt}",
+                    tier.0
+                );
                 return broken(InvariantId::R4, detail);
             }
             (Some(Answer::Done), _) => {
-                return broken(InvariantId::R1, format!("{source:?} was handled and is retried"));
+                return broken(
+                    InvariantId::R1,
+                    format!("{source:?} was handled and is retried"),
+                );
             }
             (Some(Answer::Failed | Answer::NotSent | Answer::FailedUntil | Answer::Pending), _) => {
                 self.holds.aside.remove(&source);
@@ -183,14 +224,19 @@ impl Checker {
                 let latest = known.due.max(lane_due);
                 let earliest = latest - self.widest_skew;
                 if !(earliest..=latest).contains(&due) {
-                    let detail =
-                        format!("a hop of {source:?} moved its due time from {} to {due}", known.due);
+                    let detail = format!(
+                        "a hop of {source:?} moved its due time from {} to {due}",
+                        known.due
+                    );
                     return broken(InvariantId::R3, detail);
                 }
                 skew.max(written_by)
             }
             (None, _) => {
-                return broken(InvariantId::R1, format!("{source:?} is retried and was never handled"));
+                return broken(
+                    InvariantId::R1,
+                    format!("{source:?} is retried and was never handled"),
+                );
             }
         };
         self.due_skews.insert((place, offset), due_skew);
@@ -213,7 +259,9 @@ impl Checker {
     ) -> Result<(), Breach> {
         debug_assert_eq!(place.topic, Topic::DeadLetter);
         let source = consumed.source;
-        let Some(copy) = cluster.log(place).at(offset) else { return Ok(()) };
+        let Some(copy) = cluster.log(place).at(offset) else {
+            return Ok(());
+        };
         self.kept(cluster, source, place, copy)?;
         let (attempt, answer) = self.attempt_of(consumed, copy)?;
         let headers = &copy.record.headers;
@@ -224,10 +272,18 @@ impl Checker {
         }
         let is_spent = lineage::number(headers, "redrive-executions")
             >= Some(most * i64::from(by.policy.in_place.executions));
-        if reason == Some("lethal") && self.suspects.get(&source).is_none_or(|marks| marks.len() < 2) {
+        if reason == Some("lethal")
+            && self
+                .suspects
+                .get(&source)
+                .is_none_or(|marks| marks.len() < 2)
+        {
             return broken(
                 InvariantId::R14,
-                format!("{source:?} is lethal after {:?}", self.suspects.get(&source)),
+                format!(
+                    "{source:?} is lethal after {:?}",
+                    self.suspects.get(&source)
+                ),
             );
         }
         self.tells_why(source, answer, place, headers)?;
@@ -239,10 +295,15 @@ impl Checker {
             return broken(InvariantId::R4, detail);
         }
         if reason.is_none() || lineage::text(headers, "redrive-class").is_none() {
-            return broken(InvariantId::R7, format!("the dead letter of {source:?} does not say why"));
+            return broken(
+                InvariantId::R7,
+                format!("the dead letter of {source:?} does not say why"),
+            );
         }
         self.quarantined(cluster, consumed, reason.unwrap_or_default(), by.now)?;
-        self.tales.entry(source).and_modify(|tale| tale.ends.dead += 1);
+        self.tales
+            .entry(source)
+            .and_modify(|tale| tale.ends.dead += 1);
         self.finish(source, super::State::Dead);
         Ok(())
     }

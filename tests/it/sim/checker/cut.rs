@@ -22,9 +22,14 @@ impl Checker {
     /// Counts every log from its start.
     pub(crate) fn cut(&self, cluster: &Cluster) -> Result<(), Breach> {
         let mut found: BTreeMap<Root, Found> = BTreeMap::new();
-        let tiers =
-            cluster.lanes().filter(|lane| matches!(lane, Lane::Replay | Lane::Tier(_))).map(Topic::from);
-        for topic in [Topic::Output, Topic::StaleOutput, Topic::DeadLetter].into_iter().chain(tiers) {
+        let tiers = cluster
+            .lanes()
+            .filter(|lane| matches!(lane, Lane::Replay | Lane::Tier(_)))
+            .map(Topic::from);
+        for topic in [Topic::Output, Topic::StaleOutput, Topic::DeadLetter]
+            .into_iter()
+            .chain(tiers)
+        {
             for partition in 0..cluster.partitions() {
                 let place = Place { topic, partition };
                 let from = self.committed.get(&place).copied().unwrap_or(0);
@@ -32,7 +37,9 @@ impl Checker {
                 let counted = log.data(from, log.end()).filter(|(offset, stored)| {
                     // What an operator has sent counts once it is taken.
                     let is_sent = topic == Topic::Replay && stored.by.is_none();
-                    cluster.counts(stored.by) && !is_sent && !self.withdrawn.contains(&(place, *offset))
+                    cluster.counts(stored.by)
+                        && !is_sent
+                        && !self.withdrawn.contains(&(place, *offset))
                 });
                 for origin in counted.filter_map(|(_, stored)| stored.origin) {
                     let found = found.entry(origin).or_default();
@@ -41,7 +48,11 @@ impl Checker {
                         Topic::StaleOutput => found.stale += 1,
                         Topic::DeadLetter => found.dead += 1,
                         Topic::Tier(_) | Topic::Replay => found.waiting += 1,
-                        Topic::Source | Topic::Control | Topic::State | Topic::Cases | Topic::Audit => {}
+                        Topic::Source
+                        | Topic::Control
+                        | Topic::State
+                        | Topic::Cases
+                        | Topic::Audit => {}
                     }
                 }
             }
@@ -55,7 +66,10 @@ impl Checker {
             let committed = self.committed.get(&source.place);
             let is_in = committed.is_some_and(|committed| source.offset < *committed);
             let mut found = found.get(source).copied().unwrap_or_default();
-            (found.dead, found.stale) = (found.dead - tale.earlier.dead, found.stale - tale.earlier.stale);
+            (found.dead, found.stale) = (
+                found.dead - tale.earlier.dead,
+                found.stale - tale.earlier.stale,
+            );
             let aside = found.stale == 0 || found.stale == 1 && tale.state == State::Dropped;
             let holds = aside
                 && match (is_in, found.outputs, found.waiting, found.dead) {

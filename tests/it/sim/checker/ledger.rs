@@ -42,7 +42,8 @@ impl Checker {
             self.judge(cluster, record, &fate, by)?;
         }
         if let Some((source, fate)) = written.first_key_value() {
-            let detail = format!("{serial:?} writes {fate:?} for {source:?}, which it does not consume");
+            let detail =
+                format!("{serial:?} writes {fate:?} for {source:?}, which it does not consume");
             return broken(InvariantId::R1, detail);
         }
         self.withdrawals(cluster, serial)?;
@@ -66,7 +67,10 @@ impl Checker {
             let log = cluster.log(*place);
             let old = self.committed.insert(*place, *new).unwrap_or(0);
             if *new < old || *new > log.end() {
-                let detail = format!("{place:?} is committed at {new} after {old}, its end is {}", log.end());
+                let detail = format!(
+                    "{place:?} is committed at {new} after {old}, its end is {}",
+                    log.end()
+                );
                 return broken(InvariantId::R1, detail);
             }
             let lane = match place.topic {
@@ -80,7 +84,10 @@ impl Checker {
                 | Topic::State
                 | Topic::Cases
                 | Topic::Audit => {
-                    return broken(InvariantId::R1, format!("offsets are committed for {place:?}"));
+                    return broken(
+                        InvariantId::R1,
+                        format!("offsets are committed for {place:?}"),
+                    );
                 }
             };
             for (offset, stored) in log.data(old, *new) {
@@ -88,8 +95,9 @@ impl Checker {
                     Ending::Committed => {}
                     Ending::Aborted => continue,
                     Ending::Open => {
-                        let detail =
-                            format!("{place:?} is committed past {offset}, whose transaction is open");
+                        let detail = format!(
+                            "{place:?} is committed past {offset}, whose transaction is open"
+                        );
                         return broken(InvariantId::R1, detail);
                     }
                 }
@@ -102,10 +110,16 @@ impl Checker {
                 }
                 let root = match is_sent || stored.by.is_some() && lane != Lane::Source {
                     true => stored.origin,
-                    false => Some(Root { place: *place, offset }),
+                    false => Some(Root {
+                        place: *place,
+                        offset,
+                    }),
                 };
                 let Some(root) = root.filter(|root| self.tales.contains_key(root)) else {
-                    return broken(InvariantId::R7, format!("{place:?} {offset} leads to no source record"));
+                    return broken(
+                        InvariantId::R7,
+                        format!("{place:?} {offset} leads to no source record"),
+                    );
                 };
                 let is_here = match self.tales[&root].state {
                     State::Unread => root.place == *place && root.offset == offset,
@@ -114,11 +128,17 @@ impl Checker {
                 };
                 if !is_here {
                     let state = self.tales[&root].state;
-                    let detail = format!("{root:?} is consumed at {place:?} {offset}, but it is {state:?}");
+                    let detail =
+                        format!("{root:?} is consumed at {place:?} {offset}, but it is {state:?}");
                     return broken(InvariantId::R1, detail);
                 }
                 let answer = self.answer_of(by, *place, offset, root);
-                consumed.push(Consumed { source: root, place: *place, offset, answer });
+                consumed.push(Consumed {
+                    source: root,
+                    place: *place,
+                    offset,
+                    answer,
+                });
             }
         }
         Ok(consumed)
@@ -137,7 +157,8 @@ impl Checker {
         // What was handled may be judged anew, since the output of the version before it was refused.
         let judged = |(place, offset): &(Place, i64)| {
             let stored = cluster.log(*place).at(*offset);
-            let reason = stored.and_then(|stored| lineage::text(&stored.record.headers, "redrive-reason"));
+            let reason =
+                stored.and_then(|stored| lineage::text(&stored.record.headers, "redrive-reason"));
             matches!(reason, Some("version-gap" | "version-conflict"))
         };
         let nothing = fate.outputs + fate.tiers.len() + fate.dead.len() + fate.stale.len() == 0;
@@ -147,16 +168,29 @@ impl Checker {
                 || !fate.held.is_empty()
                 || !fate.tiers.is_empty()
                 || fate.dead.iter().any(judged));
-        let answer = consumed.answer.filter(|answer| !is_late || *answer != Answer::Done);
-        let consumed = &Consumed { answer, ..*consumed };
+        let answer = consumed
+            .answer
+            .filter(|answer| !is_late || *answer != Answer::Done);
+        let consumed = &Consumed {
+            answer,
+            ..*consumed
+        };
         if let [copy] = fate.held.as_slice() {
             let others = fate.outputs + fate.tiers.len() + fate.dead.len() + fate.stale.len();
             if others > 0 {
-                return broken(InvariantId::R1, format!("{source:?} is held and has another fate: {fate:?}"));
+                return broken(
+                    InvariantId::R1,
+                    format!("{source:?} is held and has another fate: {fate:?}"),
+                );
             }
             return self.held(cluster, consumed, *copy, by.now);
         }
-        match (fate.outputs, fate.tiers.as_slice(), fate.dead.as_slice(), fate.stale.as_slice()) {
+        match (
+            fate.outputs,
+            fate.tiers.as_slice(),
+            fate.dead.as_slice(),
+            fate.stale.as_slice(),
+        ) {
             (0, [copy], [], []) => match copy.0.topic {
                 Topic::Tier(tier) => self.retried(cluster, consumed, tier, *copy, by),
                 Topic::Source
@@ -188,7 +222,9 @@ impl Checker {
                 Ok(())
             }
             _ => {
-                let detail = format!("{source:?} has not one fate but {fate:?}, {expected} outputs expected");
+                let detail = format!(
+                    "{source:?} has not one fate but {fate:?}, {expected} outputs expected"
+                );
                 broken(InvariantId::R1, detail)
             }
         }
@@ -202,12 +238,20 @@ fn writes(cluster: &Cluster, serial: Serial) -> Result<BTreeMap<Root, Written>, 
         let stored = cluster.log(*place).at(*offset);
         let holds = |stored: &Stored| matches!(held_in(&stored.record), Some((_, _, Some(_))));
         let is_held = place.topic == Topic::State && stored.is_some_and(holds);
-        if !is_held && matches!(place.topic, Topic::State | Topic::Cases | Topic::Audit | Topic::Replay) {
+        if !is_held
+            && matches!(
+                place.topic,
+                Topic::State | Topic::Cases | Topic::Audit | Topic::Replay
+            )
+        {
             continue;
         }
         let origin = stored.and_then(|stored| stored.origin);
         let Some(source) = origin else {
-            return broken(InvariantId::R7, format!("{place:?} {offset} leads to no source record"));
+            return broken(
+                InvariantId::R7,
+                format!("{place:?} {offset} leads to no source record"),
+            );
         };
         let fate = written.entry(source).or_default();
         match place.topic {
@@ -217,7 +261,10 @@ fn writes(cluster: &Cluster, serial: Serial) -> Result<BTreeMap<Root, Written>, 
             Topic::StaleOutput => fate.stale.push((*place, *offset)),
             Topic::State => fate.held.push((*place, *offset)),
             Topic::Source | Topic::Control | Topic::Replay | Topic::Cases | Topic::Audit => {
-                return broken(InvariantId::R1, format!("{place:?} was written as the fate of a record"));
+                return broken(
+                    InvariantId::R1,
+                    format!("{place:?} was written as the fate of a record"),
+                );
             }
         }
     }

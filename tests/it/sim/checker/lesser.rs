@@ -25,12 +25,18 @@ impl Checker {
     /// A broker refused what was written for this record, through no fault of others.
     pub(crate) fn note_refused(&mut self, root: Root, topic: Topic, record: &Record) {
         let told = tells(&record.headers);
-        let refused = Refused { topic, told, carried: record.value.is_some() };
+        let refused = Refused {
+            topic,
+            told,
+            carried: record.value.is_some(),
+        };
         self.refusals.entry(root).or_default().insert(refused);
     }
 
     fn was_refused(&self, root: Root, how: impl Fn(&Refused) -> bool) -> bool {
-        self.refusals.get(&root).is_some_and(|refused| refused.iter().any(how))
+        self.refusals
+            .get(&root)
+            .is_some_and(|refused| refused.iter().any(how))
     }
 
     /// R7: the bytes of the original, but for a value that the dead letter topic refused.
@@ -41,19 +47,29 @@ impl Checker {
         place: Place,
         copy: &Stored,
     ) -> Result<(), Breach> {
-        let Record { key, value, headers, .. } = &copy.record;
+        let Record {
+            key,
+            value,
+            headers,
+            ..
+        } = &copy.record;
         let is_reference = lineage::text(headers, "redrive-payload-ref").is_some();
         if !is_reference {
             return same_bytes(original, key, value, headers);
         }
         let reference = lineage::text(headers, "redrive-payload-ref");
         if reference != Some(&source.to_string()) {
-            return broken(InvariantId::R7, format!("{reference:?} is not where {source:?} stands"));
+            return broken(
+                InvariantId::R7,
+                format!("{reference:?} is not where {source:?} stands"),
+            );
         }
         if original.record.unnamed_headers > 0 {
             return Ok(());
         }
-        let dead = |refused: &Refused| refused.topic == Topic::DeadLetter && refused.carried && !refused.told;
+        let dead = |refused: &Refused| {
+            refused.topic == Topic::DeadLetter && refused.carried && !refused.told
+        };
         if place.topic != Topic::DeadLetter || value.is_some() || !self.was_refused(source, dead) {
             let detail = format!("the value of {source:?} stayed behind and was not refused");
             return broken(InvariantId::R7, detail);
@@ -69,18 +85,26 @@ impl Checker {
         place: Place,
         headers: &[Header],
     ) -> Result<(), Breach> {
-        let blames = matches!(lineage::text(headers, "redrive-reason"), Some("too-large" | "refused"));
+        let blames = matches!(
+            lineage::text(headers, "redrive-reason"),
+            Some("too-large" | "refused")
+        );
         if blames && !self.was_refused(source, |refused| refused.topic != Topic::DeadLetter) {
-            return broken(InvariantId::R7, format!("{source:?} is said to be refused and never was"));
+            return broken(
+                InvariantId::R7,
+                format!("{source:?} is said to be refused and never was"),
+            );
         }
         let is_less = self.was_refused(source, |refused| refused.told);
         match answer {
-            Some(Answer::Done) if !blames => {
-                broken(InvariantId::R1, format!("{source:?} was handled and is written to {place:?}"))
-            }
-            Some(_) if !tells(headers) && !is_less => {
-                broken(InvariantId::R7, format!("{source:?} lost its history and was not refused"))
-            }
+            Some(Answer::Done) if !blames => broken(
+                InvariantId::R1,
+                format!("{source:?} was handled and is written to {place:?}"),
+            ),
+            Some(_) if !tells(headers) && !is_less => broken(
+                InvariantId::R7,
+                format!("{source:?} lost its history and was not refused"),
+            ),
             Some(_) | None => Ok(()),
         }
     }

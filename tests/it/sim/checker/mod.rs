@@ -197,11 +197,11 @@ impl Checker {
 
     /// The records that have no final fate, with where they are.
     pub(crate) fn unfinished(&self) -> Vec<String> {
-        let open = self
-            .tales
-            .iter()
-            .filter(|(_, tale)| !matches!(tale.state, State::Emitted | State::Dropped | State::Dead));
-        open.map(|(source, tale)| format!("{source:?} {:?} attempt {}", tale.state, tale.attempt)).collect()
+        let open = self.tales.iter().filter(|(_, tale)| {
+            !matches!(tale.state, State::Emitted | State::Dropped | State::Dead)
+        });
+        open.map(|(source, tale)| format!("{source:?} {:?} attempt {}", tale.state, tale.attempt))
+            .collect()
     }
 
     /// R6 and R8 as far as a transaction's form tells.
@@ -214,33 +214,47 @@ impl Checker {
         now: Duration,
     ) -> Result<(), Breach> {
         if has_another {
-            return broken(InvariantId::R8, format!("{process:?} forms a transaction while one is open"));
+            return broken(
+                InvariantId::R8,
+                format!("{process:?} forms a transaction while one is open"),
+            );
         }
         // A probe whose record is being judged anew has nothing to write, and ends the block.
         let mut changes = !transaction.writes.is_empty() || transaction.probe.is_some();
         for task in &transaction.tasks {
             let holding = (process, task.partition.0, task.epoch);
             if task.offsets.iter().all(|(lane, _)| *lane != Lane::Source) {
-                return broken(InvariantId::R1, format!("task {} without a source offset", task.partition));
+                return broken(
+                    InvariantId::R1,
+                    format!("task {} without a source offset", task.partition),
+                );
             }
             let source = cluster.committed(Place::lane(Lane::Source, task.partition.0));
             let mark = source.and_then(|known| known.metadata.parse::<CommitMark>().ok());
-            changes |=
-                mark.is_some_and(|mark| (mark.going, mark.custody) != (task.mark.going, task.mark.custody));
+            changes |= mark.is_some_and(|mark| {
+                (mark.going, mark.custody) != (task.mark.going, task.mark.custody)
+            });
             // An owner commits before its first call, even what the one before it has; and a mark may still be on its way.
             changes |= task.mark.custody != Custody::default() && !self.calling.contains(&holding);
             changes |= self.policy.failure.crash_limit.is_some()
                 && cluster.has_pending_offsets(Place::lane(Lane::Source, task.partition.0));
             // With `verify`, again before a call that comes long after the last commit.
             changes |= task.mark.custody.doubt > 0;
-            self.named.extend(task.mark.custody.suspect.map(|_| (holding, task.mark.to_string())));
+            self.named.extend(
+                task.mark
+                    .custody
+                    .suspect
+                    .map(|_| (holding, task.mark.to_string())),
+            );
             for (lane, offset) in &task.offsets {
                 let formed = self.formed.entry((holding, *lane)).or_insert(0);
                 *formed = offset.0.max(*formed);
                 let place = Place::lane(*lane, task.partition.0);
                 // One that has lost the task may not know what is committed.
                 changes |= cluster.group.owner(task.partition.0) != Some(process);
-                changes |= cluster.committed(place).is_none_or(|known| known.offset != offset.0);
+                changes |= cluster
+                    .committed(place)
+                    .is_none_or(|known| known.offset != offset.0);
             }
         }
         if changes {
@@ -250,16 +264,27 @@ impl Checker {
         for task in &transaction.tasks {
             let holding = (process, task.partition.0, task.epoch);
             // A start is committed before the lanes are opened.
-            let Some(first) = self.opened.get(&holding).copied() else { continue };
+            let Some(first) = self.opened.get(&holding).copied() else {
+                continue;
+            };
             // Nor may one that has it again, and has not heard yet that another had it in between.
-            if self.opened.iter().any(|((_, of, _), at)| *of == task.partition.0 && *at > first) {
+            if self
+                .opened
+                .iter()
+                .any(|((_, of, _), at)| *of == task.partition.0 && *at > first)
+            {
                 return Ok(());
             }
             let first = self.restored[&holding];
             let last = self.recommitted.get(&task.partition.0).copied();
-            if now < last.map_or(first, |last: Duration| last.max(first)) + self.policy.flow.recommit / 2 {
-                let detail =
-                    format!("a transaction of task {} changes nothing, and none is due", task.partition);
+            if now
+                < last.map_or(first, |last: Duration| last.max(first))
+                    + self.policy.flow.recommit / 2
+            {
+                let detail = format!(
+                    "a transaction of task {} changes nothing, and none is due",
+                    task.partition
+                );
                 return broken(InvariantId::R8, detail);
             }
             self.recommitted.insert(task.partition.0, now);
@@ -272,12 +297,17 @@ impl Checker {
     }
 
     pub(crate) fn left_as_suspect(&mut self, root: Root, mark: &CommitMark) {
-        self.suspects.entry(root).or_default().insert(mark.to_string());
+        self.suspects
+            .entry(root)
+            .or_default()
+            .insert(mark.to_string());
     }
 
     /// How often each record was left behind as a suspect.
     pub(crate) fn suspects(&self) -> impl Iterator<Item = (Root, usize)> {
-        self.suspects.iter().map(|(root, marks)| (*root, marks.len()))
+        self.suspects
+            .iter()
+            .map(|(root, marks)| (*root, marks.len()))
     }
 
     /// The lanes of a task are read from now on.
@@ -295,7 +325,10 @@ impl Checker {
     /// R8: a worker's two producers never have transactions open at the same time.
     pub(crate) fn transaction_begun(&self, slot: usize, open: usize) -> Result<(), Breach> {
         if open > 1 {
-            return broken(InvariantId::R8, format!("w{slot} has {open} open transactions"));
+            return broken(
+                InvariantId::R8,
+                format!("w{slot} has {open} open transactions"),
+            );
         }
         Ok(())
     }
@@ -309,12 +342,16 @@ impl Checker {
         stale: bool,
     ) -> Result<(), Breach> {
         if owner != Some(process) {
-            let detail =
-                format!("offsets of task {partition} taken from {process:?}, its owner is {owner:?}");
+            let detail = format!(
+                "offsets of task {partition} taken from {process:?}, its owner is {owner:?}"
+            );
             return broken(InvariantId::R2, detail);
         }
         if stale {
-            return broken(InvariantId::R2, format!("offsets of task {partition} taken for an old epoch"));
+            return broken(
+                InvariantId::R2,
+                format!("offsets of task {partition} taken for an old epoch"),
+            );
         }
         Ok(())
     }
@@ -329,7 +366,8 @@ impl Checker {
     ) -> Result<(), Breach> {
         self.holds.closed(partition, process, now);
         if in_transaction {
-            let detail = format!("task {partition} is given back while a transaction that holds it is open");
+            let detail =
+                format!("task {partition} is given back while a transaction that holds it is open");
             return broken(InvariantId::R2, detail);
         }
         Ok(())
@@ -337,7 +375,9 @@ impl Checker {
 
     /// Whether a handler runs for a keyed record of a task.
     pub(crate) fn is_handling(&self, process: Process, partition: Partition, epoch: Epoch) -> bool {
-        self.running_keys.iter().any(|(holding, _)| *holding == (process, partition.0, epoch))
+        self.running_keys
+            .iter()
+            .any(|(holding, _)| *holding == (process, partition.0, epoch))
     }
 
     /// Records were handed to a core.
@@ -356,8 +396,10 @@ impl Checker {
     /// What a dead process had in hand vanishes. Its answers stay: a commit that it sent may still arrive.
     pub(crate) fn process_ends(&mut self, process: Process, now: Duration) {
         self.holds.process_ends(process, now);
-        self.running_keys.retain(|(holding, _)| holding.0 != process);
-        self.last_started.retain(|(holding, _, _), _| holding.0 != process);
+        self.running_keys
+            .retain(|(holding, _)| holding.0 != process);
+        self.last_started
+            .retain(|(holding, _, _), _| holding.0 != process);
         self.formed.retain(|(holding, _), _| holding.0 != process);
         self.seen.retain(|(holding, _, _), _| holding.0 != process);
     }

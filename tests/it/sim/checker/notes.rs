@@ -27,16 +27,26 @@ impl Checker {
             if read.as_ref().is_ok_and(of_keys) || self.noted_place(place, record).is_some() {
                 continue;
             }
-            let Ok(StateEntry::Position { lane, position: Some(position) }) = read else {
+            let Ok(StateEntry::Position {
+                lane,
+                position: Some(position),
+            }) = read
+            else {
                 return broken(InvariantId::R1, format!("{place:?} {offset} is {read:?}"));
             };
-            let lane = self.policy.lanes().find(|known| self.policy.word(*known) == lane);
+            let lane = self
+                .policy
+                .lanes()
+                .find(|known| self.policy.word(*known) == lane);
             let Some(lane) = lane else {
                 return broken(InvariantId::R1, format!("{place:?} {offset} is of no lane"));
             };
-            self.noted.insert(Place::lane(lane, place.partition), position);
+            self.noted
+                .insert(Place::lane(lane, place.partition), position);
         }
-        self.noted.iter().try_for_each(|(place, position)| self.note(cluster, *place, position))
+        self.noted
+            .iter()
+            .try_for_each(|(place, position)| self.note(cluster, *place, position))
     }
 
     fn note(&self, cluster: &Cluster, place: Place, position: &LanePosition) -> Result<(), Breach> {
@@ -46,12 +56,15 @@ impl Checker {
             Standing::AtLeast => None,
             Standing::Exact => {
                 let mut passed = cluster.log(place).data(noted, committed);
-                passed.find(|(_, stored)| cluster.counts(stored.by)).map(|(offset, _)| offset)
+                passed
+                    .find(|(_, stored)| cluster.counts(stored.by))
+                    .map(|(offset, _)| offset)
             }
         };
         if noted > committed || missed.is_some() {
-            let detail =
-                format!("{place:?} is noted as {position:?}, its offset is {committed}, between: {missed:?}");
+            let detail = format!(
+                "{place:?} is noted as {position:?}, its offset is {committed}, between: {missed:?}"
+            );
             return broken(InvariantId::R1, detail);
         }
         Ok(())

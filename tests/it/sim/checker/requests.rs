@@ -23,7 +23,10 @@ pub(super) struct Asked {
 impl Checker {
     pub(crate) fn request_written(&mut self, place: Place, offset: i64, key: Option<Bytes>) {
         let id = key.and_then(|key| std::str::from_utf8(&key).ok()?.parse::<RequestId>().ok());
-        let asked = Asked { answer: id.map(|id| Answer::key(&id)), is_answered: false };
+        let asked = Asked {
+            answer: id.map(|id| Answer::key(&id)),
+            is_answered: false,
+        };
         self.requests.insert(Root { place, offset }, asked);
     }
 
@@ -35,7 +38,10 @@ impl Checker {
     pub(super) fn obeyed(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
         let transaction = cluster.transactions.of(serial);
         let mut unexplained = cluster.written(serial, Topic::Audit).count();
-        unexplained += cluster.written(serial, Topic::Cases).filter(|(.., stored)| !is_filed(stored)).count();
+        unexplained += cluster
+            .written(serial, Topic::Cases)
+            .filter(|(.., stored)| !is_filed(stored))
+            .count();
         for (place, new, _) in &transaction.offsets {
             if place.topic != Topic::Control {
                 continue;
@@ -44,16 +50,22 @@ impl Checker {
             let consumed: Vec<Root> = cluster
                 .log(*place)
                 .data(old, *new)
-                .map(|(offset, _)| Root { place: *place, offset })
+                .map(|(offset, _)| Root {
+                    place: *place,
+                    offset,
+                })
                 .collect();
             let audited: Vec<Root> = written(cluster, serial, Topic::Audit, 0)
                 .filter_map(|(place, at)| cluster.log(place).at(at)?.origin)
                 .filter(|root| root.place == *place)
                 .collect();
-            let answered: Vec<Option<Bytes>> = written(cluster, serial, Topic::Cases, place.partition)
-                .filter_map(|(place, at)| cluster.log(place).at(at).filter(|stored| !is_filed(stored)))
-                .map(|stored| stored.record.key.clone())
-                .collect();
+            let answered: Vec<Option<Bytes>> =
+                written(cluster, serial, Topic::Cases, place.partition)
+                    .filter_map(|(place, at)| {
+                        cluster.log(place).at(at).filter(|stored| !is_filed(stored))
+                    })
+                    .map(|stored| stored.record.key.clone())
+                    .collect();
             let expected: Vec<Option<Bytes>> = consumed
                 .iter()
                 .map(|root| self.requests[root].answer.clone())
@@ -74,8 +86,9 @@ impl Checker {
             }
         }
         if unexplained > 0 {
-            let detail =
-                format!("{serial:?} answers or audits `{unexplained}` times what it does not consume");
+            let detail = format!(
+                "{serial:?} answers or audits `{unexplained}` times what it does not consume"
+            );
             return broken(InvariantId::R1, detail);
         }
         Ok(())
@@ -88,11 +101,16 @@ impl Checker {
         for partition in 0..cluster.partitions() {
             for (topic, partition) in [(Topic::Cases, partition), (Topic::Audit, partition)] {
                 let log = cluster.log(Place { topic, partition });
-                for (_, stored) in log.data(0, log.end()).filter(|(_, stored)| cluster.counts(stored.by)) {
+                for (_, stored) in log
+                    .data(0, log.end())
+                    .filter(|(_, stored)| cluster.counts(stored.by))
+                {
                     match (topic, stored.origin, &stored.record.key) {
                         (Topic::Audit, Some(root), _) => *audits.entry(root).or_default() += 1,
                         (Topic::Cases, ..) if is_filed(stored) => {}
-                        (_, _, Some(key)) => *answers.entry((partition, key.clone())).or_default() += 1,
+                        (_, _, Some(key)) => {
+                            *answers.entry((partition, key.clone())).or_default() += 1
+                        }
                         (_, _, None) => {
                             return broken(InvariantId::R10, format!("{stored:?} answers nothing"));
                         }
@@ -105,7 +123,9 @@ impl Checker {
             let times = usize::from(root.offset < committed);
             let audited = audits.get(root).copied().unwrap_or(0);
             let key = asked.answer.clone().map(|key| (root.place.partition, key));
-            let answered = key.as_ref().map(|key| answers.get(key).copied().unwrap_or(0));
+            let answered = key
+                .as_ref()
+                .map(|key| answers.get(key).copied().unwrap_or(0));
             if audited != times || answered.is_some_and(|answered| answered != times) {
                 let detail = format!(
                     "{root:?} is consumed {times} times, audited {audited} and answered {answered:?} times"
@@ -125,5 +145,7 @@ fn written(
     partition: i32,
 ) -> impl Iterator<Item = (Place, i64)> {
     let writes = cluster.transactions.of(serial).writes.iter();
-    writes.filter(move |(place, _)| *place == Place { topic, partition }).copied()
+    writes
+        .filter(move |(place, _)| *place == Place { topic, partition })
+        .copied()
 }

@@ -55,7 +55,10 @@ struct Known {
 impl Versions {
     /// Whether a version was applied with a value of which this holds, as far as is known.
     fn was_applied(&self, key: &KeyOf, version: i64, value: impl Fn(u64) -> bool) -> bool {
-        let values = self.applied.get(key).and_then(|versions| versions.get(&version));
+        let values = self
+            .applied
+            .get(key)
+            .and_then(|versions| versions.get(&version));
         let mut between = self.counted_on.get(key).into_iter().flatten();
         values.is_some_and(|values| values.iter().any(|applied| value(*applied)))
             || between.any(|(from, to)| *from < version && version < *to)
@@ -71,14 +74,21 @@ impl Checker {
         consumed: &[Consumed],
     ) -> Result<(), Breach> {
         let policy = self.policy.clone();
-        let Some(rules) = rules(&policy.order) else { return Ok(()) };
+        let Some(rules) = rules(&policy.order) else {
+            return Ok(());
+        };
         let before = self.newest_before(cluster, serial)?;
         self.entries_are_backed(cluster, before.keys(), consumed)?;
         self.take_emitted(cluster, &before, consumed);
         let conflicts = std::mem::take(&mut self.versions.conflicts);
         let aside = std::mem::take(&mut self.versions.aside);
         for record in consumed {
-            let Known { key, version, fingerprint, is_tombstone } = self.known_of(cluster, record);
+            let Known {
+                key,
+                version,
+                fingerprint,
+                is_tombstone,
+            } = self.known_of(cluster, record);
             let state = self.tales[&record.source].state;
             let now = self.versions.newest.get(&key).copied();
             let source = record.source;
@@ -91,8 +101,9 @@ impl Checker {
                         Some(was) => version > was.version,
                     };
                     if !newer || now.is_none_or(|now| now.version < version) {
-                        let detail =
-                            format!("{source:?}, version {version}, is applied after {was:?}: {now:?}");
+                        let detail = format!(
+                            "{source:?}, version {version}, is applied after {was:?}: {now:?}"
+                        );
                         return broken(InvariantId::R5, detail);
                     }
                 }
@@ -108,18 +119,31 @@ impl Checker {
                         (false, true) => false,
                     };
                     if !justified {
-                        let detail = format!("{source:?}, version {version}, is dropped for {now:?}");
+                        let detail =
+                            format!("{source:?}, version {version}, is dropped for {now:?}");
                         return broken(InvariantId::R1, detail);
                     }
                 }
-                (State::Emitted, None) if is_tombstone && rules.tombstone == TombstoneVersion::Next => {}
+                (State::Emitted, None)
+                    if is_tombstone && rules.tombstone == TombstoneVersion::Next => {}
                 (State::Emitted | State::Dropped, None) => {
-                    return broken(InvariantId::R5, format!("{source:?} has no version and is {state:?}"));
+                    return broken(
+                        InvariantId::R5,
+                        format!("{source:?} has no version and is {state:?}"),
+                    );
                 }
                 (State::Dead, Some(version)) if conflicts.contains(&source) => {
-                    if !self.versions.was_applied(&key, version, |applied| applied != fingerprint) {
-                        let applied = self.versions.applied.get(&key).and_then(|known| known.get(&version));
-                        let detail = format!("{source:?} is no conflict: version {version} is {applied:?}");
+                    if !self
+                        .versions
+                        .was_applied(&key, version, |applied| applied != fingerprint)
+                    {
+                        let applied = self
+                            .versions
+                            .applied
+                            .get(&key)
+                            .and_then(|known| known.get(&version));
+                        let detail =
+                            format!("{source:?} is no conflict: version {version} is {applied:?}");
                         return broken(InvariantId::R1, detail);
                     }
                 }
@@ -137,22 +161,42 @@ impl Checker {
     ) -> Result<BTreeMap<KeyOf, Option<Newest>>, Breach> {
         let mut before = BTreeMap::new();
         for (place, _, stored) in cluster.written(serial, Topic::State) {
-            let Some((key, applied)) = applied_in(&stored.record) else { continue };
+            let Some((key, applied)) = applied_in(&stored.record) else {
+                continue;
+            };
             let Some(applied) = applied else {
-                return broken(InvariantId::R5, format!("what is applied of {key:?} is forgotten"));
+                return broken(
+                    InvariantId::R5,
+                    format!("what is applied of {key:?} is forgotten"),
+                );
             };
             let Version(version) = applied.version;
-            let Some(origin) = Root::new(applied.topic, applied.partition.0.into(), applied.offset.0) else {
-                return broken(InvariantId::R5, format!("what is applied of {key:?} has no origin"));
+            let Some(origin) =
+                Root::new(applied.topic, applied.partition.0.into(), applied.offset.0)
+            else {
+                return broken(
+                    InvariantId::R5,
+                    format!("what is applied of {key:?} has no origin"),
+                );
             };
-            let newest = Newest { version, fingerprint: applied.fingerprint, origin };
+            let newest = Newest {
+                version,
+                fingerprint: applied.fingerprint,
+                origin,
+            };
             let key = (place.partition, key);
             let was = self.versions.newest.insert(key.clone(), newest);
             if was.is_some_and(|was| was.version > version) {
-                return broken(InvariantId::R5, format!("{key:?} goes from {was:?} to {newest:?}"));
+                return broken(
+                    InvariantId::R5,
+                    format!("{key:?} goes from {was:?} to {newest:?}"),
+                );
             }
             if before.insert(key.clone(), was).is_some() {
-                return broken(InvariantId::R5, format!("{key:?} is written twice by {serial:?}"));
+                return broken(
+                    InvariantId::R5,
+                    format!("{key:?} is written twice by {serial:?}"),
+                );
             }
         }
         Ok(before)
@@ -175,7 +219,10 @@ impl Checker {
                     && known.version.is_none_or(|version| version == entry.version)
             };
             if !consumed.iter().any(|record| is_backed(&record)) {
-                return broken(InvariantId::R5, format!("{entry:?} of {key:?} is not what was emitted"));
+                return broken(
+                    InvariantId::R5,
+                    format!("{entry:?} of {key:?} is not what was emitted"),
+                );
             }
         }
         Ok(())
@@ -188,8 +235,16 @@ impl Checker {
         before: &BTreeMap<KeyOf, Option<Newest>>,
         consumed: &[Consumed],
     ) {
-        for record in consumed.iter().filter(|record| self.tales[&record.source].state == State::Emitted) {
-            let Known { key, version, fingerprint, .. } = self.known_of(cluster, record);
+        for record in consumed
+            .iter()
+            .filter(|record| self.tales[&record.source].state == State::Emitted)
+        {
+            let Known {
+                key,
+                version,
+                fingerprint,
+                ..
+            } = self.known_of(cluster, record);
             let newest = self.versions.newest.get(&key).copied();
             let told = newest.filter(|newest| newest.origin == record.source);
             match (version.or(told.map(|newest| newest.version)), newest) {
@@ -198,8 +253,16 @@ impl Checker {
                     versions.entry(version).or_default().insert(fingerprint);
                 }
                 (None, Some(newest)) => {
-                    let was = before.get(&key).copied().flatten().map_or(i64::MIN, |was| was.version);
-                    self.versions.counted_on.entry(key).or_default().push((was, newest.version));
+                    let was = before
+                        .get(&key)
+                        .copied()
+                        .flatten()
+                        .map_or(i64::MIN, |was| was.version);
+                    self.versions
+                        .counted_on
+                        .entry(key)
+                        .or_default()
+                        .push((was, newest.version));
                 }
                 (None, None) => {}
             }
@@ -209,7 +272,9 @@ impl Checker {
     /// What a consumed record says of itself.
     fn known_of(&self, cluster: &Cluster, record: &Consumed) -> Known {
         let Consumed { place, offset, .. } = record;
-        let stored = &holding::stored(cluster, *place, *offset).expect("it was consumed").record;
+        let stored = &holding::stored(cluster, *place, *offset)
+            .expect("it was consumed")
+            .record;
         let key = order_key(&self.policy.order, stored).unwrap_or_default();
         Known {
             key: (place.partition, key),
@@ -220,10 +285,22 @@ impl Checker {
     }
 
     /// Who reads the output of a key sees versions that never fall.
-    fn outputs_rise(&mut self, cluster: &Cluster, serial: Serial, equal: Equal) -> Result<(), Breach> {
-        for root in cluster.written(serial, Topic::Output).filter_map(|(.., stored)| stored.origin) {
-            let Some(original) = cluster.log(root.place).at(root.offset) else { continue };
-            let Some(version) = version_of_copy(&original.record) else { continue };
+    fn outputs_rise(
+        &mut self,
+        cluster: &Cluster,
+        serial: Serial,
+        equal: Equal,
+    ) -> Result<(), Breach> {
+        for root in cluster
+            .written(serial, Topic::Output)
+            .filter_map(|(.., stored)| stored.origin)
+        {
+            let Some(original) = cluster.log(root.place).at(root.offset) else {
+                continue;
+            };
+            let Some(version) = version_of_copy(&original.record) else {
+                continue;
+            };
             let key = order_key(&self.policy.order, &original.record).unwrap_or_default();
             let key = (root.place.partition, key);
             let last: Option<(i64, Root)> = self.versions.emitted.insert(key, (version, root));
@@ -252,18 +329,29 @@ impl Checker {
     ) -> Result<(), Breach> {
         let source = record.source;
         self.versions.aside.insert(source);
-        self.tales.entry(source).and_modify(|tale| tale.ends.stale += 1);
+        self.tales
+            .entry(source)
+            .and_modify(|tale| tale.ends.stale += 1);
         let copy = cluster.log(place).at(offset);
-        let (Some(original), Some(copy)) = (cluster.log(source.place).at(source.offset), copy) else {
+        let (Some(original), Some(copy)) = (cluster.log(source.place).at(source.offset), copy)
+        else {
             return broken(InvariantId::R7, format!("{source:?} is no source record"));
         };
         let told = lineage::number(&copy.record.headers, "redrive-version");
         let known = self.known_of(cluster, record);
         if told.is_none() || told != known.version {
-            let detail = format!("{source:?}, version {:?}, is put aside as {told:?}", known.version);
+            let detail = format!(
+                "{source:?}, version {:?}, is put aside as {told:?}",
+                known.version
+            );
             return broken(InvariantId::R7, detail);
         }
-        same_bytes(original, &copy.record.key, &copy.record.value, &copy.record.headers)
+        same_bytes(
+            original,
+            &copy.record.key,
+            &copy.record.value,
+            &copy.record.headers,
+        )
     }
 
     /// R1: a dead letter of the guard says what is so. Whether a conflict is one is seen at the end of its transaction.
@@ -274,26 +362,33 @@ impl Checker {
         reason: &str,
         now: Duration,
     ) -> Result<(), Breach> {
-        let Known { version, is_tombstone, .. } = self.known_of(cluster, record);
-        let stored = holding::stored(cluster, record.place, record.offset).expect("it was consumed");
+        let Known {
+            version,
+            is_tombstone,
+            ..
+        } = self.known_of(cluster, record);
+        let stored =
+            holding::stored(cluster, record.place, record.offset).expect("it was consumed");
         let policy = self.policy.clone();
         let rules = rules(&policy.order);
         let holds = match reason {
-            "no-key" => policy.order.keeps_state() && order_key(&policy.order, &stored.record).is_none(),
+            "no-key" => {
+                policy.order.keeps_state() && order_key(&policy.order, &stored.record).is_none()
+            }
             "no-version" if count(&policy.order).is_some() => version.is_none(),
             "version-conflict" if count(&policy.order).is_some() => version.is_some(),
             "cancelled" => is_cancelled(&stored),
-            "version-gap" => {
-                count(&policy.order).is_some_and(|rules| self.gap_is_over(cluster, record, rules, now))
-            }
+            "version-gap" => count(&policy.order)
+                .is_some_and(|rules| self.gap_is_over(cluster, record, rules, now)),
             "predecessor-dead" => {
                 self.holds.followers.push(record.source);
                 policy.order.parks() == Some(OnExhausted::Follow)
             }
             "no-version" => {
                 version.is_none()
-                    && rules
-                        .is_some_and(|rules| !is_tombstone || rules.tombstone == TombstoneVersion::DeadLetter)
+                    && rules.is_some_and(|rules| {
+                        !is_tombstone || rules.tombstone == TombstoneVersion::DeadLetter
+                    })
             }
             "version-conflict" => {
                 self.versions.conflicts.insert(record.source);
@@ -305,6 +400,12 @@ impl Checker {
             return Ok(());
         }
         let of = lineage::text(&stored.record.headers, "redrive-event-id");
-        broken(InvariantId::R1, format!("{:?} {of:?} is no dead letter for `{reason}`", record.source))
+        broken(
+            InvariantId::R1,
+            format!(
+                "{:?} {of:?} is no dead letter for `{reason}`",
+                record.source
+            ),
+        )
     }
 }

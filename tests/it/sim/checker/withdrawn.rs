@@ -14,7 +14,8 @@ use super::{Checker, State, broken};
 
 /// Whether a record of the replay lane is never to be handled.
 pub(super) fn is_cancelled(stored: &Stored) -> bool {
-    lineage::text(&stored.record.headers, "redrive-errand").is_some_and(|errand| errand.starts_with("cancel"))
+    lineage::text(&stored.record.headers, "redrive-errand")
+        .is_some_and(|errand| errand.starts_with("cancel"))
 }
 
 impl Checker {
@@ -22,17 +23,26 @@ impl Checker {
     pub(super) fn withdrawals(&mut self, cluster: &Cluster, serial: Serial) -> Result<(), Breach> {
         let mut asked = Vec::new();
         for (partition, command) in self.commands_obeyed(cluster, serial) {
-            if let Command::Expedite { lane, offset } | Command::Cancel { lane, offset } = &command {
-                let lane =
-                    self.policy.lanes().find(|known| self.policy.word(*known) == *lane).expect("a tier");
+            if let Command::Expedite { lane, offset } | Command::Cancel { lane, offset } = &command
+            {
+                let lane = self
+                    .policy
+                    .lanes()
+                    .find(|known| self.policy.word(*known) == *lane)
+                    .expect("a tier");
                 let cancels = matches!(command, Command::Cancel { .. });
-                asked.push((State::Waiting(Place::lane(lane, partition), offset.0), cancels));
+                asked.push((
+                    State::Waiting(Place::lane(lane, partition), offset.0),
+                    cancels,
+                ));
             }
         }
         for (place, offset, copy) in cluster.written(serial, Topic::Replay) {
             let root = copy.origin.expect("a copy leads back");
             let state = self.tales[&root].state;
-            let request = asked.iter().position(|asked| *asked == (state, is_cancelled(copy)));
+            let request = asked
+                .iter()
+                .position(|asked| *asked == (state, is_cancelled(copy)));
             let (Some(request), State::Waiting(tier, at)) = (request, state) else {
                 return broken(
                     InvariantId::R1,
@@ -52,8 +62,12 @@ impl Checker {
             );
         }
         for (place, _, note) in cluster.written(serial, Topic::State) {
-            let Some((tier, at)) = self.noted_place(place, &note.record) else { continue };
-            if note.record.value.is_none() && self.committed.get(&tier).is_none_or(|next| *next <= at) {
+            let Some((tier, at)) = self.noted_place(place, &note.record) else {
+                continue;
+            };
+            if note.record.value.is_none()
+                && self.committed.get(&tier).is_none_or(|next| *next <= at)
+            {
                 return broken(
                     InvariantId::R1,
                     format!("the note of {tier:?} {at} ends before it is passed"),
@@ -66,7 +80,9 @@ impl Checker {
     /// The withdrawn record that a record of the state topic is the note of.
     pub(super) fn noted_place(&self, state: Place, note: &Record) -> Option<(Place, i64)> {
         self.withdrawn.iter().copied().find(|(place, offset)| {
-            let Topic::Tier(tier) = place.topic else { return false };
+            let Topic::Tier(tier) = place.topic else {
+                return false;
+            };
             let key = || withdrawn_key(&self.policy.word(Lane::Tier(tier)), Offset(*offset));
             place.partition == state.partition && note.key == Some(key())
         })

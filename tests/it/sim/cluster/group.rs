@@ -61,7 +61,13 @@ pub(crate) struct Group {
 
 impl Group {
     pub(crate) fn new(partitions: i32) -> Self {
-        Self { partitions, generation: 0, phase: Phase::Stable, next_member: 1, members: BTreeMap::new() }
+        Self {
+            partitions,
+            generation: 0,
+            phase: Phase::Stable,
+            next_member: 1,
+            members: BTreeMap::new(),
+        }
     }
 
     pub(crate) fn phase(&self) -> Phase {
@@ -77,15 +83,16 @@ impl Group {
     }
 
     pub(crate) fn members(&self) -> impl Iterator<Item = (MemberId, Process)> + '_ {
-        self.members.iter().map(|(id, member)| (*id, member.process))
+        self.members
+            .iter()
+            .map(|(id, member)| (*id, member.process))
     }
 
     /// The process that may work on a partition: it has been given it and has not given it back.
     pub(crate) fn owner(&self, partition: i32) -> Option<Process> {
-        let mut owners = self
-            .members
-            .values()
-            .filter(|member| member.holds.contains(&partition) || member.assigned.contains(&partition));
+        let mut owners = self.members.values().filter(|member| {
+            member.holds.contains(&partition) || member.assigned.contains(&partition)
+        });
         owners.next().map(|member| member.process)
     }
 
@@ -107,7 +114,15 @@ impl Group {
         let id = MemberId(self.next_member);
         self.next_member += 1;
         let (holds, assigned) = (BTreeSet::new(), BTreeSet::new());
-        self.members.insert(id, Member { process, joined: false, holds, assigned });
+        self.members.insert(
+            id,
+            Member {
+                process,
+                joined: false,
+                holds,
+                assigned,
+            },
+        );
         id
     }
 
@@ -130,7 +145,9 @@ impl Group {
 
     /// The member has given back what it was told to; true where there was something.
     pub(crate) fn gave_back(&mut self, member: MemberId) -> bool {
-        let Some(member) = self.members.get_mut(&member) else { return false };
+        let Some(member) = self.members.get_mut(&member) else {
+            return false;
+        };
         let had_more = member.holds.difference(&member.assigned).next().is_some();
         member.holds = member.assigned.clone();
         had_more
@@ -147,7 +164,11 @@ impl Group {
     }
 
     pub(crate) fn missing(&self) -> Vec<MemberId> {
-        self.members.iter().filter(|(_, member)| !member.joined).map(|(id, _)| *id).collect()
+        self.members
+            .iter()
+            .filter(|(_, member)| !member.joined)
+            .map(|(id, _)| *id)
+            .collect()
     }
 
     /// All have joined: a new generation, and who gets what. A partition that moves is given to nobody until its
@@ -156,8 +177,11 @@ impl Group {
         self.generation += 1;
         self.phase = Phase::Completing;
         let wanted = self.targets(random, shuffle);
-        let held: BTreeSet<i32> =
-            self.members.values().flat_map(|member| member.holds.iter().copied()).collect();
+        let held: BTreeSet<i32> = self
+            .members
+            .values()
+            .flat_map(|member| member.holds.iter().copied())
+            .collect();
         for (id, member) in &mut self.members {
             let mine = |partition: &i32| wanted.get(partition) == Some(id);
             let kept: Vec<i32> = member.holds.iter().copied().filter(mine).collect();
@@ -216,7 +240,11 @@ impl Group {
         if revoked.is_empty() {
             member.holds = member.assigned.clone();
         }
-        Some(News { generation, revoked, added })
+        Some(News {
+            generation,
+            revoked,
+            added,
+        })
     }
 }
 

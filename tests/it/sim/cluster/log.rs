@@ -52,7 +52,8 @@ impl Log {
         let offset = self.end();
         record.offset = Offset(offset);
         let origin = lineage::origin_of(&record);
-        self.entries.push(Entry::Data(Box::new(Stored { record, by, origin })));
+        self.entries
+            .push(Entry::Data(Box::new(Stored { record, by, origin })));
         if let Some(serial) = by {
             self.open.entry(serial).or_insert(offset);
         }
@@ -94,10 +95,14 @@ impl Log {
             Isolation::Committed => self.last_stable(),
             Isolation::Uncommitted => self.end(),
         };
-        let seen = self.data(from, end).filter(|(_, stored)| match (isolation, stored.by) {
-            (Isolation::Uncommitted, _) | (_, None) => true,
-            (Isolation::Committed, Some(serial)) => ending(serial) == Ending::Committed,
-        });
-        seen.take(most).map(|(_, stored)| stored.record.clone()).collect()
+        let seen = self
+            .data(from, end)
+            .filter(|(_, stored)| match (isolation, stored.by) {
+                (Isolation::Uncommitted, _) | (_, None) => true,
+                (Isolation::Committed, Some(serial)) => ending(serial) == Ending::Committed,
+            });
+        seen.take(most)
+            .map(|(_, stored)| stored.record.clone())
+            .collect()
     }
 }

@@ -68,7 +68,10 @@ pub(crate) struct Place {
 
 impl Place {
     pub(crate) fn lane(lane: Lane, partition: i32) -> Self {
-        Self { topic: lane.into(), partition }
+        Self {
+            topic: lane.into(),
+            partition,
+        }
     }
 }
 
@@ -103,7 +106,9 @@ impl Cluster {
         Self {
             partitions,
             lanes,
-            logs: (0..topics * partitions as usize).map(|_| Log::default()).collect(),
+            logs: (0..topics * partitions as usize)
+                .map(|_| Log::default())
+                .collect(),
             transactions: Transactions::default(),
             group: Group::new(partitions),
             committed: BTreeMap::new(),
@@ -117,7 +122,9 @@ impl Cluster {
     }
 
     pub(crate) fn lanes(&self) -> impl Iterator<Item = Lane> + use<> {
-        (0..self.lanes).map(Lane::at).filter(|lane| *lane != Lane::Held)
+        (0..self.lanes)
+            .map(Lane::at)
+            .filter(|lane| *lane != Lane::Held)
     }
 
     fn slot(&self, place: Place) -> usize {
@@ -151,8 +158,15 @@ impl Cluster {
         self.log_mut(place).append(record, None)
     }
 
-    pub(crate) fn read(&self, place: Place, from: i64, most: usize, isolation: Isolation) -> Vec<Record> {
-        self.log(place).read(from, most, isolation, |serial| self.ending(serial))
+    pub(crate) fn read(
+        &self,
+        place: Place,
+        from: i64,
+        most: usize,
+        isolation: Isolation,
+    ) -> Vec<Record> {
+        self.log(place)
+            .read(from, most, isolation, |serial| self.ending(serial))
     }
 
     /// What a transaction writes to the partitions of a topic, in order.
@@ -181,8 +195,13 @@ impl Cluster {
 
     /// The group has an offset of a source partition that redrive did not commit.
     pub(crate) fn commit_before(&mut self, partition: i32) {
-        let committed = Committed { offset: 0, metadata: String::new(), order: 0 };
-        self.committed.insert(Place::lane(Lane::Source, partition), committed);
+        let committed = Committed {
+            offset: 0,
+            metadata: String::new(),
+            order: 0,
+        };
+        self.committed
+            .insert(Place::lane(Lane::Source, partition), committed);
     }
 
     /// Whether a stable fetch of this place's offset has to wait.

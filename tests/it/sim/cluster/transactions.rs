@@ -93,7 +93,10 @@ impl Transactions {
 
     /// How many transactions the producers of one worker have open.
     pub(crate) fn open_of(&self, slot: usize) -> usize {
-        self.ids.keys().filter(|id| id.slot == slot && self.open(**id).is_some()).count()
+        self.ids
+            .keys()
+            .filter(|id| id.slot == slot && self.open(**id).is_some())
+            .count()
     }
 
     pub(crate) fn any_open(&self) -> bool {
@@ -125,7 +128,11 @@ impl Cluster {
     }
 
     /// The open transaction of this producer, begun here if there is none.
-    fn join_transaction(&mut self, id: TransactionalId, epoch: ProducerEpoch) -> Result<Serial, Refusal> {
+    fn join_transaction(
+        &mut self,
+        id: TransactionalId,
+        epoch: ProducerEpoch,
+    ) -> Result<Serial, Refusal> {
         let known = self.transactions.ids.get(&id).copied().unwrap_or_default();
         if known.epoch != epoch {
             return Err(Refusal::Fenced);
@@ -204,7 +211,9 @@ impl Cluster {
     /// The broker gives up a transaction that is too old, and fences its producer.
     pub(crate) fn time_out(&mut self, serial: Serial) -> bool {
         let txn = self.transactions.of(serial);
-        let Some(id) = txn.id.filter(|_| txn.ending == Ending::Open) else { return false };
+        let Some(id) = txn.id.filter(|_| txn.ending == Ending::Open) else {
+            return false;
+        };
         self.decide(serial, Ending::Aborted);
         self.transactions.ids.entry(id).or_default().epoch += 1;
         true
@@ -242,9 +251,19 @@ impl Cluster {
                         self.pending.remove(&place);
                     }
                 }
-                let is_newer = self.committed.get(&place).is_none_or(|known| known.order < order);
+                let is_newer = self
+                    .committed
+                    .get(&place)
+                    .is_none_or(|known| known.order < order);
                 if ending == Ending::Committed && is_newer {
-                    self.committed.insert(place, Committed { offset, metadata, order });
+                    self.committed.insert(
+                        place,
+                        Committed {
+                            offset,
+                            metadata,
+                            order,
+                        },
+                    );
                 }
             }
         }
@@ -265,7 +284,11 @@ impl Cluster {
     /// What no broker does: makes the records of an aborted transaction readable.
     pub(crate) fn reveal(&mut self, serial: Serial) {
         for (place, offset) in self.transactions.of(serial).writes.clone() {
-            if let Some(record) = self.log(place).at(offset).map(|stored| stored.record.clone()) {
+            if let Some(record) = self
+                .log(place)
+                .at(offset)
+                .map(|stored| stored.record.clone())
+            {
                 self.append_plain(place, record);
             }
         }

@@ -16,11 +16,18 @@ impl Deaf {
     /// Sees what the core tells of its tasks.
     pub(super) fn watch(&mut self, action: &Action) {
         match action {
-            Action::Report(Report::Blocked { part: Part::Records, partitions, .. }) => {
-                self.blocked.extend(partitions)
-            }
-            Action::Report(Report::Unblocked { part: Part::Records, partitions, .. }) => {
-                self.blocked.retain(|partition| !partitions.contains(partition));
+            Action::Report(Report::Blocked {
+                part: Part::Records,
+                partitions,
+                ..
+            }) => self.blocked.extend(partitions),
+            Action::Report(Report::Unblocked {
+                part: Part::Records,
+                partitions,
+                ..
+            }) => {
+                self.blocked
+                    .retain(|partition| !partitions.contains(partition));
             }
             Action::GiveBack { partition, .. } | Action::Restore { partition, .. } => {
                 self.blocked.remove(partition);
@@ -34,8 +41,9 @@ impl Deaf {
         self.unheard.push(event);
         let blocked = &self.blocked;
         let is_withheld = |event: &Event| matches!(event, Event::Fetched { partition, lane: Lane::Control, .. } if blocked.contains(partition));
-        let (withheld, heard): (Vec<_>, Vec<_>) =
-            std::mem::take(&mut self.unheard).into_iter().partition(is_withheld);
+        let (withheld, heard): (Vec<_>, Vec<_>) = std::mem::take(&mut self.unheard)
+            .into_iter()
+            .partition(is_withheld);
         self.unheard = withheld;
         heard
     }

@@ -36,30 +36,66 @@ fn lane(lane: Lane) -> String {
 }
 
 fn delivery(id: &DeliveryId) -> String {
-    format!("p{} e{} {} {}", id.partition, id.epoch.0, lane(id.lane), id.offset)
+    format!(
+        "p{} e{} {} {}",
+        id.partition,
+        id.epoch.0,
+        lane(id.lane),
+        id.offset
+    )
 }
 
 fn write_event(f: &mut Formatter<'_>, event: &Event) -> fmt::Result {
     match event {
-        Event::Fetched { partition, epoch, lane: from, records } => {
+        Event::Fetched {
+            partition,
+            epoch,
+            lane: from,
+            records,
+        } => {
             write!(f, "Fetched p{partition} e{} {}:", epoch.0, lane(*from))?;
-            records.iter().try_for_each(|record| write!(f, " {}", record.offset))
+            records
+                .iter()
+                .try_for_each(|record| write!(f, " {}", record.offset))
         }
-        Event::Handled { delivery: id, outcome } => {
+        Event::Handled {
+            delivery: id,
+            outcome,
+        } => {
             write!(f, "Handled {}: ", delivery(id))?;
             match outcome {
                 Outcome::Done(outputs) => write!(f, "done, {} outputs", outputs.len()),
-                Outcome::Failed(failure) => write!(f, "{:?} {:?}", failure.cause, failure.retry_after),
+                Outcome::Failed(failure) => {
+                    write!(f, "{:?} {:?}", failure.cause, failure.retry_after)
+                }
             }
         }
-        Event::Passed { partition, epoch, lane: of, next } => {
+        Event::Passed {
+            partition,
+            epoch,
+            lane: of,
+            next,
+        } => {
             write!(f, "Passed p{partition} e{} {} {next}", epoch.0, lane(*of))
         }
-        Event::Recalled { partition, epoch, entries } => {
+        Event::Recalled {
+            partition,
+            epoch,
+            entries,
+        } => {
             write!(f, "Recalled p{partition} e{}: {}", epoch.0, entries.len())
         }
-        Event::Cases { partition, epoch, docket } => {
-            write!(f, "Cases p{partition} e{}: {}", epoch.0, docket.cases().count())
+        Event::Cases {
+            partition,
+            epoch,
+            docket,
+        } => {
+            write!(
+                f,
+                "Cases p{partition} e{}: {}",
+                epoch.0,
+                docket.cases().count()
+            )
         }
         Event::Sought { at, record } => write!(f, "Sought {}: {}", delivery(at), record.is_some()),
         Event::Assigned(_)
@@ -87,7 +123,11 @@ fn write_action(f: &mut Formatter<'_>, action: &Action) -> fmt::Result {
     match action {
         Action::Handle(started) => {
             let id = delivery(&started.id);
-            write!(f, "Handle {id} attempt {} execution {}", started.attempt, started.execution)
+            write!(
+                f,
+                "Handle {id} attempt {} execution {}",
+                started.attempt, started.execution
+            )
         }
         Action::Verify(asked) => write!(f, "Verify {}", delivery(&asked.id)),
         Action::Transact(transaction) => write_transaction(f, transaction),
@@ -108,13 +148,24 @@ fn write_action(f: &mut Formatter<'_>, action: &Action) -> fmt::Result {
 }
 
 fn write_transaction(f: &mut Formatter<'_>, transaction: &Transaction) -> fmt::Result {
-    write!(f, "Transact #{} probe {:?},", transaction.id.0, transaction.probe)?;
+    write!(
+        f,
+        "Transact #{} probe {:?},",
+        transaction.id.0, transaction.probe
+    )?;
     for task in &transaction.tasks {
-        write!(f, " p{} e{} seq {} to", task.partition, task.epoch.0, task.mark.sequence.0)?;
+        write!(
+            f,
+            " p{} e{} seq {} to",
+            task.partition, task.epoch.0, task.mark.sequence.0
+        )?;
         for (from, offset) in &task.offsets {
             write!(f, " {} {offset}", lane(*from))?;
         }
         f.write_char(';')?;
     }
-    transaction.writes.iter().try_for_each(|write| write!(f, " {:?}", write.target))
+    transaction
+        .writes
+        .iter()
+        .try_for_each(|write| write!(f, " {:?}", write.target))
 }

@@ -13,7 +13,8 @@ use std::time::Duration;
 use bytes::Bytes;
 use redrive::core::envelope::DeliveryId;
 use redrive::core::event::{
-    Action, Delivery, Event, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
+    Action, Delivery, Event, Target, TaskCommit, Transaction, TransactionId, TransactionResult,
+    Write,
 };
 use redrive::core::floor::Floor;
 use redrive::core::outcome::Outcome;
@@ -137,7 +138,9 @@ impl Machine {
                 self.open = Some(idle.clone());
                 return Some(Action::Transact(idle));
             };
-            let Some(bug) = self.bug else { return Some(action) };
+            let Some(bug) = self.bug else {
+                return Some(action);
+            };
             if matches!(&action, Action::GiveBack { partition, epoch } if self.gone.contains(&(*partition, *epoch)))
             {
                 continue;
@@ -149,8 +152,15 @@ impl Machine {
     }
 
     pub(crate) fn poll_timeout(&self, now: Now) -> Option<Duration> {
-        let waits = self.gathered.as_ref().is_some_and(|gathered| !gathered.is_empty());
-        self.processor.poll_timeout(now).into_iter().chain(waits.then_some(GATHER)).min()
+        let waits = self
+            .gathered
+            .as_ref()
+            .is_some_and(|gathered| !gathered.is_empty());
+        self.processor
+            .poll_timeout(now)
+            .into_iter()
+            .chain(waits.then_some(GATHER))
+            .min()
     }
 
     fn spoil_event(&mut self, bug: Bug, event: &mut Event) {
@@ -179,7 +189,8 @@ impl Machine {
                 match result {
                     TransactionResult::Committed => {
                         self.deliveries.clear();
-                        let begun = open.filter(|open| bug == Bug::IdleTransaction && open.id != IDLE);
+                        let begun =
+                            open.filter(|open| bug == Bug::IdleTransaction && open.id != IDLE);
                         self.idle = begun.map(|open| Box::new(again(&open)));
                     }
                     TransactionResult::Aborted(_) if bug == Bug::AnsweredTwice => {
@@ -226,7 +237,9 @@ impl Machine {
     fn bring_forward(&self, lane: Lane, records: &mut [Record]) {
         let Lane::Tier(_) = lane else { return };
         let delay = self.policy.lane_delay(lane).unwrap_or_default();
-        let less = delay.saturating_sub(self.policy.ladder.delays[0]).as_millis() as i64;
+        let less = delay
+            .saturating_sub(self.policy.ladder.delays[0])
+            .as_millis() as i64;
         for record in records {
             let due = lineage::number(&record.headers, "redrive-due");
             if due != Some(record.timestamp.plus(delay).as_millis()) {
@@ -241,10 +254,15 @@ impl Machine {
         let is_in = |task: &TaskCommit, delivery: &Delivery| {
             task.partition == delivery.id.partition
                 && task.epoch == delivery.id.epoch
-                && task.offsets.iter().any(|(lane, to)| *lane == delivery.id.lane && delivery.id.offset < *to)
+                && task
+                    .offsets
+                    .iter()
+                    .any(|(lane, to)| *lane == delivery.id.lane && delivery.id.offset < *to)
         };
-        let mut found =
-            self.deliveries.iter().filter(|delivery| open.tasks.iter().any(|task| is_in(task, delivery)));
+        let mut found = self
+            .deliveries
+            .iter()
+            .filter(|delivery| open.tasks.iter().any(|task| is_in(task, delivery)));
         found.next().cloned()
     }
 
@@ -255,7 +273,10 @@ impl Machine {
             }
             Action::Handle(delivery) => {
                 let origin = &delivery.envelope.origin;
-                self.attempts.insert(Root::source(origin.partition.0, origin.offset.0), delivery.attempt);
+                self.attempts.insert(
+                    Root::source(origin.partition.0, origin.offset.0),
+                    delivery.attempt,
+                );
                 self.deliveries.push(delivery.clone());
                 self.followers.handed(delivery);
             }
@@ -263,7 +284,11 @@ impl Machine {
                 self.spoil_transaction(bug, transaction);
                 self.open = Some(transaction.clone());
             }
-            Action::Open { partition, epoch, lanes } => {
+            Action::Open {
+                partition,
+                epoch,
+                lanes,
+            } => {
                 self.followers.opened(*partition, *epoch, lanes);
             }
             Action::FindEnd { .. }
@@ -284,27 +309,44 @@ impl Machine {
     fn spoil_transaction(&mut self, bug: Bug, transaction: &mut Transaction) {
         match bug {
             Bug::HoldLostOnAbort if self.aborted => {
-                transaction.writes.retain(|write| write.target != Target::State || !holds(write));
+                transaction
+                    .writes
+                    .retain(|write| write.target != Target::State || !holds(write));
             }
             Bug::OffsetTooHigh => {
-                for (_, offset) in transaction.tasks.iter_mut().flat_map(|task| &mut task.offsets) {
+                for (_, offset) in transaction
+                    .tasks
+                    .iter_mut()
+                    .flat_map(|task| &mut task.offsets)
+                {
                     *offset = offset.next();
                 }
             }
             Bug::FollowerFirst => self.followers.spoil(transaction),
             Bug::OffsetTooLow => {
-                for (lane, offset) in transaction.tasks.iter_mut().flat_map(|task| &mut task.offsets) {
+                for (lane, offset) in transaction
+                    .tasks
+                    .iter_mut()
+                    .flat_map(|task| &mut task.offsets)
+                {
                     if *lane != Lane::Source && offset.0 > 0 {
                         *offset = Offset(offset.0 - 1);
                     }
                 }
             }
             Bug::ValueLeftBehind => {
-                let dead = transaction.writes.iter_mut().filter(|write| write.target == Target::DeadLetter);
-                dead.filter(|write| write.value.is_some()).for_each(leave_behind);
+                let dead = transaction
+                    .writes
+                    .iter_mut()
+                    .filter(|write| write.target == Target::DeadLetter);
+                dead.filter(|write| write.value.is_some())
+                    .for_each(leave_behind);
             }
             Bug::WriteDropped => {
-                let fates = transaction.writes.iter().filter(|write| write.target != Target::State);
+                let fates = transaction
+                    .writes
+                    .iter()
+                    .filter(|write| write.target != Target::State);
                 let last = fates.count();
                 if last > 0 {
                     transaction.writes.remove(last - 1);
@@ -320,7 +362,9 @@ impl Machine {
                 transaction.writes.extend(first);
             }
             Bug::CaseLostOnAbort if self.aborted => {
-                transaction.writes.retain(|write| write.target != Target::Cases || is_answer(write));
+                transaction
+                    .writes
+                    .retain(|write| write.target != Target::Cases || is_answer(write));
             }
             Bug::AnsweredTwice => transaction.writes.append(&mut self.answers),
             Bug::SequenceNotRaised => {
@@ -328,7 +372,10 @@ impl Machine {
                     task.mark.sequence = Sequence(task.mark.sequence.0.saturating_sub(1));
                 }
             }
-            Bug::HopCountsAsAttempt | Bug::AttemptNotCounted | Bug::OriginChanged | Bug::DeadlineMoved => {
+            Bug::HopCountsAsAttempt
+            | Bug::AttemptNotCounted
+            | Bug::OriginChanged
+            | Bug::DeadlineMoved => {
                 for write in &mut transaction.writes {
                     self.spoil_copy(bug, write);
                 }
@@ -343,7 +390,10 @@ impl Machine {
         }
         let mut headers = write.headers.to_vec();
         let number = |name| lineage::number(&headers, name).unwrap_or(0);
-        let source = Root::source(number("redrive-origin-partition") as i32, number("redrive-origin-offset"));
+        let source = Root::source(
+            number("redrive-origin-partition") as i32,
+            number("redrive-origin-offset"),
+        );
         let attempt = u32::try_from(number("redrive-attempt")).ok();
         let is_retry = self.attempts.get(&source).copied() == attempt;
         match bug {
@@ -360,7 +410,13 @@ impl Machine {
 /// Spoils a note; false where it is left out.
 fn spoil_note(bug: Bug, write: &mut Write) -> bool {
     let read = StateEntry::read(write.key.as_deref(), write.value.as_deref());
-    let Ok(StateEntry::Position { position: Some(mut position), .. }) = read else { return true };
+    let Ok(StateEntry::Position {
+        position: Some(mut position),
+        ..
+    }) = read
+    else {
+        return true;
+    };
     if bug == Bug::NoteTooHigh {
         position.offset = position.offset.next();
         write.value = Some(position.to_bytes());
@@ -370,12 +426,23 @@ fn spoil_note(bug: Bug, write: &mut Write) -> bool {
 
 /// The same tasks once more, without any write.
 fn again(open: &Transaction) -> Transaction {
-    Transaction { id: IDLE, tasks: open.tasks.clone(), writes: Vec::new(), records: 0, probe: None }
+    Transaction {
+        id: IDLE,
+        tasks: open.tasks.clone(),
+        writes: Vec::new(),
+        records: 0,
+        probe: None,
+    }
 }
 
 fn add_to(headers: &mut [redrive::core::record::Header], name: &str, more: i64) {
-    let Some(number) = lineage::number(headers, name) else { return };
-    for header in headers.iter_mut().filter(|header| header.name.as_str() == name) {
+    let Some(number) = lineage::number(headers, name) else {
+        return;
+    };
+    for header in headers
+        .iter_mut()
+        .filter(|header| header.name.as_str() == name)
+    {
         header.value = Some(Bytes::from((number + more).to_string()));
     }
 }

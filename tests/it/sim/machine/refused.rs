@@ -9,7 +9,9 @@ use super::super::planted::Bug;
 
 /// Has the wrong record accused.
 pub(super) fn accuse(bug: Bug, result: &mut TransactionResult, open: &Transaction) {
-    let TransactionResult::Aborted(cause) = result else { return };
+    let TransactionResult::Aborted(cause) = result else {
+        return;
+    };
     match (bug, &mut *cause) {
         (Bug::GroupErrorAccuses, AbortCause::Passing { detail }) => {
             if let Some(first) = open.writes.first() {
@@ -22,9 +24,15 @@ pub(super) fn accuse(bug: Bug, result: &mut TransactionResult, open: &Transactio
                 };
             }
         }
-        (Bug::MateAccused, AbortCause::Refused { target, suspects, .. }) => {
+        (
+            Bug::MateAccused,
+            AbortCause::Refused {
+                target, suspects, ..
+            },
+        ) => {
             let (Suspects::Each(places) | Suspects::OneOf(places)) = &*suspects;
-            let is_mate = |place: usize| open.writes[place].target == *target && !places.contains(&place);
+            let is_mate =
+                |place: usize| open.writes[place].target == *target && !places.contains(&place);
             if let Some(mate) = (0..open.writes.len()).find(|place| is_mate(*place)) {
                 *suspects = Suspects::Each(vec![mate]);
             }
@@ -46,9 +54,20 @@ pub(super) fn forgets(bug: Bug, cause: &AbortCause) -> bool {
 pub(super) fn leave_behind(write: &mut Write) {
     let headers = write.headers.to_vec();
     let text = |name| lineage::text(&headers, name).unwrap_or_default();
-    let (topic, partition) = (text("redrive-origin-topic"), text("redrive-origin-partition"));
+    let (topic, partition) = (
+        text("redrive-origin-topic"),
+        text("redrive-origin-partition"),
+    );
     let origin = format!("{topic}/{partition}/{}", text("redrive-origin-offset"));
     let name = HeaderName::from_static("redrive-payload-ref");
-    write.headers = [headers, vec![Header { name, value: Some(Bytes::from(origin)) }]].concat().into();
+    write.headers = [
+        headers,
+        vec![Header {
+            name,
+            value: Some(Bytes::from(origin)),
+        }],
+    ]
+    .concat()
+    .into();
     write.value = None;
 }

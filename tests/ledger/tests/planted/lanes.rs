@@ -21,7 +21,13 @@ fn with_ends() -> Run {
         (Role::DeadLetter, 1, 2),
         (Role::State, 0, 5),
     ] {
-        run.history.ends.push(Ends { role, partition, start: 0, stable: end, end });
+        run.history.ends.push(Ends {
+            role,
+            partition,
+            start: 0,
+            stable: end,
+            end,
+        });
     }
     run
 }
@@ -33,7 +39,11 @@ fn after(fault: impl FnOnce(&mut Run)) -> Vec<Kind> {
 }
 
 fn ends(run: &mut Run, role: Role, partition: i32) -> &mut Ends {
-    run.history.ends.iter_mut().find(|ends| (ends.role, ends.partition) == (role, partition)).unwrap()
+    run.history
+        .ends
+        .iter_mut()
+        .find(|ends| (ends.role, ends.partition) == (role, partition))
+        .unwrap()
 }
 
 #[test]
@@ -54,7 +64,9 @@ fn a_marker_that_nobody_committed_past_is_lag() {
 #[test]
 fn a_lane_without_a_committed_offset_is_lag_unless_it_is_empty() {
     let forget = |run: &mut Run| {
-        run.history.commits.retain(|commit| (commit.role, commit.partition) != (Role::Tier(1), 0));
+        run.history
+            .commits
+            .retain(|commit| (commit.role, commit.partition) != (Role::Tier(1), 0));
     };
     assert!(after(forget).contains(&Kind::Lag));
     assert_eq!(after(|run| ends(run, Role::Tier(1), 1).end = 0), []);
@@ -75,7 +87,10 @@ fn a_transaction_that_pins_any_partition_after_the_drain_is_left_open() {
 
 #[test]
 fn an_offset_past_the_end_is_beyond_it() {
-    assert_eq!(after(|run| run.commit(Role::Tier(1), 0, 3)), [Kind::BeyondEnd]);
+    assert_eq!(
+        after(|run| run.commit(Role::Tier(1), 0, 3)),
+        [Kind::BeyondEnd]
+    );
 }
 
 #[test]
@@ -144,22 +159,38 @@ fn a_record_too_large_for_its_tier_is_a_dead_letter_that_leads_to_its_value() {
         planted(move |run| {
             let letter = run.record(Role::DeadLetter, "broken");
             letter.value = None;
-            letter.headers.push(("redrive-payload-ref".to_owned(), Some(b"orders/1/0".to_vec())));
-            letter.headers.iter_mut().filter(|(name, _)| name == "redrive-reason").for_each(|header| {
-                header.1 = Some(b"too-large".to_vec());
-            });
+            letter.headers.push((
+                "redrive-payload-ref".to_owned(),
+                Some(b"orders/1/0".to_vec()),
+            ));
+            letter
+                .headers
+                .iter_mut()
+                .filter(|(name, _)| name == "redrive-reason")
+                .for_each(|header| {
+                    header.1 = Some(b"too-large".to_vec());
+                });
             change(letter);
         })
     };
     assert_eq!(too_large(|_| {}), []);
     assert_eq!(too_large(|letter| letter.key = None), [Kind::WrongBytes]);
-    assert_eq!(too_large(|letter| letter.value = Some(b"half".to_vec())), [Kind::WrongBytes]);
-    assert_eq!(too_large(|letter| letter.headers.retain(|(name, _)| name != "trace")), [Kind::WrongBytes]);
+    assert_eq!(
+        too_large(|letter| letter.value = Some(b"half".to_vec())),
+        [Kind::WrongBytes]
+    );
+    assert_eq!(
+        too_large(|letter| letter.headers.retain(|(name, _)| name != "trace")),
+        [Kind::WrongBytes]
+    );
 }
 
 #[test]
 fn a_null_value_without_a_reference_is_wrong_bytes() {
-    assert_eq!(planted(|run| run.record(Role::DeadLetter, "broken").value = None), [Kind::WrongBytes]);
+    assert_eq!(
+        planted(|run| run.record(Role::DeadLetter, "broken").value = None),
+        [Kind::WrongBytes]
+    );
 }
 
 #[test]
@@ -180,7 +211,10 @@ fn a_waiting_record_whose_next_copy_was_not_taken_ends_at_the_same_or_the_next_a
 #[test]
 fn copies_and_dead_letters_without_detail_and_history_are_whole() {
     let mut run = with_ends();
-    let add = |seen: &mut Seen| seen.headers.push(("redrive-detail".to_owned(), Some(b"told".to_vec())));
+    let add = |seen: &mut Seen| {
+        seen.headers
+            .push(("redrive-detail".to_owned(), Some(b"told".to_vec())))
+    };
     add(run.record(Role::Tier(0), "for ever"));
     // The next one was too large with it, and has none.
     assert_eq!(found(&run), []);
@@ -226,13 +260,25 @@ fn requests_are_lost_doubled_torn_left_misplaced_or_stray_as_records_are() {
         })
     };
     assert_eq!(asked(|run| run.remove(Role::Cases, "done")), [Kind::Lost]);
-    assert_eq!(asked(|run| run.repeat(Role::Cases, "done")), [Kind::Doubled]);
-    assert_eq!(asked(|run| run.commit(Role::Control, 0, 0)), [Kind::Torn, Kind::Lag]);
+    assert_eq!(
+        asked(|run| run.repeat(Role::Cases, "done")),
+        [Kind::Doubled]
+    );
+    assert_eq!(
+        asked(|run| run.commit(Role::Control, 0, 0)),
+        [Kind::Torn, Kind::Lag]
+    );
     let twice = |run: &mut Run| {
         run.repeat(Role::Control, "resume");
         run.commit(Role::Control, 0, 71);
     };
     assert_eq!(asked(twice), [Kind::Ambiguous]);
-    assert_eq!(asked(|run| run.record(Role::Cases, "done").partition = 1), [Kind::Misplaced]);
-    assert_eq!(asked(|run| run.remove(Role::Control, "resume")), [Kind::Stray]);
+    assert_eq!(
+        asked(|run| run.record(Role::Cases, "done").partition = 1),
+        [Kind::Misplaced]
+    );
+    assert_eq!(
+        asked(|run| run.remove(Role::Control, "resume")),
+        [Kind::Stray]
+    );
 }

@@ -1,6 +1,11 @@
 //! A test of the tests: the ledger finds nothing in a good history, and every planted fault in a bad one.
 
-#![allow(clippy::unwrap_used, clippy::expect_used, clippy::indexing_slicing, reason = "a test may panic")]
+#![allow(
+    clippy::unwrap_used,
+    clippy::expect_used,
+    clippy::indexing_slicing,
+    reason = "a test may panic"
+)]
 
 mod lanes;
 mod run;
@@ -10,8 +15,11 @@ use redrive_ledger::{Cut, Kind, Order, OutputValue, Role, Rules, audit};
 use run::Run;
 
 fn found(run: &Run) -> Vec<Kind> {
-    let mut kinds: Vec<Kind> =
-        audit(&run.rules, &run.history).findings.iter().map(|finding| finding.kind).collect();
+    let mut kinds: Vec<Kind> = audit(&run.rules, &run.history)
+        .findings
+        .iter()
+        .map(|finding| finding.kind)
+        .collect();
     kinds.dedup();
     kinds
 }
@@ -28,16 +36,29 @@ fn a_good_history_has_no_findings_and_the_right_counts() {
     let run = Run::good();
     let report = audit(&run.rules, &run.history);
     assert!(report.is_clean(), "{report}");
-    assert_eq!((report.source, report.output, report.dead_letters()), (5, 3, 2));
     assert_eq!(
-        report.dead.iter().map(|(reason, count)| (reason.as_str(), *count)).collect::<Vec<_>>(),
+        (report.source, report.output, report.dead_letters()),
+        (5, 3, 2)
+    );
+    assert_eq!(
+        report
+            .dead
+            .iter()
+            .map(|(reason, count)| (reason.as_str(), *count))
+            .collect::<Vec<_>>(),
         [("exhausted", 1), ("http-422", 1)]
     );
     assert_eq!((report.copies, report.starts, report.repeated), (5, 9, 0));
     assert_eq!((report.waiting, report.unread), (0, 0));
     // Four deliveries had to wait; they started 3, 3, 3 and 8 ms after they were due.
     assert_eq!(report.lateness.count(), 4);
-    assert_eq!((report.lateness.percentile(50), report.lateness.percentile(99)), (Some(3), Some(8)));
+    assert_eq!(
+        (
+            report.lateness.percentile(50),
+            report.lateness.percentile(99)
+        ),
+        (Some(3), Some(8))
+    );
     assert!(report.control_bytes > 100);
     let text = report.to_string();
     for line in [
@@ -56,7 +77,11 @@ fn a_running_history_may_hold_unread_and_waiting_records() {
     run.rules.cut = Cut::Running;
     // The output of the hopping record, its last call and the commit past its last copy have not happened yet.
     run.remove(Role::Output, "hops");
-    run.history.starts.as_mut().unwrap().retain(|start| start.event_id != run::HOPS || start.attempt < 2);
+    run.history
+        .starts
+        .as_mut()
+        .unwrap()
+        .retain(|start| start.event_id != run::HOPS || start.attempt < 2);
     run.commit(Role::Tier(0), 1, 1);
     run.source(1, 9, "k9", "new");
     let report = audit(&run.rules, &run.history);
@@ -75,12 +100,18 @@ fn a_call_repeated_after_a_crash_is_counted_and_no_fault() {
 
 #[test]
 fn an_output_that_is_missing_is_lost() {
-    assert_eq!(planted(|run| run.remove(Role::Output, "first try")), [Kind::Lost]);
+    assert_eq!(
+        planted(|run| run.remove(Role::Output, "first try")),
+        [Kind::Lost]
+    );
 }
 
 #[test]
 fn a_dead_letter_that_is_missing_is_lost() {
-    assert_eq!(planted(|run| run.remove(Role::DeadLetter, "broken")), [Kind::Lost]);
+    assert_eq!(
+        planted(|run| run.remove(Role::DeadLetter, "broken")),
+        [Kind::Lost]
+    );
 }
 
 #[test]
@@ -98,7 +129,10 @@ fn a_retry_copy_that_was_consumed_without_a_fate_is_lost() {
 
 #[test]
 fn two_outputs_of_one_record_are_doubled() {
-    assert_eq!(planted(|run| run.repeat(Role::Output, "first try")), [Kind::Doubled]);
+    assert_eq!(
+        planted(|run| run.repeat(Role::Output, "first try")),
+        [Kind::Doubled]
+    );
 }
 
 #[test]
@@ -144,7 +178,10 @@ fn a_copy_that_went_on_without_its_tier_offset_is_torn() {
 
 #[test]
 fn a_call_before_the_due_header_is_early() {
-    assert_eq!(planted(|run| run.call(run::FAILS_ONCE, 2).due = Some(5_104)), [Kind::Early]);
+    assert_eq!(
+        planted(|run| run.call(run::FAILS_ONCE, 2).due = Some(5_104)),
+        [Kind::Early]
+    );
 }
 
 #[test]
@@ -185,34 +222,58 @@ fn a_dead_letter_with_the_wrong_attempt_is_a_gap() {
 
 #[test]
 fn a_call_that_the_topics_do_not_tell_of_is_a_gap() {
-    assert_eq!(planted(|run| run.start(run::FIRST_TRY, 2, None, 9_000)), [Kind::AttemptGap]);
+    assert_eq!(
+        planted(|run| run.start(run::FIRST_TRY, 2, None, 9_000)),
+        [Kind::AttemptGap]
+    );
 }
 
 #[test]
 fn a_fate_without_any_call_is_a_gap() {
-    let kinds =
-        planted(|run| run.history.starts.as_mut().unwrap().retain(|start| start.event_id != run::FIRST_TRY));
+    let kinds = planted(|run| {
+        run.history
+            .starts
+            .as_mut()
+            .unwrap()
+            .retain(|start| start.event_id != run::FIRST_TRY)
+    });
     assert_eq!(kinds, [Kind::AttemptGap]);
 }
 
 #[test]
 fn changed_keys_values_and_foreign_headers_are_wrong_bytes() {
-    assert_eq!(planted(|run| run.record(Role::Tier(0), "fails once").key = None), [Kind::WrongBytes]);
+    assert_eq!(
+        planted(|run| run.record(Role::Tier(0), "fails once").key = None),
+        [Kind::WrongBytes]
+    );
     assert_eq!(
         planted(|run| run.record(Role::DeadLetter, "broken").value = Some(vec![])),
         [Kind::WrongBytes]
     );
-    assert_eq!(planted(|run| run.record(Role::Output, "first try").value = None), [Kind::WrongBytes]);
     assert_eq!(
-        planted(|run| run.record(Role::Output, "first try").headers.retain(|(name, _)| name != "trace")),
+        planted(|run| run.record(Role::Output, "first try").value = None),
+        [Kind::WrongBytes]
+    );
+    assert_eq!(
+        planted(|run| run
+            .record(Role::Output, "first try")
+            .headers
+            .retain(|(name, _)| name != "trace")),
         [Kind::WrongBytes]
     );
     let null_for_empty = |run: &mut Run| {
         let headers = &mut run.record(Role::DeadLetter, "for ever").headers;
-        headers.iter_mut().find(|(name, _)| name == "trace").unwrap().1 = None;
+        headers
+            .iter_mut()
+            .find(|(name, _)| name == "trace")
+            .unwrap()
+            .1 = None;
     };
     assert_eq!(planted(null_for_empty), [Kind::WrongBytes]);
-    assert_eq!(planted(|run| run.record(Role::Tier(0), "hops").headers.swap(0, 1)), [Kind::WrongBytes]);
+    assert_eq!(
+        planted(|run| run.record(Role::Tier(0), "hops").headers.swap(0, 1)),
+        [Kind::WrongBytes]
+    );
 }
 
 #[test]
@@ -230,7 +291,9 @@ fn a_payload_reference_stands_for_the_value_only_where_it_leads_to_the_origin() 
         planted(move |run| {
             let record = run.record(Role::DeadLetter, "broken");
             record.value = None;
-            record.headers.push(("redrive-payload-ref".to_owned(), Some(to.into())));
+            record
+                .headers
+                .push(("redrive-payload-ref".to_owned(), Some(to.into())));
         })
     };
     assert_eq!(refer("orders/1/0"), []);
@@ -239,7 +302,10 @@ fn a_payload_reference_stands_for_the_value_only_where_it_leads_to_the_origin() 
 
 #[test]
 fn a_record_that_left_its_partition_is_misplaced() {
-    assert_eq!(planted(|run| run.record(Role::DeadLetter, "broken").partition = 0), [Kind::Misplaced]);
+    assert_eq!(
+        planted(|run| run.record(Role::DeadLetter, "broken").partition = 0),
+        [Kind::Misplaced]
+    );
 }
 
 #[test]
@@ -273,7 +339,11 @@ fn what_is_left_after_the_drain_is_lag() {
     assert_eq!(planted(|run| run.source(1, 9, "k9", "new")), [Kind::Lag]);
     let waits = |run: &mut Run| {
         run.remove(Role::Output, "hops");
-        run.history.starts.as_mut().unwrap().retain(|start| start.event_id != run::HOPS || start.attempt < 2);
+        run.history
+            .starts
+            .as_mut()
+            .unwrap()
+            .retain(|start| start.event_id != run::HOPS || start.attempt < 2);
         run.commit(Role::Tier(0), 1, 1);
     };
     assert_eq!(planted(waits), [Kind::Lag]);
@@ -282,7 +352,9 @@ fn what_is_left_after_the_drain_is_lag() {
 #[test]
 fn control_headers_that_are_missing_repeated_or_malformed_are_bad() {
     let drop_due = |run: &mut Run| {
-        run.record(Role::Tier(1), "for ever").headers.retain(|(name, _)| name != "redrive-due")
+        run.record(Role::Tier(1), "for ever")
+            .headers
+            .retain(|(name, _)| name != "redrive-due")
     };
     assert!(planted(drop_due).contains(&Kind::BadHeader));
     let repeat = |run: &mut Run| {
@@ -309,7 +381,10 @@ fn what_leads_to_no_source_record_is_stray() {
 
 #[test]
 fn two_source_records_with_one_event_id_are_ambiguous() {
-    let mut run = Run::empty(Rules { event_id: Some("trace".to_owned()), ..run::rules() });
+    let mut run = Run::empty(Rules {
+        event_id: Some("trace".to_owned()),
+        ..run::rules()
+    });
     run.rules.cut = Cut::Running;
     run.source(0, 0, "k0", "one");
     run.source(0, 1, "k0", "two");
@@ -321,8 +396,12 @@ fn a_header_that_cannot_be_an_event_id_leaves_the_origin_as_the_event_id() {
     let mut run = Run::good();
     run.rules.event_id = Some("absent".to_owned());
     assert_eq!(found(&run), []);
-    run.record(Role::Source, "first try").headers.push(("absent".to_owned(), Some(vec![0xff])));
-    run.record(Role::Output, "first try").headers.push(("absent".to_owned(), Some(vec![0xff])));
+    run.record(Role::Source, "first try")
+        .headers
+        .push(("absent".to_owned(), Some(vec![0xff])));
+    run.record(Role::Output, "first try")
+        .headers
+        .push(("absent".to_owned(), Some(vec![0xff])));
     assert_eq!(found(&run), []);
 }
 
@@ -330,15 +409,28 @@ fn a_header_that_cannot_be_an_event_id_leaves_the_origin_as_the_event_id() {
 fn unique_default_ids_lead_to_their_origin_only_where_the_rules_expect_them() {
     const HASH: &str = "-9f86d081884c7d65";
     let mut run = Run::good();
-    let headers = run.history.records.iter_mut().flat_map(|record| &mut record.headers);
+    let headers = run
+        .history
+        .records
+        .iter_mut()
+        .flat_map(|record| &mut record.headers);
     for (_, id) in headers.filter(|(name, _)| name == "redrive-event-id") {
         id.as_mut().unwrap().extend(HASH.bytes());
     }
-    run.history.starts.iter_mut().flatten().for_each(|start| start.event_id.push_str(HASH));
+    run.history
+        .starts
+        .iter_mut()
+        .flatten()
+        .for_each(|start| start.event_id.push_str(HASH));
     assert!(found(&run).contains(&Kind::Stray));
 
     run.rules.default_id = redrive_ledger::DefaultId::Unique;
     assert_eq!(found(&run), []);
-    run.set(Role::DeadLetter, "broken", "redrive-event-id", &format!("orders/0/0{HASH}"));
+    run.set(
+        Role::DeadLetter,
+        "broken",
+        "redrive-event-id",
+        &format!("orders/0/0{HASH}"),
+    );
     assert_eq!(found(&run), [Kind::BadHeader]);
 }

@@ -33,7 +33,13 @@ pub(super) struct Run {
 
 impl Run {
     pub(super) fn empty(rules: Rules) -> Self {
-        Self { rules, history: History { starts: Some(vec![]), ..History::default() } }
+        Self {
+            rules,
+            history: History {
+                starts: Some(vec![]),
+                ..History::default()
+            },
+        }
     }
 
     pub(super) fn good() -> Self {
@@ -129,7 +135,10 @@ impl Run {
         attempt: u32,
         at: i64,
     ) {
-        let own = [("redrive-attempt", attempt.to_string()), ("redrive-reason", reason.to_owned())];
+        let own = [
+            ("redrive-attempt", attempt.to_string()),
+            ("redrive-reason", reason.to_owned()),
+        ];
         self.write(Role::DeadLetter, partition, offset, origin, at, &own);
     }
 
@@ -146,7 +155,8 @@ impl Run {
         timestamp: i64,
         own: &[(&str, String)],
     ) {
-        let is_origin = |seen: &&Seen| seen.role == Role::Source && (seen.partition, seen.offset) == origin;
+        let is_origin =
+            |seen: &&Seen| seen.role == Role::Source && (seen.partition, seen.offset) == origin;
         let source = self.history.records.iter().find(is_origin).cloned();
         let source = source.unwrap_or(Seen {
             role,
@@ -158,7 +168,10 @@ impl Run {
             headers: vec![],
         });
         let mut headers = source.headers;
-        headers.push(header("redrive-event-id", &format!("orders/{}/{}", origin.0, origin.1)));
+        headers.push(header(
+            "redrive-event-id",
+            &format!("orders/{}/{}", origin.0, origin.1),
+        ));
         if role != Role::Output {
             headers.push(header("redrive-origin-topic", "orders"));
             headers.push(header("redrive-origin-partition", &origin.0.to_string()));
@@ -177,24 +190,42 @@ impl Run {
     }
 
     pub(super) fn start(&mut self, event_id: &str, attempt: u32, due: Option<i64>, at: i64) {
-        let start = Start { event_id: event_id.to_owned(), attempt, execution: 1, due, at };
+        let start = Start {
+            event_id: event_id.to_owned(),
+            attempt,
+            execution: 1,
+            due,
+            at,
+        };
         self.history.starts.as_mut().unwrap().push(start);
     }
 
     /// The next offset to read of a lane, in place of the one before.
     pub(super) fn commit(&mut self, role: Role, partition: i32, offset: i64) {
-        self.history.commits.retain(|commit| (commit.role, commit.partition) != (role, partition));
-        self.history.commits.push(Commit { role, partition, offset });
+        self.history
+            .commits
+            .retain(|commit| (commit.role, commit.partition) != (role, partition));
+        self.history.commits.push(Commit {
+            role,
+            partition,
+            offset,
+        });
     }
 
     /// The first record of a role with this value.
     pub(super) fn record(&mut self, role: Role, value: &str) -> &mut Seen {
-        self.history.records.iter_mut().find(|seen| is(seen, role, value)).unwrap()
+        self.history
+            .records
+            .iter_mut()
+            .find(|seen| is(seen, role, value))
+            .unwrap()
     }
 
     pub(super) fn call(&mut self, event_id: &str, attempt: u32) -> &mut Start {
         let mut starts = self.history.starts.as_mut().unwrap().iter_mut();
-        starts.find(|start| start.event_id == event_id && start.attempt == attempt).unwrap()
+        starts
+            .find(|start| start.event_id == event_id && start.attempt == attempt)
+            .unwrap()
     }
 
     pub(super) fn set(&mut self, role: Role, value: &str, name: &str, to: &str) {
@@ -221,5 +252,9 @@ fn header(name: &str, value: &str) -> (String, Option<Vec<u8>>) {
 }
 
 fn put(headers: &mut [(String, Option<Vec<u8>>)], name: &str, to: &str) {
-    headers.iter_mut().find(|(found, _)| found == name).unwrap().1 = Some(to.into());
+    headers
+        .iter_mut()
+        .find(|(found, _)| found == name)
+        .unwrap()
+        .1 = Some(to.into());
 }

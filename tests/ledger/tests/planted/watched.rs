@@ -31,7 +31,11 @@ impl Film {
     fn of(run: Run) -> Self {
         let mut records = run.history.records;
         records.sort_by_key(|seen| (seen.role, seen.partition, seen.offset));
-        Self { watch: Watch::new(run.rules.clone()), records, rules: run.rules }
+        Self {
+            watch: Watch::new(run.rules.clone()),
+            records,
+            rules: run.rules,
+        }
     }
 
     fn good() -> Self {
@@ -44,7 +48,11 @@ impl Film {
         for (role, partition, offset, settled) in STEPS {
             if settled <= at {
                 commits.retain(|commit| (commit.role, commit.partition) != (role, partition));
-                commits.push(Commit { role, partition, offset: offset + 1 });
+                commits.push(Commit {
+                    role,
+                    partition,
+                    offset: offset + 1,
+                });
             }
         }
         commits
@@ -56,20 +64,32 @@ impl Film {
         for seen in self.records.iter().filter(|seen| seen.timestamp <= at) {
             let (role, partition, end) = (seen.role, seen.partition, seen.offset + 2);
             ends.retain(|ends| (ends.role, ends.partition) != (role, partition));
-            ends.push(Ends { role, partition, start: 0, stable: end, end });
+            ends.push(Ends {
+                role,
+                partition,
+                start: 0,
+                stable: end,
+                end,
+            });
         }
         ends
     }
 
     fn read(&mut self, at: i64, but: impl Fn(&Seen) -> bool) {
-        for seen in self.records.iter().filter(|seen| seen.timestamp <= at && !but(seen)) {
+        for seen in self
+            .records
+            .iter()
+            .filter(|seen| seen.timestamp <= at && !but(seen))
+        {
             self.watch.record(seen);
         }
     }
 
     /// A whole cut of the moment, with the offsets of another one.
     fn cut_with(&mut self, at: i64, commits: i64) {
-        let next = self.watch.sample(at, &Self::commits(commits), &self.ends(at));
+        let next = self
+            .watch
+            .sample(at, &Self::commits(commits), &self.ends(at));
         assert_eq!(next, Next::Read);
         self.read(at, |_| false);
         self.watch.prove(at);
@@ -92,7 +112,11 @@ impl Film {
         let commits: Vec<Commit> = ends
             .iter()
             .filter(committed)
-            .map(|ends| Commit { role: ends.role, partition: ends.partition, offset: ends.end })
+            .map(|ends| Commit {
+                role: ends.role,
+                partition: ends.partition,
+                offset: ends.end,
+            })
             .collect();
         assert_eq!(self.watch.sample(20_000, &commits, &ends), Next::Read);
         self.read(20_000, |_| false);
@@ -110,7 +134,10 @@ fn a_good_run_has_no_findings_at_any_moment_and_none_at_the_end() {
     }
     let report = film.finish(&Run::good());
     assert!(report.is_clean() && report.balances(), "{report}");
-    assert_eq!((report.cuts, report.source, report.output, report.repeated), (8, 5, 3, 0));
+    assert_eq!(
+        (report.cuts, report.source, report.output, report.repeated),
+        (8, 5, 3, 0)
+    );
 }
 
 #[test]
@@ -138,8 +165,13 @@ fn a_fate_may_be_readable_before_its_offset_for_as_long_as_a_transaction_takes()
 fn an_offset_may_be_committed_before_its_fate_is_readable() {
     let mut film = Film::good();
     let mut ends = film.ends(60);
-    ends.iter_mut().filter(|ends| ends.role == Role::Output).for_each(|ends| ends.stable = 0);
-    assert_eq!(film.watch.sample(60, &Film::commits(60), &ends), Next::Sample);
+    ends.iter_mut()
+        .filter(|ends| ends.role == Role::Output)
+        .for_each(|ends| ends.stable = 0);
+    assert_eq!(
+        film.watch.sample(60, &Film::commits(60), &ends),
+        Next::Sample
+    );
     // The marker has arrived, and the next records are in their transaction.
     ends.iter_mut()
         .filter(|ends| ends.role == Role::Output)
@@ -154,7 +186,8 @@ fn an_offset_may_be_committed_before_its_fate_is_readable() {
 fn records_may_be_read_before_what_they_come_from() {
     let mut film = Film::good();
     film.records.reverse();
-    film.records.sort_by_key(|seen| (std::cmp::Reverse(seen.role), seen.partition, seen.offset));
+    film.records
+        .sort_by_key(|seen| (std::cmp::Reverse(seen.role), seen.partition, seen.offset));
     for at in &MOMENTS[1..] {
         film.cut(*at);
         assert_eq!(film.found(), [], "at {at}");
@@ -166,7 +199,10 @@ fn records_may_be_read_before_what_they_come_from() {
 fn a_copy_may_be_read_before_the_one_before_it() {
     let late = |seen: &Seen| seen.role == Role::Tier(0) && seen.partition == 0;
     let mut film = Film::good();
-    assert_eq!(film.watch.sample(99, &Film::commits(40), &film.ends(60)), Next::Read);
+    assert_eq!(
+        film.watch.sample(99, &Film::commits(40), &film.ends(60)),
+        Next::Read
+    );
     film.read(5_200, late);
     film.watch.prove(99);
     assert_eq!(film.found(), []);
@@ -198,7 +234,11 @@ fn a_fate_that_came_after_its_offset_was_lost_between_two_samples() {
     assert_eq!(film.found(), [Kind::Lost]);
     // It comes after all: at the end nobody could tell.
     let report = film.finish(&Run::good());
-    assert_eq!((report.findings.len(), report.count(Kind::Lost)), (1, 1), "{report}");
+    assert_eq!(
+        (report.findings.len(), report.count(Kind::Lost)),
+        (1, 1),
+        "{report}"
+    );
 }
 
 #[test]
@@ -228,7 +268,8 @@ fn a_second_fate_is_found_long_after_the_first() {
 fn a_fate_whose_offset_never_comes_is_torn() {
     let mut film = Film::good();
     // No other record leads there.
-    film.records.retain(|seen| seen.value.as_deref() == Some(b"first try"));
+    film.records
+        .retain(|seen| seen.value.as_deref() == Some(b"first try"));
     film.cut_with(60, 40);
     film.cut_with(60 + film.rules.longest_open, 40);
     assert_eq!(film.found(), [], "the transaction may still be under way");
@@ -263,7 +304,11 @@ fn an_offset_that_goes_away_is_found_unless_offsets_may_expire() {
 #[test]
 fn an_offset_past_the_end_is_found() {
     let mut film = Film::good();
-    let commits = [Commit { role: Role::Source, partition: 0, offset: 5 }];
+    let commits = [Commit {
+        role: Role::Source,
+        partition: 0,
+        offset: 5,
+    }];
     let _ = film.watch.sample(40, &commits, &film.ends(40));
     assert_eq!(film.found(), [Kind::BeyondEnd]);
 }
@@ -273,7 +318,13 @@ fn pinned(looks: &[(i64, i64)]) -> Vec<Kind> {
     let mut watch = Watch::new(run::rules());
     let (role, partition): Part = (Role::State, 0);
     for (at, (stable, end)) in (0..).step_by(6_000).zip(looks) {
-        let ends = Ends { role, partition, start: 0, stable: *stable, end: *end };
+        let ends = Ends {
+            role,
+            partition,
+            start: 0,
+            stable: *stable,
+            end: *end,
+        };
         let _ = watch.sample(at, &[], &[ends]);
     }
     watch.findings().map(|finding| finding.kind).collect()
@@ -281,7 +332,10 @@ fn pinned(looks: &[(i64, i64)]) -> Vec<Kind> {
 
 #[test]
 fn a_transaction_that_stays_open_for_too_long_is_found_once() {
-    assert_eq!(pinned(&[(5, 9), (5, 9), (5, 12), (5, 12), (5, 12)]), [Kind::OpenTransaction]);
+    assert_eq!(
+        pinned(&[(5, 9), (5, 9), (5, 12), (5, 12), (5, 12)]),
+        [Kind::OpenTransaction]
+    );
     assert_eq!(pinned(&[(5, 9), (5, 9)]), []);
     // One after another, and one that ended.
     assert_eq!(pinned(&[(5, 9), (9, 12), (12, 15), (15, 16), (16, 17)]), []);
@@ -296,7 +350,10 @@ fn a_record_that_was_deleted_while_it_waited_is_found() {
     ends.iter_mut()
         .filter(|ends| ends.role == Role::Tier(0) && ends.partition == 1)
         .for_each(|ends| ends.start = 1);
-    assert_eq!(film.watch.sample(101, &Film::commits(100), &ends), Next::Read);
+    assert_eq!(
+        film.watch.sample(101, &Film::commits(100), &ends),
+        Next::Read
+    );
     film.watch.prove(101);
     assert_eq!(film.found(), [Kind::Deleted]);
 }
@@ -314,13 +371,28 @@ fn a_request_that_was_passed_without_an_answer_is_lost_while_it_runs() {
             value: Some(b"resume".to_vec()),
             headers: vec![],
         };
-        let ends = |role| Ends { role, partition: 0, start: 0, stable: 1, end: 1 };
-        let commits = [Commit { role: Role::Control, partition: 0, offset: 1 }];
+        let ends = |role| Ends {
+            role,
+            partition: 0,
+            start: 0,
+            stable: 1,
+            end: 1,
+        };
+        let commits = [Commit {
+            role: Role::Control,
+            partition: 0,
+            offset: 1,
+        }];
         let _ = watch.sample(40, &commits, &[ends(Role::Control), ends(Role::Cases)]);
         watch.record(&record(Role::Control, "r1"));
-        answers.iter().for_each(|key| watch.record(&record(Role::Cases, key)));
+        answers
+            .iter()
+            .for_each(|key| watch.record(&record(Role::Cases, key)));
         watch.prove(40);
-        watch.findings().map(|finding| finding.kind).collect::<Vec<_>>()
+        watch
+            .findings()
+            .map(|finding| finding.kind)
+            .collect::<Vec<_>>()
     };
     assert_eq!(passed(&["a/r1"]), []);
     assert_eq!(passed(&[]), [Kind::Lost]);
