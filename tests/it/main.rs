@@ -16,10 +16,10 @@ mod compat;
 mod fail_points;
 #[cfg(feature = "runtime")]
 mod handlers;
-mod layers;
 mod order;
 #[cfg(feature = "runtime")]
 mod payloads;
 mod props;
+mod shipped;
 mod sim;
 mod topologies;
