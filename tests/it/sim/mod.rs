@@ -21,6 +21,7 @@ mod cluster;
 mod dependency;
 mod faults;
 mod handling;
+mod hashes;
 mod holding;
 mod limited;
 mod lineage;
@@ -82,6 +83,7 @@ fn every_invariant_holds_under_every_seed() {
         counts,
         fewest_faults,
         reached,
+        hashes,
     } = totals;
     // Past the test runner, which keeps what a passing test prints to itself.
     let _ = writeln!(
@@ -106,6 +108,7 @@ fn every_invariant_holds_under_every_seed() {
     if let Some(failure) = failure {
         panic!("{failure}");
     }
+    hashes::assert_unchanged("plain", &hashes);
 }
 
 #[test]
@@ -121,6 +124,7 @@ fn a_failure_policy_holds_under_every_seed() {
         steps,
         counts,
         reached,
+        hashes,
         ..
     } = totals;
     let run::Counts {
@@ -137,6 +141,7 @@ fn a_failure_policy_holds_under_every_seed() {
     if let Some(failure) = failure {
         panic!("{failure}");
     }
+    hashes::assert_unchanged("failure-policy", &hashes);
     let missing: Vec<_> = reached::expected_under_limits()
         .difference(&reached)
         .copied()
@@ -152,11 +157,15 @@ fn cases_agree_with_the_topics_whatever_operators_do() {
     let seeds = number_from("REDRIVE_SIM_SEEDS").unwrap_or(SEEDS) / 6;
     let from = operating::FIRST - 1 + number_from("REDRIVE_SIM_FROM").unwrap_or(1);
     let mut missing = reached::expected_with_operators();
-    for first in [from, from + limited::FIRST - 1] {
+    for (name, first) in [
+        ("operators", from),
+        ("operators-failure-policy", from + limited::FIRST - 1),
+    ] {
         let (totals, failure) = run_many(first, seeds, None);
         if let Some(failure) = failure {
             panic!("{failure}");
         }
+        hashes::assert_unchanged(name, &totals.hashes);
         missing.retain(|situation| !totals.reached.contains(situation));
     }
     assert!(

@@ -173,10 +173,13 @@ pub(crate) struct Totals {
     pub(crate) counts: Counts,
     pub(crate) fewest_faults: u64,
     pub(crate) reached: Reached,
+    /// The trace hash of each seed.
+    pub(crate) hashes: std::collections::BTreeMap<u64, u64>,
 }
 
 impl Totals {
-    fn add(&mut self, passed: &Passed) {
+    fn add(&mut self, seed: u64, passed: &Passed) {
+        self.hashes.insert(seed, passed.hash);
         self.reached.extend(&passed.reached);
         let Counts {
             faults,
@@ -223,7 +226,7 @@ pub(crate) fn run_many(first: u64, count: u64, bug: Option<Bug>) -> (Totals, Opt
                         .lock()
                         .expect("no thread panics while it holds the numbers");
                     match result {
-                        Ok(passed) => state.0.add(&passed),
+                        Ok(passed) => state.0.add(seed, &passed),
                         Err(failure) => {
                             next.store(first + count, Ordering::Relaxed);
                             // Of two failures at a time the smaller seed is told.

@@ -36,14 +36,21 @@ impl Trace {
         };
         line.clear();
         let _ = write!(line, "{:>12.6} {text}", now.as_secs_f64());
-        for byte in line.bytes() {
+        // Only the numbers count: times, partitions, offsets, epochs and counts. Renaming a type keeps the hash.
+        let numbers = line
+            .split(|c: char| !c.is_ascii_digit())
+            .filter(|number| !number.is_empty());
+        for byte in numbers
+            .flat_map(|number| number.bytes().chain(*b" "))
+            .chain(*b"\n")
+        {
             self.hash = (self.hash ^ u64::from(byte)).wrapping_mul(0x0100_0000_01b3);
         }
         self.steps += 1;
         self.lines.push_back(line);
     }
 
-    /// FNV-1a of all lines so far.
+    /// FNV-1a of the numbers in all lines so far.
     pub(crate) fn hash(&self) -> u64 {
         self.hash
     }
