@@ -4,13 +4,13 @@
 
 use std::process::ExitCode;
 
-use redrive::core::class::{Class, ReasonName};
-use redrive::core::event::Delivery;
-use redrive::core::outcome::Outcome;
-use redrive::handler::{Handler, Handlers};
 use redrive::runtime::{self, Reload, Shutdown};
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::Outcome;
+use redrive_handler::{Handler, Handlers};
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 const NO_AMOUNT: ReasonName = ReasonName::from_static("no-amount");
 const LEDGER_BUSY: ReasonName = ReasonName::from_static("ledger-busy");

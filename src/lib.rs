@@ -8,13 +8,13 @@
 //!
 //! | module | what it owns |
 //! |---|---|
-//! | [`core`] | every decision, pure: no clock, no IO, no threads. [`core::processor::Processor`] is the state machine of one worker |
+//! | [`core`] | every decision, pure: no clock, no IO, no threads. [`redrive_engine::processor::Processor`] is the state machine of one worker |
 //! | [`topology`] | the TOML that users write, compiled to values that are valid by construction, all mistakes at once |
 //! | `telemetry` | events that log and count together |
 //! | `fail_point` | where tests have a process die; empty without the feature `fail-points` |
 //! | `tls` | whom HTTPS clients trust |
 //! | [`codec`] | JSON, Avro, Protobuf and the schema registry: what stands in values, JSON for handlers, Avro for outputs |
-//! | [`handler`] | the trait [`handler::Handler`], HTTP, passthrough |
+//! | [`handler`] | the trait [`redrive_handler::Handler`], HTTP, passthrough |
 //! | `kafka` | the only home of the Kafka client: consumers, transactions, topics |
 //! | [`lag`] | what is due, waits, is stuck or at risk, and why |
 //! | `dlq` | what operators do with dead letters and waiting records: find, claim, close, replay, import |
@@ -27,11 +27,11 @@
 //!
 //! # The way of a record
 //!
-//! Event in, action out: the worker's thread reads its lanes and tells the core ([`core::event::Event::Fetched`]); the core
-//! looks at the record, waits until it is due and its key is free, and has the handler run ([`core::event::Action::Handle`]).
-//! The answer is classed ([`mod@core::classify`]) and routed ([`core::route`]). A prefix of settled records per lane becomes one
-//! transaction ([`core::event::Action::Transact`]), which the transactor thread carries out whole. What a commit without
-//! an answer did is told by a sequence number in the offset's metadata ([`core::position::CommitMark`]).
+//! Event in, action out: the worker's thread reads its lanes and tells the core ([`redrive_core::event::Event::Fetched`]); the core
+//! looks at the record, waits until it is due and its key is free, and has the handler run ([`redrive_core::event::Action::Handle`]).
+//! The answer is classed ([`mod@redrive_core::classify`]) and routed ([`redrive_core::route`]). A prefix of settled records per lane becomes one
+//! transaction ([`redrive_core::event::Action::Transact`]), which the transactor thread carries out whole. What a commit without
+//! an answer did is told by a sequence number in the offset's metadata ([`redrive_core::position::CommitMark`]).
 //!
 //! # What holds
 //!
@@ -44,17 +44,17 @@
 //! 7. Key, value and foreign headers are kept byte for byte.
 //! 8. Control headers count on redrive's own topics only, and within bounds.
 //!
-//! The invariants behind these are [`core::invariant::InvariantId`].
+//! The invariants behind these are [`redrive_core::invariant::InvariantId`].
 //!
 //! # A program of your own
 //!
 //! ```no_run
-//! use redrive::core::event::Delivery;
-//! use redrive::core::outcome::Outcome;
-//! use redrive::handler::{Handler, Handlers};
+//! use redrive_core::event::Delivery;
+//! use redrive_core::outcome::Outcome;
+//! use redrive_handler::{Handler, Handlers};
 //! use redrive::runtime::{Shutdown, run};
-//! use redrive::topology::environment::Process;
-//! use redrive::topology::model::Topology;
+//! use redrive_topology::environment::Process;
+//! use redrive_topology::model::Topology;
 //!
 //! struct Echo;
 //!
@@ -71,31 +71,20 @@
 //! # }
 //! ```
 
-pub mod core;
-pub mod topology;
+#![warn(missing_docs, missing_debug_implementations)]
+
+mod compat;
 
 #[cfg(feature = "runtime")]
-pub mod admin;
+#[doc(hidden)]
+pub use compat::{admin, codec, fail_point, handler, lag, telemetry};
+#[doc(hidden)]
+pub use compat::{core, topology};
+
 #[cfg(feature = "runtime")]
 pub mod cli;
 #[cfg(feature = "runtime")]
-pub mod codec;
-#[cfg(feature = "runtime")]
-pub(crate) mod dlq;
-#[cfg(feature = "runtime")]
-pub mod fail_point;
-#[cfg(feature = "runtime")]
-pub mod handler;
-#[cfg(feature = "runtime")]
-pub(crate) mod kafka;
-#[cfg(feature = "runtime")]
-pub mod lag;
-#[cfg(feature = "runtime")]
 pub mod runtime;
-#[cfg(feature = "runtime")]
-pub mod telemetry;
-#[cfg(feature = "runtime")]
-pub(crate) mod tls;
 
 /// The examples of the README are tests.
 #[cfg(all(doctest, feature = "runtime"))]

@@ -8,8 +8,8 @@ use anyhow::Result;
 
 use crate::cli::log::LogArgs;
 use crate::runtime::canary::Canary;
-use crate::topology::duration;
-use crate::topology::model::Topology;
+use redrive_topology::duration;
+use redrive_topology::model::Topology;
 
 /// Send one record that fails, waits in a tier and is delivered, by a pipeline of its own. No handler of yours is called
 #[derive(Debug, clap::Args)]

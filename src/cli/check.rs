@@ -9,11 +9,11 @@ use serde_json::{Value, json};
 
 use crate::cli::check::edition::Upgrade;
 use crate::cli::pipeline_of;
-use crate::core::position::TopicName;
-use crate::core::time::in_words;
-use crate::topology::diagnostic::Diagnostics;
-use crate::topology::environment::{Environment, Process};
-use crate::topology::model::{
+use redrive_core::position::TopicName;
+use redrive_core::time::in_words;
+use redrive_topology::diagnostic::Diagnostics;
+use redrive_topology::environment::{Environment, Process};
+use redrive_topology::model::{
     Cleanup, HandlerSpec, OwnTopic, Pipeline, PipelineSettings, Start, Topology,
 };
 
@@ -417,7 +417,7 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
 }
 
 fn problems_in_json(file: &Path, diagnostics: &Diagnostics) -> Value {
-    let problem = |diagnostic: &crate::topology::diagnostic::Diagnostic| {
+    let problem = |diagnostic: &redrive_topology::diagnostic::Diagnostic| {
         json!({
             "code": diagnostic.code.as_str(),
             "line": diagnostic.line,

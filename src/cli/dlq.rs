@@ -1,4 +1,4 @@
-//! `redrive dlq`: dead letters and their cases. What is done is the [library](crate::dlq)'s; here is what is typed and printed.
+//! `redrive dlq`: dead letters and their cases. What is done is the [library](redrive_ops::dlq)'s; here is what is typed and printed.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -6,10 +6,10 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::cli::counter::Common;
+use crate::cli::context::Common;
 use crate::cli::file_flag::FileFlag;
-use crate::core::case::Change;
-use crate::topology::model::Topology;
+use redrive_core::case::Change;
+use redrive_topology::model::Topology;
 
 pub(super) mod change;
 pub(super) mod find;

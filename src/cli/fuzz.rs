@@ -1,7 +1,7 @@
 //! Entry points to private parsers for `tests/fuzz`. Only test builds have them.
 
-use crate::admin::operations::tokens::Tokens;
-use crate::dlq::import::file;
+use redrive_ops::dlq::import::file;
+use redrive_ops::http::operations::tokens::Tokens;
 
 /// Reads the text of a tokens file; the error is the message that a user gets.
 pub fn tokens(text: &str) -> Result<(), String> {

@@ -9,15 +9,16 @@ use serde_json::json;
 
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
+use crate::cli::lag::report::SurveyArgs;
 use crate::cli::pause::RequestArgs;
-use crate::cli::survey::{self, SurveyArgs};
 use crate::cli::{BadInput, pipeline_of};
-use crate::core::control::Command;
-use crate::core::position::Partition;
-use crate::core::time::Timestamp;
-use crate::lag::report::Loss;
-use crate::topology::model::{Pipeline, Topology};
+use redrive_core::control::Command;
+use redrive_core::position::Partition;
+use redrive_core::time::Timestamp;
+use redrive_ops::lag::report::Loss;
+use redrive_topology::model::{Pipeline, Topology};
 
+pub(crate) mod report;
 pub(super) mod table;
 
 use table::Rows;
@@ -64,7 +65,7 @@ pub(crate) fn run(
         Rows::Lanes
     };
     match &args.command {
-        None => survey::show(&args.survey, topology, file, out, |lag| {
+        None => report::show(&args.survey, topology, file, out, |lag| {
             table::lines(lag, rows)
         }),
         Some(LagCommand::Ack(ack)) => acknowledge(
@@ -86,7 +87,7 @@ fn acknowledge(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (name, asking) = (&pipeline.name, args.asker.asking()?);
-    let lag = survey::reports(topology, slice::from_ref(pipeline))?
+    let lag = report::reports(topology, slice::from_ref(pipeline))?
         .flat_map(|lag| lag.pipelines)
         .next()
         .unwrap_or_default();

@@ -9,7 +9,7 @@ use tracing_subscriber::{EnvFilter, fmt, reload};
 
 use crate::cli::escaped::Escaped;
 use crate::cli::{BadInput, code, in_words};
-use crate::topology::model::{LogLevel, Topology};
+use redrive_topology::model::{LogLevel, Topology};
 
 #[derive(Debug, clap::Args)]
 pub(super) struct LogArgs {

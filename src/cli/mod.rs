@@ -11,20 +11,20 @@ use std::process::ExitCode;
 use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use crate::cli::file_flag::FileFlag;
-use crate::core::control::LONGEST_NAME;
-use crate::dlq::DlqError;
-use crate::kafka::admin::AdminError;
-use crate::kafka::desk::DeskError;
 use crate::runtime::{Ended, RunError};
-use crate::topology::environment::Process;
-use crate::topology::model::{Pipeline, Topology};
-use crate::topology::moment::{self, Moment};
+use redrive_core::control::LONGEST_NAME;
+use redrive_kafka::admin::AdminError;
+use redrive_kafka::ops::control_client::DeskError;
+use redrive_ops::dlq::DlqError;
+use redrive_topology::environment::Process;
+use redrive_topology::model::{Pipeline, Topology};
+use redrive_topology::timestamp;
+use redrive_topology::timestamp::Moment;
 
-mod answer;
-mod asker;
+mod args;
 mod canary;
 mod check;
-mod counter;
+mod context;
 mod dlq;
 mod escaped;
 mod file_flag;
@@ -36,10 +36,10 @@ mod log;
 mod page;
 mod pause;
 mod pending;
+mod response;
 mod resume;
 mod run;
 mod status;
-mod survey;
 mod table;
 mod topics;
 mod trace;
@@ -71,7 +71,7 @@ enum Command {
     Canary(canary::CanaryArgs),
     Lag(lag::LagArgs),
     /// Show the state of pipelines with their workers, pauses, breakers and rates. Exit code 1 where a person is needed
-    Status(survey::SurveyArgs),
+    Status(lag::report::SurveyArgs),
     Page(page::PageArgs),
     /// Call the handler of a pipeline no more until it is resumed, across restarts. Only says what it would ask until --yes is given
     Pause(pause::RequestArgs),
@@ -81,7 +81,7 @@ enum Command {
     Pending(pending::PendingArgs),
     Trace(trace::TraceArgs),
     Resend(Box<dlq::replay::ResendArgs>),
-    Answer(answer::AnswerArgs),
+    Answer(response::AnswerArgs),
     Versions(versions::VersionsArgs),
     Version(version::VersionArgs),
 }
@@ -95,7 +95,7 @@ enum BadInput {
     /// What is ordered at fail points cannot be done.
     #[cfg(feature = "fail-points")]
     #[error(transparent)]
-    FailPoint(#[from] crate::fail_point::BadOrder),
+    FailPoint(#[from] redrive_kafka::fail_point::BadOrder),
     /// No pipeline has this name.
     #[error("there is no pipeline `{name}`\nhint: there are `{known}`")]
     NoPipeline {
@@ -209,7 +209,7 @@ fn ignoring_case(command: clap::Command) -> clap::Command {
 fn note_assumed_zones(matches: &ArgMatches) {
     for flag in ["since", "until"] {
         if let Ok(Some(text)) = matches.try_get_one::<String>(flag)
-            && let Ok(Moment::AssumingUtc(time)) = moment::parse(text)
+            && let Ok(Moment::AssumingUtc(time)) = timestamp::parse(text)
         {
             talk(format_args!(
                 "note: --{flag} has no time zone; assuming UTC: {}",
@@ -243,7 +243,7 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
             resume::run(args, topology, FileFlag(file), out)
         }),
         Command::Answer(args) => compiled(named()?, |topology| {
-            answer::run(args, topology, FileFlag(file), out)
+            response::run(args, topology, FileFlag(file), out)
         }),
         Command::Versions(args) => compiled(named()?, |topology| {
             versions::run(args, topology, FileFlag(file), out)

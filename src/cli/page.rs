@@ -7,14 +7,14 @@ use anyhow::{Context, Result};
 use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use crate::admin::health::Health;
 use crate::cli::log::LogArgs;
 use crate::cli::talk;
 use crate::runtime::clock::Clock;
-use crate::runtime::front::Front;
-use crate::telemetry::metrics::Metrics;
-use crate::topology::address::parse_listener;
-use crate::topology::model::{AdminListen, Topology};
+use crate::runtime::http::Front;
+use redrive_ops::http::health::Health;
+use redrive_telemetry::metrics::Metrics;
+use redrive_topology::address::parse_listener;
+use redrive_topology::model::{AdminListen, Topology};
 
 /// Serve the page, /lag and /metrics without running a worker. Writes to Kafka only what operators ask for
 #[derive(Debug, clap::Args)]

@@ -6,16 +6,16 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::json;
 
-use crate::cli::answer::Line;
-use crate::cli::asker::Asker;
+use crate::cli::args::Asker;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
-use crate::core::control::{Command, Compliance};
-use crate::core::time::in_words;
-use crate::kafka::desk::{Desk, PATIENCE};
-use crate::lag::task_list::{grouped, named};
-use crate::topology::model::Topology;
+use crate::cli::response::Line;
+use redrive_core::control::{Command, Compliance};
+use redrive_core::time::in_words;
+use redrive_kafka::ops::control_client::{Desk, PATIENCE};
+use redrive_ops::lag::task_list::{grouped, named};
+use redrive_topology::model::Topology;
 
 /// Whom a request is for, and who asks.
 #[derive(Debug, clap::Args)]

@@ -8,22 +8,22 @@ use anyhow::Result;
 use clap::Subcommand;
 use serde_json::{Value, json};
 
-use crate::cli::asker::Asker;
-use crate::cli::counter::{Common, Counter, json_line, pipeline_name, without_pipeline};
+use crate::cli::args::Asker;
+use crate::cli::context::{Common, Counter, json_line, pipeline_name, without_pipeline};
 use crate::cli::dlq::change::{ask, needs_filter};
 use crate::cli::dlq::find::{SightArgs, record_cells, record_head};
 use crate::cli::dlq::show::{facts, of_record};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::table::{self, row};
 use crate::cli::talk;
-use crate::core::policy::Guard;
-use crate::core::time::lasting;
-use crate::dlq::DlqError;
-use crate::dlq::audit::Action;
-use crate::dlq::filter::Terms;
-use crate::dlq::pending::{Intent, Pending};
-use crate::dlq::view::Sight;
-use crate::topology::model::Topology;
+use redrive_core::policy::Guard;
+use redrive_core::time::lasting;
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::audit::Action;
+use redrive_ops::dlq::filter::Terms;
+use redrive_ops::dlq::pending::{Intent, Pending};
+use redrive_ops::dlq::view::Sight;
+use redrive_topology::model::Topology;
 
 /// Show records that wait in tiers, and have them handled now or never
 #[derive(Debug, clap::Args)]

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::asker::Asking;
+use crate::cli::args::Asking;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pause::{RequestArgs, ask_all};
 use crate::cli::{BadInput, pipeline_of};
-use crate::core::control::Command;
-use crate::core::position::{OffsetRange, Partition};
-use crate::topology::model::{Pipeline, Topology};
+use redrive_core::control::Command;
+use redrive_core::position::{OffsetRange, Partition};
+use redrive_topology::model::{Pipeline, Topology};
 
 /// Arguments of `redrive resume`.
 #[derive(Debug, clap::Args)]

@@ -7,10 +7,10 @@ use anyhow::Context;
 
 use crate::cli::compiled;
 use crate::cli::log::LogArgs;
-use crate::handler::Handlers;
 use crate::runtime::{self, Reload, Shutdown};
-use crate::topology::environment::Process;
-use crate::topology::model::Topology;
+use redrive_handler::Handlers;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 /// Run the pipelines of a topology until SIGTERM or SIGINT. SIGHUP reloads their limits and the log level
 #[derive(Debug, clap::Args)]
@@ -32,7 +32,7 @@ pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
 
 fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
-    crate::fail_point::arm().map_err(super::BadInput::from)?;
+    redrive_kafka::fail_point::arm().map_err(super::BadInput::from)?;
     let reload = reload.inspect(args.log.start(topology)?);
     let instance = args
         .instance
@@ -79,7 +79,7 @@ fn trailing_number(host: &str) -> u32 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::topology::model::Membership;
+    use redrive_topology::model::Membership;
 
     #[test]
     fn a_process_with_a_guessed_instance_is_a_static_member_only_if_the_topology_insists() {

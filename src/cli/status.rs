@@ -7,13 +7,14 @@ use std::process::ExitCode;
 use anyhow::Result;
 
 use crate::cli::file_flag::FileFlag;
+use crate::cli::lag::report;
+use crate::cli::lag::report::{SurveyArgs, labelled};
 use crate::cli::lag::table::{self, Rows};
-use crate::cli::survey::{self, SurveyArgs, labelled};
-use crate::core::limits::Share;
-use crate::core::time::Timestamp;
-use crate::lag::report::{Calls, Paused, PipelineLag, Worker};
-use crate::lag::task_list::named;
-use crate::topology::model::Topology;
+use redrive_core::limits::Share;
+use redrive_core::time::Timestamp;
+use redrive_ops::lag::report::{Calls, Paused, PipelineLag, Worker};
+use redrive_ops::lag::task_list::named;
+use redrive_topology::model::Topology;
 
 /// Exit code 1 where a person is needed.
 pub(crate) fn run(
@@ -22,7 +23,7 @@ pub(crate) fn run(
     file: FileFlag<'_>,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    survey::show(args, topology, file, out, lines)
+    report::show(args, topology, file, out, lines)
 }
 
 fn lines(lag: &PipelineLag) -> Vec<String> {

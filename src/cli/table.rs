@@ -2,7 +2,7 @@
 
 use std::io::{self, Write};
 
-use crate::core::invisible::is_invisible;
+use redrive_core::invisible::is_invisible;
 
 /// Prints rows with their columns aligned.
 pub(super) fn print(

@@ -8,13 +8,14 @@ use clap::{Args, Subcommand, ValueEnum};
 use serde::Serialize;
 
 use crate::cli::talk;
-use crate::kafka::admin::plan::{
+use crate::runtime::RunError;
+use redrive_kafka::admin;
+use redrive_kafka::admin::plan::{
     Change, HOLD_HINT, MAX_MESSAGE_BYTES, Plan, Raise, Step, Verdict, Warning, drained_in_words,
     held_in_words,
 };
-use crate::kafka::admin::{self, AdminError, VerifyError};
-use crate::runtime::RunError;
-use crate::topology::model::Topology;
+use redrive_kafka::admin::{AdminError, VerifyError};
+use redrive_topology::model::Topology;
 
 mod grow;
 

@@ -5,13 +5,13 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::counter::{Common, json_line, pipeline_name};
+use crate::cli::context::{Common, json_line, pipeline_name};
 use crate::cli::dlq::show::moments;
 use crate::cli::file_flag::FileFlag;
-use crate::core::case::CaseId;
-use crate::dlq::DlqError;
-use crate::dlq::filter::time_of;
-use crate::topology::model::Topology;
+use redrive_core::case::CaseId;
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::filter::time_of;
+use redrive_topology::model::Topology;
 
 /// Follow one event through source, tiers, output, dead letters and cases
 #[derive(Debug, clap::Args)]

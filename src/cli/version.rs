@@ -3,7 +3,7 @@
 use std::io::Write;
 use std::process::ExitCode;
 
-use crate::kafka::build;
+use redrive_kafka::client::build;
 
 /// What of the client's features matters to people, its word for it, and what it takes to have it.
 const FEATURES: [(&str, &str, &str); 5] = [

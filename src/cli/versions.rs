@@ -9,10 +9,10 @@ use anyhow::Result;
 use clap::Subcommand;
 
 use crate::cli::check::Output;
-use crate::cli::counter::{open_transactions, print_warnings};
+use crate::cli::context::{open_transactions, print_warnings};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
-use crate::topology::model::{Pipeline, Topology};
+use redrive_topology::model::{Pipeline, Topology};
 
 #[cfg(test)]
 mod fixture;

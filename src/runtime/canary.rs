@@ -7,20 +7,21 @@ use std::{fmt, thread};
 
 use crossbeam_channel::{Sender, unbounded};
 
-use crate::core::position::{Offset, Partition, TopicName};
-use crate::core::record::Record;
-use crate::handler::Handlers;
-use crate::kafka::admin;
-use crate::kafka::admin::plan::Verdict;
-use crate::kafka::desk::{self, DeskError};
-use crate::kafka::gauge::Isolation;
-use crate::kafka::logs::Logs;
-use crate::kafka::scribe::Scribe;
 use crate::runtime::clock::Clock;
-use crate::runtime::ended::from_system;
+use crate::runtime::error::from_system;
 use crate::runtime::{Ended, RunError, Shutdown, run};
-use crate::topology::environment::Process;
-use crate::topology::model::{Pipeline, Protocol, Topology};
+use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::Record;
+use redrive_handler::Handlers;
+use redrive_kafka::admin;
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::admin::plan::Verdict;
+use redrive_kafka::ops::control_client;
+use redrive_kafka::ops::control_client::DeskError;
+use redrive_kafka::ops::producer::Scribe;
+use redrive_kafka::ops::range_reader::Logs;
+use redrive_topology::environment::Process;
+use redrive_topology::model::{Pipeline, Protocol, Topology};
 
 const NAME: &str = "redrive-canary";
 /// Its topics have no other.
@@ -203,7 +204,7 @@ workers.transaction-timeout = "5s"
         reached();
 
         // Two canaries at once are two members of the group, and either handles both records.
-        let name = format!("{:016x}", desk::random());
+        let name = format!("{:016x}", control_client::random());
         let (own, instance, ends, told) = (
             topology.clone(),
             name.clone(),

@@ -2,7 +2,7 @@
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
-use crate::core::time::{Monotonic, Now, Timestamp};
+use redrive_core::time::{Monotonic, Now, Timestamp};
 
 /// Both clocks of the process.
 #[derive(Clone, Copy, Debug)]

@@ -9,50 +9,42 @@ use std::{io, thread};
 
 use crossbeam_channel::Sender;
 
-use crate::admin::health::Health;
-use crate::codec::{Codec, CodecError, Registry};
-use crate::core::event::StopReason;
-use crate::handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
-use crate::kafka::admin::{AdminError, Verified};
-use crate::kafka::bulletins::Publisher;
-use crate::kafka::transaction::{TransactorError, TransactorSettings};
-use crate::lag::board::Board;
-use crate::telemetry::Telemetry;
-use crate::telemetry::event::TopicWarning;
-use crate::telemetry::metrics::Metrics;
-use crate::topology::model::{HttpOptions, Pipeline, Topology};
+use redrive_codec::{Codec, CodecError, Registry};
+use redrive_core::event::StopReason;
+use redrive_handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
+use redrive_kafka::admin::{AdminError, Verified};
+use redrive_kafka::ops::heartbeat::Publisher;
+use redrive_kafka::transaction::{TransactorError, TransactorSettings};
+use redrive_ops::http::health::Health;
+use redrive_ops::lag::cache::Board;
+use redrive_telemetry::Telemetry;
+use redrive_telemetry::event::TopicWarning;
+use redrive_telemetry::metrics::Metrics;
+use redrive_topology::model::{HttpOptions, Pipeline, Topology};
 
-mod account;
-mod allotment;
 pub(crate) mod canary;
 pub(crate) mod clock;
-mod decoder;
-mod deliveries;
-mod demands;
-mod ended;
-pub(crate) mod front;
-mod herald;
-mod inbox;
+mod error;
+pub(crate) mod http;
+mod limits;
 mod otlp;
 mod panic;
-mod patience;
-mod reading;
 mod reload;
-mod seat;
 mod shutdown;
+mod startup;
 mod worker;
-mod writer;
+mod writer_id;
 
-use account::Account;
-use allotment::Allotment;
 use clock::Clock;
-use front::Front;
-use herald::Herald;
-use inbox::Channel;
+use http::Front;
+use limits::Allotment;
+use worker::heartbeat::Herald;
+use worker::mailbox::Channel;
+use worker::reporter::Account;
 use worker::{Parts, Worker, WorkerError, WorkerSettings};
 
-pub use ended::{Ended, RunError};
-use ended::{from_system, worst};
+pub use error::{Ended, RunError};
+use error::{from_system, worst};
 pub use reload::Reload;
 pub use shutdown::Shutdown;
 
@@ -136,7 +128,7 @@ fn run_within(
     )?;
     let accounts = |pipelines: &[Pipeline]| accounts(pipelines, &metrics, &health, clock);
     let mut waiting = accounts(&topology.pipelines);
-    let Some(verified) = patience::until_verified(topology, &mut waiting, clock, shutdown)? else {
+    let Some(verified) = startup::until_verified(topology, &mut waiting, clock, shutdown)? else {
         return Ok(());
     };
     for warning in &verified.warnings {
@@ -176,7 +168,7 @@ fn run_within(
             let Some((account, handler)) = accounts.next().zip(built.next()) else {
                 continue;
             };
-            let (writer, seed) = (writer::draw(), writer::draw().0);
+            let (writer, seed) = (writer_id::draw(), writer_id::draw().0);
             let key = format!("{}/{instance}/{thread}", pipeline.name);
             let parts = Parts {
                 herald: Herald::new(key, writer, board.clone(), Arc::clone(&publisher)),
@@ -301,7 +293,7 @@ fn spawn(
     shutdown.on_drain(move || {
         ending.store(true, Ordering::Relaxed);
         // A worker that has ended needs no telling.
-        let _ = notes.send(inbox::Note::Drain);
+        let _ = notes.send(worker::mailbox::Note::Drain);
     });
     let id = settings.transactor.transactional_id.clone();
     let ending = Arc::clone(&parts.ending);

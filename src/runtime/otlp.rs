@@ -16,12 +16,13 @@ use opentelemetry_sdk::trace::{SpanData, SpanExporter};
 use tokio::runtime::Runtime;
 use url::Url;
 
-use crate::handler::http::client::{self, Pool};
-use crate::handler::http::in_words;
-use crate::runtime::{Ended, RunError, clock};
-use crate::telemetry::metrics::Metrics;
-use crate::telemetry::span::Export;
-use crate::topology::model::{Topology, Tracing};
+use crate::runtime::clock;
+use crate::runtime::{Ended, RunError};
+use redrive_handler::http::client::{self, Pool};
+use redrive_handler::http::in_words;
+use redrive_telemetry::metrics::Metrics;
+use redrive_telemetry::span::Export;
+use redrive_topology::model::{Topology, Tracing};
 
 /// Of one export: the specification's default.
 const TIMEOUT: Duration = Duration::from_secs(10);

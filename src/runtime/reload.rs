@@ -6,12 +6,12 @@ use std::{fmt, io, thread};
 use signal_hook::consts::SIGHUP;
 use signal_hook::iterator::{Handle, Signals};
 
-use crate::runtime::allotment::Allotment;
+use crate::runtime::limits::Allotment;
 use crate::runtime::panic::AbortOnPanic;
-use crate::telemetry::event::Reloaded;
-use crate::topology::diagnostic::Diagnostics;
-use crate::topology::environment::Environment;
-use crate::topology::model::Topology;
+use redrive_telemetry::event::Reloaded;
+use redrive_topology::diagnostic::Diagnostics;
+use redrive_topology::environment::Environment;
+use redrive_topology::model::Topology;
 
 /// Where [`run_reloading`](super::run_reloading) finds new limits when the process gets SIGHUP.
 pub struct Reload {
@@ -94,8 +94,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::runtime::inbox::{Channel, Note};
-    use crate::topology::environment::Process;
+    use crate::runtime::worker::mailbox::{Channel, Note};
+    use redrive_topology::environment::Process;
 
     #[test]
     fn a_signal_that_comes_before_anything_runs_is_kept() {

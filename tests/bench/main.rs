@@ -21,9 +21,7 @@ mod throughput;
 #[allow(dead_code, reason = "a benchmark keeps nothing")]
 #[path = "../demo/broker.rs"]
 mod broker;
-#[allow(dead_code, reason = "a benchmark reads what is committed only")]
-#[path = "../support/found.rs"]
-mod found;
+use redrive_testkit::found;
 #[allow(
     dead_code,
     clippy::expect_used,

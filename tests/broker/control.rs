@@ -3,10 +3,10 @@
 use std::io::Write as _;
 use std::process::{Command, Output};
 
-use redrive::core::control::{Answer, Command as Asked, Compliance, Request, RequestId};
-use redrive::core::position::{Offset, OffsetRange, Partition};
-use redrive::core::time::Timestamp;
-use redrive::topology::model::{Pipeline, Topology};
+use redrive_core::control::{Answer, Command as Asked, Compliance, Request, RequestId};
+use redrive_core::position::{Offset, OffsetRange, Partition};
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;
 
 use crate::binary::Binary;

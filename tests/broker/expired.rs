@@ -9,8 +9,8 @@ use rdkafka::error::KafkaResult;
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
 use rdkafka::topic_partition_list::TopicPartitionListElem;
 use rdkafka::{Offset, TopicPartitionList};
-use redrive::core::position::Lane;
-use redrive::topology::model::Pipeline;
+use redrive_core::position::Lane;
+use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::process::{Process, eventually};

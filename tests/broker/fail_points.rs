@@ -8,7 +8,7 @@ use std::time::Instant;
 
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
-use redrive::fail_point::FailPoint;
+use redrive_kafka::fail_point::FailPoint;
 
 use crate::binary::Binary;
 use crate::group::{expel, members};

@@ -8,9 +8,9 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive::core::position::{CommitMark, Lane, TierIndex};
-use redrive::core::state::applied_key;
-use redrive::topology::model::{Pipeline, Topology};
+use redrive_core::position::{CommitMark, Lane, TierIndex};
+use redrive_core::state::applied_key;
+use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 

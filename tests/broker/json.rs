@@ -3,8 +3,8 @@
 use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
-use redrive::core::position::{Lane, TierIndex};
-use redrive::core::state::applied_key;
+use redrive_core::position::{Lane, TierIndex};
+use redrive_core::state::applied_key;
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;

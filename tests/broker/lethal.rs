@@ -3,9 +3,9 @@
 use std::os::unix::process::ExitStatusExt;
 use std::time::Duration;
 
-use redrive::core::event::Delivery;
-use redrive::core::outcome::Outcome;
-use redrive::handler::Handler;
+use redrive_core::event::Delivery;
+use redrive_core::outcome::Outcome;
+use redrive_handler::Handler;
 use signal_hook::consts::SIGABRT;
 
 use crate::payments::Payments;

@@ -8,9 +8,8 @@
 
 use redrive_ledger as ledger;
 
-#[path = "../support/kafka.rs"]
-mod support;
-use support::found;
+use redrive_testkit::found;
+use redrive_testkit::kafka as support;
 
 #[path = "../support/bank.rs"]
 mod bank;
@@ -45,7 +44,7 @@ mod proxy;
     clippy::as_conversions,
     reason = "made for the simulation, which uses all of it"
 )]
-#[path = "../it/sim/random.rs"]
+#[path = "../sim/tests/sim/random.rs"]
 mod random;
 #[path = "../support/readback.rs"]
 mod readback;

@@ -4,7 +4,7 @@ use std::ops::Range;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use axum::http::StatusCode;
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 use serde_json::{Value, json};
 
 use crate::binary::Binary;

@@ -3,7 +3,8 @@
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, Command, Stdio};
 
-use crate::binary::{Binary, ended};
+use crate::binary::Binary;
+use crate::binary::ended;
 use crate::control::redrive;
 use crate::positions::delete_before;
 use crate::probe::Probes;

@@ -1,8 +1,8 @@
 //! A panic of a handler is a defect of it: the process ends with an error and never limps on.
 
-use redrive::core::event::Delivery;
-use redrive::core::outcome::Outcome;
-use redrive::handler::{Handler, Handlers};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::Outcome;
+use redrive_handler::{Handler, Handlers};
 
 use crate::process::{Process, eventually};
 use crate::program;

@@ -1,12 +1,13 @@
 //! Parked records on a real Kafka at their edges: more than memory takes, a copy that is gone, an order that is changed.
 
-use redrive::core::position::Lane;
-use redrive::topology::model::{Pipeline, Topology};
+use redrive_core::position::Lane;
+use redrive_topology::model::{Pipeline, Topology};
 use tokio::runtime::Runtime;
 
 use crate::binary::Binary;
 use crate::expired::committed_of;
-use crate::guard::{FAILS, answer, output, pipeline};
+use crate::guard::answer;
+use crate::guard::{FAILS, output, pipeline};
 use crate::handler::HttpHandler;
 use crate::positions::delete_before;
 use crate::probe::Probes;

@@ -6,7 +6,7 @@ use rdkafka::admin::{AdminClient, AdminOptions};
 use rdkafka::client::DefaultClientContext;
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{ClientConfig, Offset, TopicPartitionList};
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 
 use crate::process::{Process, eventually};
 use crate::support::Kafka;

@@ -5,7 +5,7 @@ use std::hash::{BuildHasher, RandomState};
 
 use rdkafka::admin::{AdminClient, AdminOptions, AlterConfig, ResourceSpecifier};
 use rdkafka::client::DefaultClientContext;
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 
 use crate::group::settled_members;
 use crate::process::{Process, eventually};

@@ -1,6 +1,6 @@
 //! Topics that are deleted, and made anew, under the pipelines that read them.
 
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::expired::outputs;

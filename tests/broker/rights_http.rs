@@ -5,7 +5,7 @@ use std::net::{TcpListener, TcpStream};
 
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::Producer;
-use redrive::topology::model::Topology;
+use redrive_topology::model::Topology;
 use serde_json::{Value, json};
 use tempfile::NamedTempFile;
 

@@ -2,7 +2,7 @@
 
 use rdkafka::admin::{AdminClient, AdminOptions, NewPartitions};
 use rdkafka::client::DefaultClientContext;
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::expired::outputs;

@@ -1,8 +1,8 @@
 //! Tasks whose positions may be old stand still until a person accepts what may be repeated, and then that is repeated and
 //! nothing else.
 
-use redrive::core::position::OffsetRange;
-use redrive::topology::model::Pipeline;
+use redrive_core::position::OffsetRange;
+use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::control::redrive;
@@ -153,7 +153,7 @@ fn stale_tasks_go_on_by_the_command_that_they_print_and_repeat_exactly_what_it_a
         .collect();
     let first = ranges(&commands[0]);
     let shorter = OffsetRange {
-        to: redrive::core::position::Offset(first[0].to.0 - 1),
+        to: redrive_core::position::Offset(first[0].to.0 - 1),
         ..first[0].clone()
     };
     let wrong = commands[0].replace(&first[0].to_string(), &shorter.to_string());

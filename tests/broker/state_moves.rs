@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use rdkafka::message::{Header, OwnedHeaders};
 use rdkafka::producer::{BaseProducer, BaseRecord, Producer};
-use redrive::topology::model::Topology;
+use redrive_topology::model::Topology;
 
 use crate::binary::Binary;
 use crate::expired::delete_group;

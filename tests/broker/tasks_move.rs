@@ -3,10 +3,10 @@
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use redrive::core::event::Delivery;
-use redrive::core::outcome::{Outcome, Output, OutputName};
-use redrive::handler::{Handler, Handlers};
-use redrive::topology::model::Topology;
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Outcome, Output, OutputName};
+use redrive_handler::{Handler, Handlers};
+use redrive_topology::model::Topology;
 
 use crate::group::{expel, members};
 use crate::process::{Process, eventually};

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use redrive::topology::environment::Process as Environment;
-use redrive::topology::model::Topology;
+use redrive_topology::environment::Process as Environment;
+use redrive_topology::model::Topology;
 
 use crate::process::{Process, eventually};
 use crate::support::Kafka;

@@ -6,16 +6,17 @@ use opentelemetry_proto::tonic::collector::trace::v1::ExportTraceServiceRequest;
 use opentelemetry_proto::tonic::common::v1::{KeyValue, any_value};
 use opentelemetry_proto::tonic::trace::v1::{ResourceSpans, Span};
 use prost::Message;
-use redrive::core::event::Delivery;
-use redrive::core::outcome::{Outcome, Output, OutputName};
-use redrive::handler::{Handler, Handlers};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Outcome, Output, OutputName};
+use redrive_handler::{Handler, Handlers};
 use serde_json::Value;
 use tokio::runtime::Runtime;
 
 use crate::binary::{Binary, Words};
 use crate::process::{Process, eventually};
 use crate::produce::{RawRecord, produce_raw};
-use crate::server::{Reply, Seen, Server, answer, bytes};
+use crate::server::answer;
+use crate::server::{Reply, Seen, Server, bytes};
 use crate::support::{Found, Kafka};
 use crate::topology::Draft;
 

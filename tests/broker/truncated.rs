@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use redrive::core::position::Lane;
-use redrive::topology::model::Pipeline;
+use redrive_core::position::Lane;
+use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::expired::{committed, outputs};

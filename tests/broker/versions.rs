@@ -1,8 +1,8 @@
 //! What operators are told of keys and their versions, from a real state topic.
 
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive::core::state::{applied_key, held_key};
-use redrive::topology::model::{Pipeline, Topology};
+use redrive_core::state::{applied_key, held_key};
+use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;
 
 use crate::control::redrive;

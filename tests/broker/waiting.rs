@@ -1,6 +1,6 @@
 //! Records that wait: through a standstill, through many moves, and in large numbers.
 
-use redrive::topology::model::Topology;
+use redrive_topology::model::Topology;
 
 use crate::binary::Binary;
 use crate::found::Found;

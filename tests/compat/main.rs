@@ -12,9 +12,8 @@
 
 use redrive_ledger as ledger;
 
-#[path = "../support/kafka.rs"]
-mod support;
-use support::found;
+use redrive_testkit::found;
+use redrive_testkit::kafka as support;
 
 #[path = "../support/binary.rs"]
 mod binary;

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 
 use crate::facts::{Facts, baseline};
 use crate::records::{self, OFFSETS, Stored};

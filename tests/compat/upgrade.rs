@@ -4,7 +4,8 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 use std::path::Path;
 
-use crate::ledger::{self, Order, Role, Seen};
+use crate::ledger;
+use crate::ledger::{Order, Role, Seen};
 use crate::process::eventually;
 use crate::readback;
 use crate::scenario::{PARTITIONS, Scenario, Worker};

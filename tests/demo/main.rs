@@ -14,9 +14,7 @@ mod stage;
 
 #[path = "../support/ends.rs"]
 mod ends;
-#[allow(dead_code, reason = "the demo reads what is committed only")]
-#[path = "../support/found.rs"]
-mod found;
+use redrive_testkit::found;
 #[path = "../support/handler.rs"]
 mod http;
 #[path = "../support/readback.rs"]

@@ -8,8 +8,8 @@ use std::time::Duration;
 use anyhow::{Context, Result, anyhow, ensure};
 use rdkafka::admin::{AdminClient, AdminOptions, NewTopic, TopicReplication};
 use rdkafka::client::DefaultClientContext;
-use redrive::topology::environment::{Environment, Process, Unreadable};
-use redrive::topology::model::Topology;
+use redrive_topology::environment::{Environment, Process, Unreadable};
+use redrive_topology::model::Topology;
 use tokio::runtime::Runtime;
 
 use crate::ledger::{DefaultId, Role, Rules};

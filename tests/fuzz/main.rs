@@ -15,7 +15,7 @@ mod counted;
     clippy::as_conversions,
     reason = "made for the simulation, which uses all of it"
 )]
-#[path = "../it/sim/random.rs"]
+#[path = "../sim/tests/sim/random.rs"]
 mod random;
 mod target;
 mod text;

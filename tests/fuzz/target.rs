@@ -4,8 +4,8 @@ use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::time::{Duration, Instant};
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive::codec::avro::Schema;
-use redrive::codec::json::Finder;
+use redrive_codec::avro::Schema;
+use redrive_codec::json::Finder;
 use serde_json::{Value, json};
 
 use crate::counted::count;

@@ -5,8 +5,8 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use redrive::cli::fuzz;
-use redrive::topology::environment::{Environment, Unreadable};
-use redrive::topology::model::Topology;
+use redrive_topology::environment::{Environment, Unreadable};
+use redrive_topology::model::Topology;
 
 use crate::counted::count;
 use crate::random::Random;

@@ -6,25 +6,25 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
-use redrive::admin::health::Health;
-use redrive::admin::{Listener, Sources, listen};
-use redrive::core::class::{Class, Reason};
-use redrive::core::event::{
+use redrive_core::class::{Class, Reason};
+use redrive_core::event::{
     AbortCause, Fate, FateKind, Generation, Part, Report, Slot, Target, TransactionResult,
 };
-use redrive::core::invariant::{Breach, InvariantId};
-use redrive::core::outcome::{Outcome, Verdict};
-use redrive::core::position::{Lane, Offset, Partition, TierIndex};
-use redrive::core::time::Monotonic;
-use redrive::telemetry::Telemetry;
-use redrive::telemetry::blocked::BlockedBy;
-use redrive::telemetry::event::{
+use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::outcome::{Outcome, Verdict};
+use redrive_core::position::{Lane, Offset, Partition, TierIndex};
+use redrive_core::time::Monotonic;
+use redrive_ops::http::health::Health;
+use redrive_ops::http::{Listener, Sources, listen};
+use redrive_telemetry::Telemetry;
+use redrive_telemetry::blocked::BlockedBy;
+use redrive_telemetry::event::{
     BrokerFound, BrokerLost, ExecutionEnded, ExecutionStarted, ProducerRemade, Rebalance,
     RebalanceSeen, RecordsFetched, RecordsLost, RemakeCause, Reported, TaskLeft, TaskRestored,
     TaskState, TasksCounted, TimePassed, TransactionEnded,
 };
-use redrive::telemetry::metrics::Metrics;
-use redrive::topology::model::{HandlerSpec, Passthrough};
+use redrive_telemetry::metrics::Metrics;
+use redrive_topology::model::{HandlerSpec, Passthrough};
 
 use crate::handlers::place::{delivery, envelope, pipeline};
 
@@ -132,7 +132,7 @@ fn value(text: &str, series: &str) -> Option<f64> {
 fn telemetry(metrics: &Metrics) -> Telemetry {
     let mut pipeline = pipeline(HandlerSpec::Passthrough(Passthrough::default()));
     pipeline.policy.ladder.delays = vec![Duration::from_secs(5)];
-    pipeline.tiers = vec![redrive::topology::model::Tier {
+    pipeline.tiers = vec![redrive_topology::model::Tier {
         label: "retry.5s".into(),
         delay: Duration::from_secs(5),
         topic: pipeline.dead_letter.clone(),

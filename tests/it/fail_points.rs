@@ -8,9 +8,10 @@ use std::process::{Command, Output};
 /// Compiles a crate that has redrive's own macro and passes a point that does not exist.
 fn compiled(arguments: &[&str]) -> (Output, Option<Vec<u8>>) {
     let folder = tempfile::tempdir().unwrap();
-    let module = Path::new(env!("CARGO_MANIFEST_DIR")).join("src/fail_point.rs");
+    let module =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("crates/redrive-kafka/src/fail_point.rs");
     let text = format!(
-        "#[path = {module:?}]\npub mod fail_point;\npub fn work() {{ fail_point::fail_point!(NoSuchPoint); }}\n"
+        "#[path = {module:?}]\npub mod fail_point;\npub fn work() {{ fail_point!(NoSuchPoint); }}\n"
     );
     let (source, built) = (
         folder.path().join("probe.rs"),

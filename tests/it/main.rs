@@ -16,10 +16,7 @@ mod compat;
 mod fail_points;
 #[cfg(feature = "runtime")]
 mod handlers;
-mod order;
 #[cfg(feature = "runtime")]
 mod payloads;
-mod props;
 mod shipped;
-mod sim;
 mod topologies;

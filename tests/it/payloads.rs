@@ -13,13 +13,13 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive::codec::{Awaited, Codec, Registry};
-use redrive::core::decoded::{Decoded, Found, Undecodable};
-use redrive::core::position::{Lane, Offset};
-use redrive::core::record::Record;
-use redrive::core::time::Timestamp;
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_codec::{Awaited, Codec, Registry};
+use redrive_core::decoded::{Decoded, Found, Undecodable};
+use redrive_core::position::{Lane, Offset};
+use redrive_core::record::Record;
+use redrive_core::time::Timestamp;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 /// A codec with records that it has not read yet.
 struct Lab {

@@ -11,10 +11,10 @@ use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
 use proptest::prelude::*;
-use redrive::topology::code::Code;
-use redrive::topology::diagnostic::Diagnostics;
-use redrive::topology::environment::{Environment, Unreadable};
-use redrive::topology::model::Topology;
+use redrive_topology::code::Code;
+use redrive_topology::diagnostic::Diagnostics;
+use redrive_topology::environment::{Environment, Unreadable};
+use redrive_topology::model::Topology;
 
 /// What the bad files find outside themselves.
 const VARIABLES: [(&str, &str); 6] = [

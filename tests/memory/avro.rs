@@ -2,7 +2,7 @@
 
 use std::time::Instant;
 
-use redrive::codec::avro::Schema;
+use redrive_codec::avro::Schema;
 use serde_json::{Value, json};
 
 use crate::counted::count;

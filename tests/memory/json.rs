@@ -4,13 +4,13 @@ use std::hint::black_box;
 use std::time::Instant;
 
 use bytes::Bytes;
-use redrive::codec::json::Finder;
-use redrive::codec::{Awaited, Codec};
-use redrive::core::position::{Lane, Offset};
-use redrive::core::record::Record;
-use redrive::core::time::Timestamp;
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_codec::json::Finder;
+use redrive_codec::{Awaited, Codec};
+use redrive_core::position::{Lane, Offset};
+use redrive_core::record::Record;
+use redrive_core::time::Timestamp;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 use crate::counted::count;
 

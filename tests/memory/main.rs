@@ -24,7 +24,7 @@ mod json;
     clippy::as_conversions,
     reason = "made for the simulation, which uses all of it"
 )]
-#[path = "../it/sim/random.rs"]
+#[path = "../sim/tests/sim/random.rs"]
 mod random;
 mod records;
 #[cfg(feature = "broker-tests")]

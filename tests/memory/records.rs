@@ -4,14 +4,14 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use redrive::core::event::{Action, Event, LaneStart, Restored, TransactionResult};
-use redrive::core::outcome::Outcome;
-use redrive::core::position::{Lane, Offset, Partition, WriterId};
-use redrive::core::processor::Processor;
-use redrive::core::record::Record;
-use redrive::core::time::{Monotonic, Now, Timestamp};
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_core::event::{Action, Event, LaneStart, Restored, TransactionResult};
+use redrive_core::outcome::Outcome;
+use redrive_core::position::{Lane, Offset, Partition, WriterId};
+use redrive_core::record::Record;
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_engine::processor::Processor;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 use crate::counted::count;
 

@@ -3,7 +3,7 @@
 use std::hint::black_box;
 use std::time::{Duration, Instant};
 
-use redrive::core::guard::{Entry, KeyHasher, Version, VersionTable};
+use redrive_core::guard::{Entry, KeyHasher, Version, VersionTable};
 
 use crate::counted::count;
 

@@ -5,8 +5,8 @@ import { readFileSync } from 'node:fs';
 import { createServer } from 'node:http';
 import { text } from 'node:stream/consumers';
 
-const PAGE = readFileSync(new URL('../../src/admin/page.html', import.meta.url), 'utf8');
-const LETTERS = readFileSync(new URL('../../src/admin/letters.js', import.meta.url), 'utf8');
+const PAGE = readFileSync(new URL('../../crates/redrive-ops/assets/page.html', import.meta.url), 'utf8');
+const LETTERS = readFileSync(new URL('../../crates/redrive-ops/assets/letters.js', import.meta.url), 'utf8');
 const POLICY = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; img-src data:";
 const BASE = '/behind/a/proxy/';
 

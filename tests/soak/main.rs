@@ -13,8 +13,7 @@ mod state;
 mod cluster;
 #[path = "../support/ends.rs"]
 mod ends;
-#[path = "../support/found.rs"]
-mod found;
+use redrive_testkit::found;
 #[path = "../support/handler.rs"]
 mod handler;
 #[allow(
@@ -23,7 +22,7 @@ mod handler;
     clippy::indexing_slicing,
     reason = "made for tests"
 )]
-#[path = "../it/sim/random.rs"]
+#[path = "../sim/tests/sim/random.rs"]
 mod random;
 #[path = "../support/readback.rs"]
 mod readback;

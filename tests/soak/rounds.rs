@@ -9,11 +9,12 @@ use std::time::Duration;
 use anyhow::{Context, Result, ensure};
 use tokio::time::Instant;
 
+use crate::Options;
 use crate::chaos::{Outcome, Round, Size, Subject};
 use crate::cluster::Cluster;
 use crate::goal::{self, compared};
+use crate::handler;
 use crate::state::{Found, State};
-use crate::{Options, handler};
 
 /// How it ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, Command, ExitStatus, Stdio};
 
-use redrive::fail_point::VARIABLE;
+use redrive_kafka::fail_point::VARIABLE;
 use signal_hook::consts::{SIGCONT, SIGHUP, SIGTERM};
 use tempfile::NamedTempFile;
 

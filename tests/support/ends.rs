@@ -7,7 +7,8 @@ use anyhow::{Context, Result};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::topic_partition_list::{Offset, TopicPartitionList};
 
-use crate::found::{Isolation, client, partitions, reader};
+use crate::found::reader;
+use crate::found::{Isolation, client, partitions};
 use crate::ledger::{Commit, Ends, Role};
 
 /// One answer of a broker comes within this.

@@ -6,7 +6,7 @@ use std::net::TcpStream;
 
 use rdkafka::TopicPartitionList;
 use rdkafka::consumer::{BaseConsumer, Consumer};
-use redrive::core::position::CommitMark;
+use redrive_core::position::CommitMark;
 
 use crate::support::{Kafka, PATIENCE};
 

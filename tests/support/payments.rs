@@ -1,6 +1,6 @@
 //! A pipeline with any handler, and records that each have a key of their own, so that none waits for another.
 
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 
 use crate::binary::Binary;
 use crate::ledger::{Cut, Report, Rules, audit};

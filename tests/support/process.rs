@@ -3,9 +3,9 @@
 use std::thread::{self, JoinHandle};
 use std::time::{Duration, Instant};
 
-use redrive::handler::Handlers;
 use redrive::runtime::{RunError, Shutdown, run};
-use redrive::topology::model::Topology;
+use redrive_handler::Handlers;
+use redrive_topology::model::Topology;
 
 use crate::size::patience;
 

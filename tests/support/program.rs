@@ -3,10 +3,10 @@
 use std::process::{Command, Stdio};
 use std::{env, thread};
 
-use redrive::handler::{Handler, Handlers};
 use redrive::runtime::{Shutdown, run};
-use redrive::topology::environment::Process as Environment;
-use redrive::topology::model::Topology;
+use redrive_handler::{Handler, Handlers};
+use redrive_topology::environment::Process as Environment;
+use redrive_topology::model::Topology;
 
 use crate::binary::{Binary, Words};
 

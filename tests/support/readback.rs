@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, Result, bail};
 use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::error::RDKafkaErrorCode;
-use redrive::core::policy::Source;
-use redrive::topology::model::Pipeline;
+use redrive_core::policy::Source;
+use redrive_topology::model::Pipeline;
 
 use crate::ends::Asker;
 use crate::found::{self, Found, Isolation, client};

@@ -9,7 +9,7 @@ use axum::body::Bytes;
 use axum::http::StatusCode;
 use axum::http::header::CONTENT_TYPE;
 use rdkafka::error::KafkaError;
-use redrive::topology::model::Pipeline;
+use redrive_topology::model::Pipeline;
 use tokio::runtime::Runtime;
 
 use crate::binary::{Binary, Words};

@@ -3,8 +3,8 @@
 use std::io::Write as _;
 use std::process::{Command, Output};
 
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 use crate::support::Kafka;
 

@@ -2,7 +2,8 @@
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
 
-use crate::found::{Isolation, partitions, reader};
+use crate::found::reader;
+use crate::found::{Isolation, partitions};
 use crate::support::{Kafka, PATIENCE};
 
 /// Looks at the end of one topic.

@@ -5,10 +5,10 @@ use std::path::Path;
 use serde_json::{Value, json};
 
 use crate::cli::check::failure::{transient_statuses, unknown};
-use crate::core::options::{BreakerCounts, DefaultId};
-use crate::core::time::in_words;
-use crate::topology::environment::Environment;
-use crate::topology::model::{
+use redrive_core::options::{BreakerCounts, DefaultId};
+use redrive_core::time::in_words;
+use redrive_topology::environment::Environment;
+use redrive_topology::model::{
     CloudEvents, Edition, HandlerSpec, Membership, OutputHeaders, Pipeline, Topology,
 };
 

@@ -10,16 +10,16 @@ use serde_json::{Value, json};
 
 use crate::cli::check::failure::{rule_in_words, rule_place};
 use crate::cli::check::{Output, spoken};
-use crate::core::class::{Class, Reason};
-use crate::core::classify::{Classified, classify, classify_undecodable, classify_unverified};
-use crate::core::outcome::{Cause, Failure, Verdict};
-use crate::core::policy::Policy;
-use crate::core::position::Lane;
-use crate::core::route::{self, Next, Step};
-use crate::core::time::{Timestamp, in_words};
-use crate::topology::model::{HandlerSpec, Pipeline, Said};
 use question::Call;
 pub(super) use question::Question;
+use redrive_core::class::{Class, Reason};
+use redrive_core::classify::{Classified, classify, classify_undecodable, classify_unverified};
+use redrive_core::outcome::{Cause, Failure, Verdict};
+use redrive_core::policy::Policy;
+use redrive_core::position::Lane;
+use redrive_core::route::{self, Next, Step};
+use redrive_core::time::{Timestamp, in_words};
+use redrive_topology::model::{HandlerSpec, Pipeline, Said};
 
 mod question;
 

@@ -5,15 +5,15 @@ use std::ops::RangeInclusive;
 use serde_json::{Map, Value, json};
 
 use crate::cli::check::shown_url;
-use crate::core::class::{Class, ReasonName};
-use crate::core::classify::classify;
-use crate::core::limits::{ByShare, Fraction, Limits};
-use crate::core::options::BreakerCounts;
-use crate::core::outcome::{Cause, Failure};
-use crate::core::policy::{Guard, Policy, UnknownOutcome};
-use crate::core::rule::{Rule, Stage};
-use crate::core::time::in_words;
-use crate::topology::model::{HandlerSpec, Pipeline, PipelineSettings, Verify};
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::classify::classify;
+use redrive_core::limits::{ByShare, Fraction, Limits};
+use redrive_core::options::BreakerCounts;
+use redrive_core::outcome::{Cause, Failure};
+use redrive_core::policy::{Guard, Policy, UnknownOutcome};
+use redrive_core::rule::{Rule, Stage};
+use redrive_core::time::in_words;
+use redrive_topology::model::{HandlerSpec, Pipeline, PipelineSettings, Verify};
 
 /// Lines for people, each with its label.
 pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(String, String)> {

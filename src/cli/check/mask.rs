@@ -1,6 +1,6 @@
 //! What the entries of `dead-letter.mask` mean.
 
-use crate::core::mask::Mask;
+use redrive_core::mask::Mask;
 
 /// One line for each entry, with its label.
 pub(super) fn in_words(mask: &Mask) -> impl Iterator<Item = (&'static str, String)> {
@@ -29,7 +29,7 @@ fn looks_like_a_pattern(name: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::core::record::HeaderName;
+    use redrive_core::record::HeaderName;
 
     #[test]
     fn patterns_are_warned_of_and_names_are_explained() {

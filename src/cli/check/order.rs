@@ -2,11 +2,11 @@
 
 use serde_json::{Value, json};
 
-use crate::core::policy::{
+use redrive_core::policy::{
     Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source,
     TombstoneVersion,
 };
-use crate::core::time::in_words as in_words_of_time;
+use redrive_core::time::in_words as in_words_of_time;
 
 /// What the order of a pipeline means; `None` where nothing but the key of a record is asked for.
 pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {

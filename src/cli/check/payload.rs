@@ -4,11 +4,11 @@ use std::path::Path;
 
 use serde_json::{Value, json};
 
-use crate::codec::Codec;
-use crate::core::time;
-use crate::topology::code::Code;
-use crate::topology::diagnostic::{Diagnostic, Diagnostics};
-use crate::topology::model::{
+use redrive_codec::Codec;
+use redrive_core::time;
+use redrive_topology::code::Code;
+use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
+use redrive_topology::model::{
     Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology,
 };
 

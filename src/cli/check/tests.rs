@@ -1,5 +1,5 @@
 use super::*;
-use crate::topology::environment::Unreadable;
+use redrive_topology::environment::Unreadable;
 
 /// One file, and one variable.
 struct Given(&'static str);

@@ -7,16 +7,16 @@ use std::time::Duration;
 use anyhow::Result;
 use serde_json::json;
 
-use crate::cli::asker::Asker;
-use crate::cli::counter::{Counter, counts, json_line};
+use crate::cli::args::Asker;
+use crate::cli::context::{Counter, counts, json_line};
 use crate::cli::table;
-use crate::core::case::{Change, State};
-use crate::dlq::DlqError;
-use crate::dlq::audit::Action;
-use crate::dlq::change::{Followers, QUEUED, Response, Wish, tally};
-use crate::dlq::filter::Terms;
-use crate::dlq::select::Shelf;
-use crate::topology::duration;
+use redrive_core::case::{Change, State};
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::audit::Action;
+use redrive_ops::dlq::change::{Followers, QUEUED, Response, Wish, tally};
+use redrive_ops::dlq::filter::Terms;
+use redrive_ops::dlq::select::Shelf;
+use redrive_topology::duration;
 
 /// So many are named to people.
 const NAMED: usize = 20;

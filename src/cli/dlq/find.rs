@@ -7,19 +7,19 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::Value;
 
-use crate::cli::asker::Who;
-use crate::cli::counter::{Counter, json_line};
+use crate::cli::args::Who;
+use crate::cli::context::{Counter, json_line};
 use crate::cli::table::{self, cut, cut_middle, row};
 use crate::cli::talk;
-use crate::core::case::State;
-use crate::core::mask::Mask;
-use crate::core::position::TopicName;
-use crate::dlq::audit::Action;
-use crate::dlq::filter::{AWAITING, Terms};
-use crate::dlq::foreign::System;
-use crate::dlq::group::{Group, Kind};
-use crate::dlq::select::{Page, Shelf};
-use crate::dlq::view::{Line, Shown, Sight};
+use redrive_core::case::State;
+use redrive_core::mask::Mask;
+use redrive_core::position::TopicName;
+use redrive_ops::dlq::audit::Action;
+use redrive_ops::dlq::filter::{AWAITING, Terms};
+use redrive_ops::dlq::foreign::System;
+use redrive_ops::dlq::group::{Group, Kind};
+use redrive_ops::dlq::select::{Page, Shelf};
+use redrive_ops::dlq::view::{Line, Shown, Sight};
 
 /// Where dead letters are looked for.
 #[derive(Debug, clap::Args)]

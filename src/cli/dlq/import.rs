@@ -8,18 +8,18 @@ use std::process::ExitCode;
 use anyhow::Result;
 use bytes::Bytes;
 
-use crate::cli::asker::Asker;
-use crate::cli::counter::{Counter, counts, json_line};
+use crate::cli::args::Asker;
+use crate::cli::context::{Counter, counts, json_line};
 use crate::cli::dlq::show::facts;
 use crate::cli::talk;
-use crate::core::position::TopicName;
-use crate::dlq::DlqError;
-use crate::dlq::audit::Action;
-use crate::dlq::filter::{AWAITING, Terms};
-use crate::dlq::foreign::System;
-use crate::dlq::import::{Source, file};
-use crate::dlq::replay::plan::why_in_words;
-use crate::dlq::select::Shelf;
+use redrive_core::position::TopicName;
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::audit::Action;
+use redrive_ops::dlq::filter::{AWAITING, Terms};
+use redrive_ops::dlq::foreign::System;
+use redrive_ops::dlq::import::{Source, file};
+use redrive_ops::dlq::replay::plan::why_in_words;
+use redrive_ops::dlq::select::Shelf;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {

@@ -6,14 +6,14 @@ use std::process::ExitCode;
 use anyhow::Result;
 use clap::Subcommand;
 
-use crate::cli::asker::Who;
-use crate::cli::counter::{Counter, counts, json_line, pipeline_name, time};
+use crate::cli::args::Who;
+use crate::cli::context::{Counter, counts, json_line, pipeline_name, time};
 use crate::cli::dlq::show::facts;
 use crate::cli::table::{self, row};
-use crate::core::replay::ReplayId;
-use crate::dlq::DlqError;
-use crate::dlq::replay::job::{Job, JobState, Steer};
-use crate::dlq::replay::plan::why_in_words;
+use redrive_core::replay::ReplayId;
+use redrive_ops::dlq::DlqError;
+use redrive_ops::dlq::replay::job::{Job, JobState, Steer};
+use redrive_ops::dlq::replay::plan::why_in_words;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobsCommand {

@@ -5,12 +5,12 @@ use std::process::ExitCode;
 
 use anyhow::Result;
 
-use crate::cli::counter::{Counter, pipeline_name, time};
+use crate::cli::context::{Counter, pipeline_name, time};
 use crate::cli::dlq::find::{ShelfArgs, SightArgs};
 use crate::cli::table;
-use crate::core::headers::PREFIX;
-use crate::dlq::dossier::{Dossier, Moment};
-use crate::dlq::view::{Line, Shown, Sight};
+use redrive_core::headers::PREFIX;
+use redrive_ops::dlq::details::{Dossier, Moment};
+use redrive_ops::dlq::view::{Line, Shown, Sight};
 
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]

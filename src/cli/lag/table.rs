@@ -1,10 +1,10 @@
 //! The lanes of a pipeline as a table for people.
 
-use crate::cli::counter::counts;
-use crate::cli::survey::labelled;
-use crate::core::forecast::approximate;
-use crate::lag::report::{Forecast, Numbers, PipelineLag};
-use crate::lag::state::span;
+use crate::cli::context::counts;
+use crate::cli::lag::report::labelled;
+use redrive_core::forecast::approximate;
+use redrive_ops::lag::report::{Forecast, Numbers, PipelineLag};
+use redrive_ops::lag::state::span;
 
 const HEAD: [&str; 9] = [
     "lane",
@@ -156,7 +156,7 @@ fn pace(forecast: Forecast, nothing_succeeds: bool) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::lag::report::{LaneLag, PartitionLag};
+    use redrive_ops::lag::report::{LaneLag, PartitionLag};
 
     #[test]
     fn only_partitions_with_anything_left_get_a_row_and_what_is_not_known_is_no_zero() {

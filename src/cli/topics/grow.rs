@@ -17,15 +17,17 @@ use serde::Serialize;
 
 use super::{Output, View, planned, told};
 use crate::cli::{BadInput, pipeline_of};
-use crate::core::growth::{Census, Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage};
-use crate::core::policy::OrderKey;
-use crate::core::position::{Partition, TopicName};
-use crate::kafka::admin;
-use crate::kafka::admin::plan::{Change, Plan, Verdict};
-use crate::kafka::grow::Mover;
-use crate::kafka::onlooker::{Group, until_answered};
-use crate::kafka::state_log::StateLog;
-use crate::topology::model::{Kafka, Pipeline, Topology};
+use redrive_core::policy::OrderKey;
+use redrive_core::position::{Partition, TopicName};
+use redrive_core::repartition::{
+    Census, Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage,
+};
+use redrive_kafka::admin;
+use redrive_kafka::admin::group_info::{Group, until_answered};
+use redrive_kafka::admin::plan::{Change, Plan, Verdict};
+use redrive_kafka::admin::repartition::Mover;
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::{Kafka, Pipeline, Topology};
 
 /// A transaction ends with the key that brings it to so many records, or bytes: far within its timeout.
 const FULL: (usize, usize) = (5_000, 4 << 20);
@@ -86,7 +88,7 @@ pub(super) fn run(
     out: &mut dyn Write,
 ) -> anyhow::Result<ExitCode> {
     #[cfg(feature = "fail-points")]
-    crate::fail_point::arm().map_err(BadInput::from)?;
+    redrive_kafka::fail_point::arm().map_err(BadInput::from)?;
     let (kafka, pipeline) = (
         &topology.kafka,
         pipeline_of(topology, args.pipeline.as_deref())?,
@@ -97,10 +99,8 @@ pub(super) fn run(
             name: pipeline.name.clone()
         }
     );
-    let topology = Topology {
-        pipelines: vec![pipeline.clone()],
-        ..topology.clone()
-    };
+    let mut topology = topology.clone();
+    topology.pipelines = vec![pipeline.clone()];
     let plan = admin::plan(&topology)?.released();
     let source = plan
         .kept(&pipeline.source)

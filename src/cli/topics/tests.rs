@@ -3,8 +3,8 @@
 use clap::Parser;
 
 use super::*;
-use crate::kafka::broker::Kafka;
-use crate::kafka::fixture;
+use redrive_kafka::fixture;
+use redrive_testkit::kafka::Kafka;
 
 #[derive(Parser)]
 struct Typed {

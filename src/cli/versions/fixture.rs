@@ -4,18 +4,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::core::envelope::Envelope;
-use crate::core::guard::Version;
-use crate::core::headers::{self, Packer};
-use crate::core::policy::{Contiguous, First, Guard, OrderPolicy};
-use crate::core::position::{Offset, Origin, Partition, TopicName};
-use crate::core::record::{Header, Record};
-use crate::core::state::{
+use redrive_core::envelope::Envelope;
+use redrive_core::guard::Version;
+use redrive_core::headers::{self, Packer};
+use redrive_core::policy::{Contiguous, First, Guard, OrderPolicy};
+use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::{Header, Record};
+use redrive_core::state::{
     Applied, Blocker, Blockers, DeadPredecessor, Held, TaskClock, applied_key, blockers_key,
     clock_key, held_key,
 };
-use crate::core::time::Timestamp;
-use crate::kafka::state_log::Logged;
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::state_log::Logged;
 
 /// 2023-11-14T22:13:20Z.
 pub(super) const AT: i64 = 1_700_000_000_000;

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use super::words;
-use crate::core::guard::Version;
-use crate::core::position::{Origin, Partition};
-use crate::core::state::{Applied, BadStateEntry, Blockers, Held, StateEntry, TaskClock};
-use crate::core::time::Timestamp;
-use crate::kafka::state_log::Logged;
+use redrive_core::guard::Version;
+use redrive_core::position::{Origin, Partition};
+use redrive_core::state::{Applied, BadStateEntry, Blockers, Held, StateEntry, TaskClock};
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::state_log::Logged;
 
 /// Of which keys something is kept, and how much.
 #[derive(Clone, Debug, PartialEq, Eq)]

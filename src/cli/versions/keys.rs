@@ -7,11 +7,11 @@ use bytes::Bytes;
 
 use super::Common;
 use super::gather::{Gathered, key_of};
-use crate::codec::{Codec, DecodedKey};
-use crate::core::policy::OrderKey;
-use crate::core::state::StateEntry;
-use crate::kafka::state_log::StateLog;
-use crate::topology::model::{Pipeline, Topology};
+use redrive_codec::{Codec, DecodedKey};
+use redrive_core::policy::OrderKey;
+use redrive_core::state::StateEntry;
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::{Pipeline, Topology};
 
 /// Decodes order keys, if they are record keys with a schema.
 pub(super) struct KeyDecoder(Option<Codec>);

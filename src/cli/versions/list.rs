@@ -14,12 +14,12 @@ use super::{Common, words};
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
-use crate::core::policy::{Guard, OrderPolicy};
-use crate::core::position::Partition;
-use crate::core::time::Timestamp;
-use crate::core::time::lasting;
-use crate::kafka::state_log::StateLog;
-use crate::topology::model::Topology;
+use redrive_core::policy::{Guard, OrderPolicy};
+use redrive_core::position::Partition;
+use redrive_core::time::Timestamp;
+use redrive_core::time::lasting;
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::Topology;
 
 /// List the keys of which records are held or wait in tiers, those that wait longest first
 #[derive(Debug, clap::Args)]

@@ -13,14 +13,14 @@ use super::keys::KeyDecoder;
 use super::{Common, why, words};
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
-use crate::core::guard::Version;
-use crate::core::policy::{Guard, OrderPolicy};
-use crate::core::position::Partition;
-use crate::core::state::{Blocker, DeadPredecessor};
-use crate::core::time::lasting;
-use crate::core::time::{Timestamp, in_words};
-use crate::kafka::state_log::StateLog;
-use crate::topology::model::Topology;
+use redrive_core::guard::Version;
+use redrive_core::policy::{Guard, OrderPolicy};
+use redrive_core::position::Partition;
+use redrive_core::state::{Blocker, DeadPredecessor};
+use redrive_core::time::lasting;
+use redrive_core::time::{Timestamp, in_words};
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::Topology;
 
 /// So many held records of a key are told in text.
 const TOLD: usize = 20;
@@ -193,7 +193,7 @@ impl ShownKey {
     ) -> Self {
         let clock = clock_of(&gathered.clocks, partition);
         let origin =
-            |origin: &crate::core::position::Origin, version: Option<Version>| ShownOrigin {
+            |origin: &redrive_core::position::Origin, version: Option<Version>| ShownOrigin {
                 origin: origin.to_string(),
                 version: version.map(|version| version.0),
             };

@@ -13,15 +13,15 @@ use super::gather::{Gathered, OfKey, Wanted};
 use super::keys::KeyDecoder;
 use super::{Common, words};
 use crate::cli::BadInput;
-use crate::cli::asker::Asker;
+use crate::cli::args::Asker;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
-use crate::core::control::Command;
-use crate::core::guard::Version;
-use crate::core::policy::Guard;
-use crate::core::position::Partition;
-use crate::kafka::state_log::StateLog;
-use crate::topology::model::Topology;
+use redrive_core::control::Command;
+use redrive_core::guard::Version;
+use redrive_core::policy::Guard;
+use redrive_core::position::Partition;
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::Topology;
 
 /// Let the versions of a key up to N count as applied: what is held behind them goes on, and one of them that comes after all is
 /// stale. Under `guard = "contiguous"`. Only says what it would ask until --yes is given

@@ -11,10 +11,10 @@ use serde_json::json;
 
 use super::{Common, words};
 use crate::cli::check::Output;
-use crate::core::guard::{KeyHash, KeyHasher};
-use crate::core::position::{Offset, Partition};
-use crate::kafka::state_log::StateLog;
-use crate::topology::model::{Pipeline, Topology};
+use redrive_core::guard::{KeyHash, KeyHasher};
+use redrive_core::position::{Offset, Partition};
+use redrive_kafka::ops::state_log::StateLog;
+use redrive_topology::model::{Pipeline, Topology};
 
 mod survey;
 

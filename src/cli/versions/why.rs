@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use crate::cli::versions::gather::{HeldAt, OfKey};
-use crate::core::guard::Version;
-use crate::core::policy::{Contiguous, First, Guard, OrderPolicy};
-use crate::core::state::{Blocker, DeadPredecessor};
+use redrive_core::guard::Version;
+use redrive_core::policy::{Contiguous, First, Guard, OrderPolicy};
+use redrive_core::state::{Blocker, DeadPredecessor};
 
 /// So many runs of missing versions are told one by one.
 const TOLD: usize = 3;
@@ -173,9 +173,9 @@ mod tests {
 
     use super::*;
     use crate::cli::versions::gather::AppliedVersion;
-    use crate::core::policy::{OnExhausted, WhileRetrying};
-    use crate::core::position::{Offset, Origin, Partition, TopicName};
-    use crate::core::time::Timestamp;
+    use redrive_core::policy::{OnExhausted, WhileRetrying};
+    use redrive_core::position::{Offset, Origin, Partition, TopicName};
+    use redrive_core::time::Timestamp;
 
     fn origin(offset: i64) -> Origin {
         Origin {

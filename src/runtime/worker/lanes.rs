@@ -1,10 +1,10 @@
 //! What becomes of the lanes when their topics are gone, back, or made anew.
 
-use crate::core::event::Event;
-use crate::core::position::Lane;
-use crate::kafka::reader::LaneId;
 use crate::runtime::worker::Worker;
-use crate::telemetry::blocked::unread;
+use redrive_core::event::Event;
+use redrive_core::position::Lane;
+use redrive_kafka::consumer::reader::LaneId;
+use redrive_telemetry::blocked::unread;
 
 impl Worker {
     /// The topic of a lane is gone.

@@ -2,9 +2,9 @@
 //!
 //! One that never does stops all tasks of the worker while its loop goes on turning: nobody else would tell.
 
-use crate::admin::health::Transacting;
-use crate::core::time::Monotonic;
 use crate::runtime::worker::Worker;
+use redrive_core::time::Monotonic;
+use redrive_ops::http::health::Transacting;
 
 /// The transaction that the transactor is at, until what became of it is known.
 #[derive(Debug)]

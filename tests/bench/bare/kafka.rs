@@ -11,7 +11,7 @@ use rdkafka::consumer::{BaseConsumer, Consumer};
 use rdkafka::message::{BorrowedMessage, Message};
 use rdkafka::producer::{BaseRecord, Producer};
 use rdkafka::{Offset, TopicPartitionList};
-use redrive::core::state::applied_key;
+use redrive_core::state::applied_key;
 use serde::{Deserialize, Serialize};
 
 use super::{EMITTED, RETRIED, TRANSACTIONS, writes};

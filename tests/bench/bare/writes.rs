@@ -4,10 +4,10 @@ use std::io::Write;
 
 use anyhow::Result;
 use rdkafka::message::{BorrowedMessage, Header, Headers, Message, OwnedHeaders};
-use redrive::core::guard::{Version, fingerprint};
-use redrive::core::position::{Offset, Partition};
-use redrive::core::state::Applied;
-use redrive::core::time::Timestamp;
+use redrive_core::guard::{Version, fingerprint};
+use redrive_core::position::{Offset, Partition};
+use redrive_core::state::Applied;
+use redrive_core::time::Timestamp;
 
 use crate::load::VERSION;
 use crate::stage::REASON;

@@ -1,7 +1,7 @@
 //! Finding dead letters, and what people do to their cases.
 
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive::core::class::Class;
+use redrive_core::class::Class;
 use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, file, has};

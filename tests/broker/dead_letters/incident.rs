@@ -5,11 +5,11 @@ use std::io::Write as _;
 use std::process::{Command, Stdio};
 use std::sync::{Arc, Mutex};
 
-use redrive::core::class::{Class, ReasonName};
-use redrive::core::event::Delivery;
-use redrive::core::outcome::Outcome;
-use redrive::handler::{Handler, Handlers};
-use redrive::topology::model::{Pipeline, Topology};
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::Outcome;
+use redrive_handler::{Handler, Handlers};
+use redrive_topology::model::{Pipeline, Topology};
 use serde_json::Value;
 use tempfile::NamedTempFile;
 

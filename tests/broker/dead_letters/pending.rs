@@ -1,6 +1,6 @@
 //! Records that wait in a tier are handled at once or never, and once.
 
-use redrive::core::class::Class;
+use redrive_core::class::Class;
 use serde_json::json;
 
 use super::incident::{Incident, NONE_FAILS, has};

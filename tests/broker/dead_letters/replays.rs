@@ -4,7 +4,7 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rdkafka::message::{Header, OwnedHeaders};
-use redrive::core::class::Class;
+use redrive_core::class::Class;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS, has, spawn};
@@ -274,10 +274,10 @@ fn beside_new_records_a_replay_gets_its_share_of_the_rate() {
     incident.text = incident
         .text
         .replace("\noutput = ", "\nlimits.rate = \"200/s\"\noutput = ");
-    incident.topology = redrive::topology::model::Topology::compile(
+    incident.topology = redrive_topology::model::Topology::compile(
         &incident.text,
         "test.toml",
-        &redrive::topology::environment::Process,
+        &redrive_topology::environment::Process,
     )
     .unwrap();
     incident.restart();

@@ -1,6 +1,6 @@
 //! The ways to name dead letters on the command line.
 
-use redrive::core::class::Class;
+use redrive_core::class::Class;
 use serde_json::{Value, json};
 
 use super::incident::{Incident, NONE_FAILS, ends, has};

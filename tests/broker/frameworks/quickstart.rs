@@ -10,13 +10,14 @@ use rdkafka::consumer::BaseConsumer;
 use rdkafka::error::KafkaError;
 use rdkafka::message::Message;
 use rdkafka::producer::{BaseRecord, DefaultProducerContext, Producer, ThreadedProducer};
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 use serde_json::{Value, json};
 
 use crate::binary::{Binary, Words};
 use crate::control::redrive;
-use crate::found::{Isolation, reader};
+use crate::found::Isolation;
+use crate::found::reader;
 use crate::probe::Probes;
 use crate::process::eventually;
 use crate::size;

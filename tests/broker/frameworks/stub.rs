@@ -5,7 +5,8 @@ use std::future::Future;
 use serde_json::{Value, json};
 use tokio::runtime::Runtime;
 
-use crate::server::{Reply, Seen, Server, answer};
+use crate::server::answer;
+use crate::server::{Reply, Seen, Server};
 
 pub(super) struct Stub {
     pub(super) server: Server,

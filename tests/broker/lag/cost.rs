@@ -1,8 +1,8 @@
 //! What it costs to know the lag: requests, time and memory.
 
 use rdkafka::producer::{BaseRecord, Producer};
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 use super::book::{Book, Writer};
 use super::observed::{Observed, commit};

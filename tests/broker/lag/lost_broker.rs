@@ -5,8 +5,8 @@ use std::thread::sleep;
 use std::time::Duration;
 
 use rdkafka::producer::Producer;
-use redrive::topology::environment::Process;
-use redrive::topology::model::Topology;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 use super::served::Served;
 use super::stub;

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use rdkafka::consumer::{BaseConsumer, CommitMode, Consumer};
 use rdkafka::{Offset, TopicPartitionList};
-use redrive::topology::model::{Pipeline, Topology};
+use redrive_topology::model::{Pipeline, Topology};
 use serde_json::{Value, json};
 
 use super::served::Served;

@@ -9,7 +9,8 @@ use crate::binary::Binary;
 use crate::dead_letters::incident::{ends, lines};
 use crate::process::eventually;
 use crate::registry::{Fault, Real, Stub, counted, framed, long};
-use crate::server::{Seen, Server, answer};
+use crate::server::answer;
+use crate::server::{Seen, Server};
 use crate::support::Kafka;
 use crate::topology::Draft;
 

@@ -1,14 +1,15 @@
 //! What a call sends, and what a good answer becomes.
 
 use bytes::Bytes;
-use redrive::core::class::{Class, ReasonName};
-use redrive::core::outcome::{Cause, Outcome, Output, OutputName};
-use redrive::core::record::HeaderName;
-use redrive::core::time::Timestamp;
-use redrive::topology::model::{HttpHandler, Shown, Text};
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::outcome::{Cause, Outcome, Output, OutputName};
+use redrive_core::record::HeaderName;
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{HttpHandler, Shown, Text};
 
 use super::place::{cause, deliver, delivery, envelope, header, http, refused, silent, writing};
-use super::server::{Reply, Server, answer, bytes};
+use super::server::answer;
+use super::server::{Reply, Server, bytes};
 
 fn every_byte() -> Vec<u8> {
     (0..=255).collect()

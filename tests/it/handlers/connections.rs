@@ -7,16 +7,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use redrive::core::class::Class;
-use redrive::core::outcome::{Cause, Outcome};
-use redrive::topology::model::HttpHandler;
+use redrive_core::class::Class;
+use redrive_core::outcome::{Cause, Outcome};
+use redrive_topology::model::HttpHandler;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::{RootCertStore, ServerConfig, ServerConnection, Stream};
 
 use super::place::{declared, deliver, delivery, envelope, failure, http, writing};
-use super::server::{Server, answer, bytes, request};
+use super::server::answer;
+use super::server::{Server, bytes, request};
 use super::tls::fixture;
 
 /// More than the kernel buffers for a connection.

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use redrive::core::outcome::{Cause, Outcome};
-use redrive::topology::model::HttpHandler;
+use redrive_core::outcome::{Cause, Outcome};
+use redrive_topology::model::HttpHandler;
 use tokio::io::AsyncReadExt;
 use tokio::net::{TcpListener, TcpSocket};
 
 use super::place::{cause, deliver, failure, http, silent, status, writing};
-use super::server::{Reply, Server, answer, bytes};
+use super::server::answer;
+use super::server::{Reply, Server, bytes};
 
 const SHORT: Duration = Duration::from_millis(800);
 

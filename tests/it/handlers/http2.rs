@@ -8,9 +8,9 @@ use bytes::Bytes;
 use futures_util::FutureExt;
 use h2::server::SendResponse;
 use h2::{Reason, RecvStream};
-use redrive::core::outcome::{Cause, Outcome};
-use redrive::handler::AnyHandler;
-use redrive::topology::model::{HttpHandler, HttpProtocol};
+use redrive_core::outcome::{Cause, Outcome};
+use redrive_handler::AnyHandler;
+use redrive_topology::model::{HttpHandler, HttpProtocol};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::task::JoinSet;
 

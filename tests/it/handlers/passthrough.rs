@@ -4,11 +4,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::FutureExt;
-use redrive::core::class::Class;
-use redrive::core::event::Delivery;
-use redrive::core::outcome::{Cause, Outcome, Output, OutputName};
-use redrive::handler::{Handler, Handlers, build};
-use redrive::topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
+use redrive_core::class::Class;
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Cause, Outcome, Output, OutputName};
+use redrive_handler::build;
+use redrive_handler::{Handler, Handlers};
+use redrive_topology::model::{FailRule, HandlerSpec, Passthrough, Pipeline};
 
 use super::place::{built, delivery, envelope, pipeline};
 
@@ -31,7 +32,7 @@ fn failing(rules: &[FailRule]) -> Pipeline {
 
 /// The reason of the failure; `None`: done. Every answer must be there at the first poll.
 fn reason(pipeline: &Pipeline, key: Option<&'static [u8]>, attempt: u32) -> Option<String> {
-    let mut delivery = delivery(redrive::core::envelope::Envelope {
+    let mut delivery = delivery(redrive_core::envelope::Envelope {
         key: key.map(Bytes::from_static),
         ..envelope(None)
     });

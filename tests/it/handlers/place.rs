@@ -5,18 +5,19 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive::core::envelope::{DeliveryId, Envelope, Identity, Life};
-use redrive::core::event::Delivery;
-use redrive::core::outcome::{Cause, Failure, Outcome};
-use redrive::core::policy::{
+use redrive_core::envelope::{DeliveryId, Envelope, Identity, Life};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Cause, Failure, Outcome};
+use redrive_core::policy::{
     Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Twins, UnknownOutcome,
 };
-use redrive::core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
-use redrive::core::record::{Header, HeaderName};
-use redrive::core::time::Timestamp;
-use redrive::handler::{AnyHandler, Handlers, build, build_with};
-use redrive::topology::environment::Process;
-use redrive::topology::model::{
+use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
+use redrive_core::record::{Header, HeaderName};
+use redrive_core::time::Timestamp;
+use redrive_handler::build;
+use redrive_handler::{AnyHandler, Handlers, build_with};
+use redrive_topology::environment::Process;
+use redrive_topology::model::{
     Cleanup, Format, HandlerSpec, HttpHandler, HttpProtocol, Membership, OwnTopic, Pipeline, Start,
     TopicSettings, Topology, Workers,
 };

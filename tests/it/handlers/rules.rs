@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use redrive::core::outcome::{Cause, Outcome};
-use redrive::handler::AnyHandler;
+use redrive_core::outcome::{Cause, Outcome};
+use redrive_handler::AnyHandler;
 
 use super::place::{cause, declared, deliver, failure};
-use super::server::{Server, answer, bytes};
+use super::server::answer;
+use super::server::{Server, bytes};
 
 fn ruled(server: &Server, rules: &str) -> AnyHandler {
     declared(

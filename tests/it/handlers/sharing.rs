@@ -2,10 +2,11 @@
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use redrive::core::outcome::{Cause, Outcome};
+use redrive_core::outcome::{Cause, Outcome};
 
 use super::place::{cause, deliver, http, writing};
-use super::server::{Reply, Server, answer, bytes};
+use super::server::answer;
+use super::server::{Reply, Server, bytes};
 
 #[tokio::test]
 async fn one_connection_serves_call_after_call() {

@@ -7,8 +7,8 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use redrive::core::outcome::{Cause, Finding, Outcome};
-use redrive::topology::model::{HttpHandler, HttpProtocol};
+use redrive_core::outcome::{Cause, Finding, Outcome};
+use redrive_topology::model::{HttpHandler, HttpProtocol};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::{ServerConfig, ServerConnection, StreamOwned};

@@ -3,12 +3,13 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use redrive::core::outcome::{Cause, Outcome};
-use redrive::topology::model::{HttpHandler, Shown, Text, Token};
+use redrive_core::outcome::{Cause, Outcome};
+use redrive_topology::model::{HttpHandler, Shown, Text, Token};
 use tokio::sync::Barrier;
 
 use super::place::{cause, deliver, http, refused, status, writing};
-use super::server::{Server, answer};
+use super::server::Server;
+use super::server::answer;
 
 /// Takes only this token.
 async fn taking(token: &'static str) -> Server {

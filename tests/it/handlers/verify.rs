@@ -1,11 +1,12 @@
 //! The question whether work was done: what is sent, and what each answer is taken for.
 
 use bytes::Bytes;
-use redrive::core::outcome::{Cause, Finding, Outcome};
-use redrive::handler::AnyHandler;
+use redrive_core::outcome::{Cause, Finding, Outcome};
+use redrive_handler::AnyHandler;
 
 use super::place::{declared, delivery, envelope, status};
-use super::server::{Reply, Server, answer, bytes};
+use super::server::answer;
+use super::server::{Reply, Server, bytes};
 
 const PATH: &str = "/ops/{operation-id}";
 

@@ -1,9 +1,9 @@
 //! Avro: as another implementation has it, and what is found in it.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive::codec::avro::Schema;
-use redrive::core::decoded::{Decoded, Found};
-use redrive::core::guard::Version;
+use redrive_codec::avro::Schema;
+use redrive_core::decoded::{Decoded, Found};
+use redrive_core::guard::Version;
 use serde_json::{Value, json};
 
 use super::registry::{Stub, counted, framed, long};

@@ -3,10 +3,10 @@
 use std::num::NonZeroU32;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use redrive::core::decoded::Found;
-use redrive::core::growth::Partitioner;
-use redrive::core::guard::Version;
-use redrive::core::record::{Header, HeaderName, Record};
+use redrive_core::decoded::Found;
+use redrive_core::guard::Version;
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::repartition::Partitioner;
 use serde_json::{Value, json};
 
 use super::registry::{Stub, counted, framed};

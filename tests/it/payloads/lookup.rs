@@ -1,6 +1,6 @@
 //! Looking up a schema: registry contexts, and the limits on responses and schemas.
 
-use redrive::core::record::Record;
+use redrive_core::record::Record;
 use serde_json::json;
 
 use super::registry::{Stub, counted, framed, long};

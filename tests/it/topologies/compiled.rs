@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
-use redrive::core::class::Class;
-use redrive::core::policy::{
+use redrive_core::class::Class;
+use redrive_core::policy::{
     Equal, Flow, Guard, InPlace, Ladder, Latest, OrderKey, OrderPolicy, Policy, Source,
     TombstoneVersion, Twins, UnknownOutcome,
 };
-use redrive::core::position::{Lane, TierIndex, TopicName};
-use redrive::core::record::HeaderName;
-use redrive::core::time::Timestamp;
-use redrive::topology::model::{
+use redrive_core::position::{Lane, TierIndex, TopicName};
+use redrive_core::record::HeaderName;
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{
     Cleanup, Format, HandlerSpec, HttpHandler, Membership, Pipeline, Protocol, Shown, Start, Token,
     Topology, Workers,
 };
@@ -135,7 +135,7 @@ fn own_topics_are_named_after_app_pipeline_and_lane() {
         "handler.passthrough = {}\nretry.tiers = [\"5000ms\", \"60s\"]\ndead-letter.retention = \"30d\"\n\
          topics = { tier-retention = \"1d\", replication = 3, min-isr = 2, names = { dlq = \"governed.dead\" } }",
     );
-    let own = |topic: &redrive::topology::model::OwnTopic| (topic.name.to_string(), topic.cleanup);
+    let own = |topic: &redrive_topology::model::OwnTopic| (topic.name.to_string(), topic.cleanup);
     let tiers: Vec<_> = pipeline
         .tiers
         .iter()

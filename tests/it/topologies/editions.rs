@@ -1,12 +1,12 @@
 //! Editions only select defaults.
 
-use redrive::core::class::Class;
-use redrive::core::classify::classify;
-use redrive::core::outcome::{Cause, Failure};
-use redrive::core::route::{Step, after_attempt};
-use redrive::core::time::Timestamp;
-use redrive::topology::environment::Process;
-use redrive::topology::model::{Membership, Topology};
+use redrive_core::class::Class;
+use redrive_core::classify::classify;
+use redrive_core::outcome::{Cause, Failure};
+use redrive_core::route::{Step, after_attempt};
+use redrive_core::time::Timestamp;
+use redrive_topology::environment::Process;
+use redrive_topology::model::{Membership, Topology};
 
 const PIPELINE: &str = "app = 'shop'\nkafka.bootstrap = ['a:1']\n[pipeline.orders]\nsource = 'in'\nstart = 'latest'\n\
                         retry.tiers = ['5s', '1m']\nhandler.http.url = 'http://localhost/'\n";

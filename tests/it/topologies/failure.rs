@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redrive::core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
-use redrive::core::policy::{FailurePolicy, Policy, UnknownOutcome};
-use redrive::core::position::TierIndex;
-use redrive::core::record::HeaderName;
+use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use redrive_core::policy::{FailurePolicy, Policy, UnknownOutcome};
+use redrive_core::position::TierIndex;
+use redrive_core::record::HeaderName;
 
 use super::compiled::pipeline;
 

@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use redrive::topology::environment::{Environment, Process, Unreadable};
-use redrive::topology::model::Topology;
+use redrive_topology::environment::{Environment, Process, Unreadable};
+use redrive_topology::model::Topology;
 
 /// Every variable has its own name as its value.
 struct Echo;

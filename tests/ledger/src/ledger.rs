@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 
 use super::control::{self, Control};
 use super::kind::{Findings, Kind};
+use super::lanes;
 use super::life::{Call, Copy, End, Life, Spot};
 use super::lives::{self, Ambiguous, Lives, Origin};
 use super::print::{self, Print};
 use super::report::Report;
 use super::request::Requests;
 use super::{Commit, Cut, Ends, OutputValue, Part, Role, Rules, Seen, Start};
-use super::{chain, lanes, order};
+use super::{chain, order};
 
 /// The longest value of a header that is an event id, in bytes.
 const LONGEST_ID: usize = 256;

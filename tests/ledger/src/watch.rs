@@ -17,10 +17,11 @@ use std::collections::BTreeMap;
 
 use super::chain::{Known, Whereabouts};
 use super::kind::{Finding, Findings, Kind};
+use super::lanes;
 use super::ledger::{Commits, Ledger};
 use super::life::Step;
 use super::lives::Origin;
-use super::{Commit, Ends, Offsets, Part, Report, Rules, Seen, Start, lanes};
+use super::{Commit, Ends, Offsets, Part, Report, Rules, Seen, Start};
 
 /// What to do after a sample.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::str::FromStr;
 use std::time::Duration;
 
-use crate::core::outcome::{Cause, Failure};
-use crate::core::rule::Stage;
-use crate::topology::duration;
+use redrive_core::outcome::{Cause, Failure};
+use redrive_core::rule::Stage;
+use redrive_topology::duration;
 
 const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, code=, header.NAME=, retry-after=, stage=, \
                      sent=, class=, attempt=, elapsed=, timeout, cut, success";

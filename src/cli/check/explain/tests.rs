@@ -1,7 +1,7 @@
 use super::*;
 use crate::cli::check::tests::RULED;
-use crate::topology::environment::Process;
-use crate::topology::model::Topology;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
 
 fn explained(topology: &str, question: &str, output: Output) -> String {
     let topology = Topology::compile(topology, "shop.toml", &Process).unwrap();

@@ -2,7 +2,7 @@
 
 use super::super::fixture::{AT, Log, counting};
 use super::*;
-use crate::core::policy::First;
+use redrive_core::policy::First;
 
 fn list(log: &Log, limit: usize) -> List {
     let mut gathered = Gathered::new(Wanted::Held);

@@ -2,7 +2,7 @@
 
 use super::super::fixture::{AT, Log, counting};
 use super::*;
-use crate::core::policy::{First, OnExhausted, WhileRetrying};
+use redrive_core::policy::{First, OnExhausted, WhileRetrying};
 
 fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> Shown {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
@@ -122,7 +122,7 @@ fn a_key_on_two_partitions_is_told_for_each() {
 
 #[test]
 fn what_cannot_be_read_is_told_until_an_entry_replaces_it() {
-    use crate::core::state::{applied_key, held_key};
+    use redrive_core::state::{applied_key, held_key};
     let bad = || Some(bytes::Bytes::from_static(b"\xff"));
     let log = Log::default()
         .applied(0, "k", 4, 1)

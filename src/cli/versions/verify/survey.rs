@@ -6,12 +6,12 @@ use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
 use crate::cli::versions::gather::key_of;
-use crate::core::growth::STAGE_KEY;
-use crate::core::guard::{KeyHash, KeyHasher, Version};
-use crate::core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
-use crate::core::position::{Offset, Partition};
-use crate::core::state::{BadStateEntry, StateEntry};
-use crate::kafka::state_log::Logged;
+use redrive_core::guard::{KeyHash, KeyHasher, Version};
+use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
+use redrive_core::position::{Offset, Partition};
+use redrive_core::repartition::STAGE_KEY;
+use redrive_core::state::{BadStateEntry, StateEntry};
+use redrive_kafka::ops::state_log::Logged;
 
 /// Where an entry stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

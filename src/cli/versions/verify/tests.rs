@@ -4,10 +4,10 @@ use bytes::Bytes;
 
 use super::super::fixture::{Log, counting};
 use super::*;
-use crate::core::growth::{STAGE_KEY, Stage};
-use crate::core::guard::Version;
-use crate::core::policy::{First, OrderKey, OrderPolicy};
-use crate::core::state::{applied_key, clock_key, position_key};
+use redrive_core::guard::Version;
+use redrive_core::policy::{First, OrderKey, OrderPolicy};
+use redrive_core::repartition::{STAGE_KEY, Stage};
+use redrive_core::state::{applied_key, clock_key, position_key};
 
 fn survey(log: &Log, order: &OrderPolicy) -> Survey {
     let mut survey = Survey::new(KeyHasher::new(7), order);

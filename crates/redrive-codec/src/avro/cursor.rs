@@ -1,0 +1,337 @@
+//! The way through the bytes of one value, within bounds.
+
+use super::decimal::MOST_BYTES;
+use super::{Field, Meaning, Schema, Type, TypeId};
+
+/// The most records, arrays and maps within each other. Each takes a frame of the stack.
+pub(super) const DEEPEST: usize = 512;
+/// Some values take no bytes, so that a few bytes can stand for any number of them. There may be so many, and
+/// [`VALUES_A_BYTE`] more for each byte.
+const FREE_VALUES: usize = 100_000;
+const VALUES_A_BYTE: usize = 4;
+/// So many fields have their place in an [`Outline`].
+const OUTLINED: usize = 32;
+
+const TEXT: &str = "a length, and so many bytes of UTF-8";
+
+/// Why bytes are no value of a schema, and where that shows. Says nothing of the bytes themselves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("no Avro of its schema: byte {at} of {length} should be {expected}")]
+pub struct NotAvro {
+    /// How many bytes before it are well formed, without those that name the schema.
+    pub at: usize,
+    /// How many bytes there are.
+    pub length: usize,
+    /// What the schema has there.
+    pub expected: &'static str,
+}
+
+/// A whole value, or the beginning of one that holds others.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Item<'a> {
+    Null,
+    Boolean(bool),
+    Whole {
+        number: i64,
+        per_milli: i64,
+    },
+    Float(f32),
+    Double(f64),
+    Bytes(&'a [u8], Meaning),
+    /// Stands in the value.
+    Text(&'a str),
+    /// Stands in the schema.
+    Symbol(&'a str),
+    Array(TypeId),
+    Map(TypeId),
+    Record(&'a [Field]),
+}
+
+/// How many items are left in the block of an array or a map that is being read.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct Block(u64);
+
+pub(super) struct Cursor<'a> {
+    schema: &'a Schema,
+    rest: &'a [u8],
+    length: usize,
+    values_left: usize,
+}
+
+/// Where the first fields of a value begin, if that is a record: checking notes it, so that finding need not go there again.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Outline([usize; OUTLINED]);
+
+impl Outline {
+    /// The last noted field that is not behind this one, and the number of bytes before it.
+    pub(super) fn nearest(&self, field: usize) -> Option<(usize, usize)> {
+        let noted = field.min(OUTLINED - 1);
+        self.0.get(noted).map(|start| (noted, *start))
+    }
+}
+
+impl Schema {
+    /// Whether these bytes are one value of it, and nothing more.
+    ///
+    /// # Errors
+    /// Where they are not, or are beyond the bounds of depth and work.
+    pub fn check(&self, bytes: &[u8]) -> Result<(), NotAvro> {
+        self.outline(bytes).map(drop)
+    }
+
+    /// As [`Self::check`].
+    pub(crate) fn outline(&self, bytes: &[u8]) -> Result<Outline, NotAvro> {
+        let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; OUTLINED]);
+        let root = cursor.begin(self.root, 0)?;
+        if let Type::Record { fields, .. } = root {
+            for (place, field) in fields.iter().enumerate() {
+                starts
+                    .get_mut(place)
+                    .into_iter()
+                    .for_each(|start| *start = cursor.at());
+                cursor.skip(field.of, 1)?;
+            }
+        } else {
+            cursor.skip_begun(root, 0)?;
+        }
+        cursor.end().map(|()| Outline(starts))
+    }
+}
+
+/// How many values may be gone through for so many bytes.
+pub(super) const fn most_values(bytes: usize) -> usize {
+    bytes
+        .saturating_mul(VALUES_A_BYTE)
+        .saturating_add(FREE_VALUES)
+}
+
+/// Takes a `long` off the front of some bytes.
+#[inline]
+pub(crate) fn zigzag(bytes: &mut &[u8]) -> Option<i64> {
+    let (mut number, mut shift) = (0_u64, 0);
+    let mut rest = *bytes;
+    loop {
+        let byte = *rest.split_off_first()?;
+        // The tenth byte has one bit of the number, and is the last.
+        if shift == 63 && byte > 1 {
+            return None;
+        }
+        number |= u64::from(byte & 0x7f) << shift;
+        if byte < 0x80 {
+            *bytes = rest;
+            return Some((number >> 1).cast_signed() ^ -(number & 1).cast_signed());
+        }
+        shift += 7;
+    }
+}
+
+impl<'a> Cursor<'a> {
+    pub(super) const fn new(schema: &'a Schema, bytes: &'a [u8]) -> Self {
+        Self {
+            schema,
+            rest: bytes,
+            length: bytes.len(),
+            values_left: most_values(bytes.len()),
+        }
+    }
+
+    /// Reads what begins here, within `depth` others; of a union, its branch.
+    pub(super) fn item(&mut self, of: TypeId, depth: usize) -> Result<Item<'a>, NotAvro> {
+        let of = self.begin(of, depth)?;
+        self.item_begun(of)
+    }
+
+    /// Counts the value that begins here, and tells its type; of a union, that of its branch.
+    #[inline(always)]
+    fn begin(&mut self, of: TypeId, depth: usize) -> Result<&'a Type, NotAvro> {
+        self.values_left = self
+            .values_left
+            .checked_sub(1)
+            .ok_or_else(|| self.flaw("the end: it has far more values than bytes"))?;
+        if depth > DEEPEST {
+            return Err(self.flaw("a value within no more than 512 others"));
+        }
+        let mut of = self.schema.type_of(of);
+        if let Type::Union(branches) = of {
+            of = self
+                .schema
+                .type_of(*self.one_of(branches, "a branch of its union")?);
+        }
+        Ok(of)
+    }
+
+    #[inline(always)]
+    fn item_begun(&mut self, of: &'a Type) -> Result<Item<'a>, NotAvro> {
+        Ok(match of {
+            Type::Null => Item::Null,
+            Type::Boolean => {
+                Item::Boolean(
+                    self.take("a boolean", |rest| match rest.split_off_first()? {
+                        0 => Some(false),
+                        1 => Some(true),
+                        _ => None,
+                    })?,
+                )
+            }
+            Type::Int => {
+                let number = self.take("an int", |rest| i32::try_from(zigzag(rest)?).ok())?;
+                Item::Whole {
+                    number: number.into(),
+                    per_milli: 1,
+                }
+            }
+            Type::Long { per_milli } => Item::Whole {
+                number: self.take("a long", zigzag)?,
+                per_milli: *per_milli,
+            },
+            Type::Float => Item::Float(f32::from_le_bytes(self.take("a float", chunk)?)),
+            Type::Double => Item::Double(f64::from_le_bytes(self.take("a double", chunk)?)),
+            Type::Bytes(meaning) => self.bytes(*meaning, "a length, and so many bytes", counted)?,
+            Type::Fixed { size, meaning, .. } => {
+                self.bytes(*meaning, "a whole fixed", |rest| rest.split_off(..*size))?
+            }
+            Type::String => Item::Text(self.text()?),
+            Type::Enum { symbols, .. } => {
+                Item::Symbol(self.one_of(symbols, "a symbol of its enum")?)
+            }
+            Type::Array(items) => Item::Array(*items),
+            Type::Map(values) => Item::Map(*values),
+            Type::Record { fields, .. } => Item::Record(fields),
+            Type::Union(_) => return Err(self.flaw("no union within a union")),
+        })
+    }
+
+    /// Whether an array or a map has a further item.
+    pub(super) fn has_more(&mut self, Block(left): &mut Block) -> Result<bool, NotAvro> {
+        if *left == 0 {
+            *left = self.take("the count of a block", |rest| {
+                let count = zigzag(rest)?;
+                // Its size follows, for readers that pass over it unchecked.
+                (count >= 0 || zigzag(rest)? >= 0).then_some(count.unsigned_abs())
+            })?;
+        }
+        let has_more = *left > 0;
+        *left = left.saturating_sub(1);
+        Ok(has_more)
+    }
+
+    /// A string, or the key of a map.
+    pub(super) fn text(&mut self) -> Result<&'a str, NotAvro> {
+        self.take(TEXT, |rest| str::from_utf8(counted(rest)?).ok())
+    }
+
+    /// Checks a whole value. Only one that holds others costs a call.
+    #[inline(always)]
+    pub(super) fn skip(&mut self, of: TypeId, depth: usize) -> Result<(), NotAvro> {
+        let of = self.begin(of, depth)?;
+        self.skip_begun(of, depth)
+    }
+
+    #[inline(always)]
+    fn skip_begun(&mut self, of: &'a Type, depth: usize) -> Result<(), NotAvro> {
+        if matches!(of, Type::String) {
+            return self.skip_text();
+        }
+        if let Type::Record { fields, .. } = of {
+            return self.skip_fields(fields, depth + 1);
+        }
+        if let Type::Array(inner) | Type::Map(inner) = of {
+            return self.skip_blocks(*inner, matches!(of, Type::Map(_)), depth + 1);
+        }
+        self.item_begun(of).map(drop)
+    }
+
+    pub(super) fn skip_fields(&mut self, fields: &[Field], depth: usize) -> Result<(), NotAvro> {
+        for field in fields {
+            self.skip(field.of, depth)?;
+        }
+        Ok(())
+    }
+
+    fn skip_blocks(&mut self, of: TypeId, has_keys: bool, depth: usize) -> Result<(), NotAvro> {
+        let mut block = Block::default();
+        while self.has_more(&mut block)? {
+            if has_keys {
+                self.skip_text()?;
+            }
+            self.skip(of, depth)?;
+        }
+        Ok(())
+    }
+
+    /// Most texts are short and ASCII, which is told in a fraction of the time.
+    #[inline(always)]
+    fn skip_text(&mut self) -> Result<(), NotAvro> {
+        let is_text = |bytes: &&[u8]| bytes.is_ascii() || str::from_utf8(bytes).is_ok();
+        self.take(TEXT, |rest| counted(rest).filter(is_text))
+            .map(drop)
+    }
+
+    /// Goes on behind so many bytes of the value, which are not before where it stands.
+    pub(super) fn leap_to(&mut self, at: usize) -> Option<()> {
+        self.rest.split_off(..at.checked_sub(self.at())?).map(drop)
+    }
+
+    const fn at(&self) -> usize {
+        self.length - self.rest.len()
+    }
+
+    pub(super) fn end(&self) -> Result<(), NotAvro> {
+        if self.rest.is_empty() {
+            Ok(())
+        } else {
+            Err(self.flaw("the end"))
+        }
+    }
+
+    pub(super) const fn flaw(&self, expected: &'static str) -> NotAvro {
+        NotAvro {
+            at: self.at(),
+            length: self.length,
+            expected,
+        }
+    }
+
+    fn bytes(
+        &mut self,
+        meaning: Meaning,
+        expected: &'static str,
+        read: impl FnOnce(&mut &'a [u8]) -> Option<&'a [u8]>,
+    ) -> Result<Item<'a>, NotAvro> {
+        let too_long = self.flaw("a decimal of no more than 512 bytes");
+        let bytes = self.take(expected, read)?;
+        if matches!(meaning, Meaning::Decimal { .. }) && bytes.len() > MOST_BYTES {
+            return Err(too_long);
+        }
+        Ok(Item::Bytes(bytes, meaning))
+    }
+
+    fn one_of<T>(&mut self, all: &'a [T], expected: &'static str) -> Result<&'a T, NotAvro> {
+        self.take(expected, |rest| {
+            all.get(usize::try_from(zigzag(rest)?).ok()?)
+        })
+    }
+
+    /// Goes on only where `read` finds something.
+    #[inline]
+    fn take<T>(
+        &mut self,
+        expected: &'static str,
+        read: impl FnOnce(&mut &'a [u8]) -> Option<T>,
+    ) -> Result<T, NotAvro> {
+        let mut rest = self.rest;
+        let found = read(&mut rest).ok_or_else(|| self.flaw(expected))?;
+        self.rest = rest;
+        Ok(found)
+    }
+}
+
+#[inline]
+fn counted<'a>(rest: &mut &'a [u8]) -> Option<&'a [u8]> {
+    let length = usize::try_from(zigzag(rest)?).ok()?;
+    rest.split_off(..length)
+}
+
+fn chunk<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
+    rest.split_off(..N)?.try_into().ok()
+}

@@ -1,0 +1,245 @@
+//! From the text of a schema to its types, as leniently as the writers in Java that registries serve.
+
+use std::collections::BTreeMap;
+use std::sync::Once;
+
+use apache_avro::schema::{
+    Aliases, DecimalSchema, FixedSchema, InnerDecimalSchema, Name, RecordField, Schema as Parsed,
+    UuidSchema,
+};
+use apache_avro::{AvroResult, validator};
+use serde_json::{Value, json};
+
+use super::decimal::MOST_DIGITS;
+use super::{Field, Meaning, Schema, Type, TypeId};
+use crate::schema::parse_json;
+
+/// Where the default of a field stands while it is parsed. The library refuses one that does not fit its type; registries
+/// take it, and no reader of the writer's own schema needs it.
+const DEFAULT: &str = "redrive.default";
+
+/// Why a text is no schema, in the parser's words.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct BadSchema(String);
+
+impl Schema {
+    /// Reads a schema that may use the named types of those `before` it, each of which may use those before itself.
+    ///
+    /// # Errors
+    /// Where any of them is no schema.
+    pub fn parse(text: &str, before: &[&str]) -> Result<Self, BadSchema> {
+        static ANY_NAMES: Once = Once::new();
+        ANY_NAMES.call_once(AnyName::install);
+        // As fields of one record: the library's own list of schemas is read in no order.
+        let field = |(place, text): (usize, &&str)| {
+            let mut json = parse_json(text).map_err(BadSchema)?;
+            loosen(&mut json);
+            Ok(json!({ "name": format!("f{place}"), "type": json }))
+        };
+        let fields: Vec<Value> = before
+            .iter()
+            .chain([&text])
+            .enumerate()
+            .map(field)
+            .collect::<Result<_, _>>()?;
+        let all = Parsed::parse(
+            &json!({ "type": "record", "name": "RedriveReferences", "fields": fields }),
+        );
+        let Parsed::Record(all) = all.map_err(|error| BadSchema(error.to_string()))? else {
+            return Err(BadSchema("it is no record".to_owned()));
+        };
+        let mut graph = Graph::default();
+        let root = all
+            .fields
+            .iter()
+            .try_fold(TypeId(0), |_, field| graph.add(&field.schema))?;
+        Ok(Self {
+            types: graph.types,
+            root,
+        })
+    }
+}
+
+/// Takes out of a type what says nothing of its bytes and might be refused.
+fn loosen(json: &mut Value) {
+    match json {
+        Value::Array(branches) => branches.iter_mut().for_each(loosen),
+        Value::Object(members) => {
+            members.remove("default");
+            members.retain(|name, value| name != "logicalType" || value.is_string());
+            if members.contains_key("fields")
+                && members.get("type").is_some_and(|kind| kind == "error")
+            {
+                members.insert("type".to_owned(), "record".into());
+            }
+            for key in ["type", "items", "values"] {
+                members.get_mut(key).into_iter().for_each(loosen);
+            }
+            let fields = members.get_mut("fields").and_then(Value::as_array_mut);
+            for field in fields
+                .into_iter()
+                .flatten()
+                .filter_map(Value::as_object_mut)
+            {
+                if let Some(default) = field.remove("default") {
+                    field.insert(DEFAULT.to_owned(), default);
+                }
+                field.get_mut("type").into_iter().for_each(loosen);
+            }
+        }
+        Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) => {}
+    }
+}
+
+#[derive(Default)]
+struct Graph {
+    types: Vec<Type>,
+    named: BTreeMap<String, TypeId>,
+}
+
+impl Graph {
+    fn add(&mut self, parsed: &Parsed) -> Result<TypeId, BadSchema> {
+        if let Parsed::Ref { name } = parsed {
+            let name = name.fullname(None);
+            return self
+                .named
+                .get(&name)
+                .copied()
+                .ok_or_else(|| BadSchema(format!("there is no type `{name}`")));
+        }
+        // Its place comes first: what is within it may refer to it.
+        let id = TypeId(self.types.len());
+        self.types.push(Type::Null);
+        let made = match parsed {
+            Parsed::Null | Parsed::Ref { .. } => Type::Null,
+            Parsed::Boolean => Type::Boolean,
+            Parsed::Int | Parsed::Date | Parsed::TimeMillis => Type::Int,
+            Parsed::Long
+            | Parsed::TimeMicros
+            | Parsed::TimestampMillis
+            | Parsed::LocalTimestampMillis => Type::Long { per_milli: 1 },
+            Parsed::TimestampMicros | Parsed::LocalTimestampMicros => {
+                Type::Long { per_milli: 1_000 }
+            }
+            Parsed::TimestampNanos | Parsed::LocalTimestampNanos => Type::Long {
+                per_milli: 1_000_000,
+            },
+            Parsed::Float => Type::Float,
+            Parsed::Double => Type::Double,
+            Parsed::Bytes | Parsed::BigDecimal | Parsed::Uuid(UuidSchema::Bytes) => {
+                Type::Bytes(Meaning::None)
+            }
+            Parsed::String | Parsed::Uuid(UuidSchema::String) => Type::String,
+            Parsed::Array(array) => Type::Array(self.add(&array.items)?),
+            Parsed::Map(map) => Type::Map(self.add(&map.types)?),
+            Parsed::Union(union) => Type::Union(
+                union
+                    .variants()
+                    .iter()
+                    .map(|branch| self.add(branch))
+                    .collect::<Result<_, _>>()?,
+            ),
+            Parsed::Record(record) => Type::Record {
+                name: self.name(id, &record.name, &record.aliases),
+                fields: record
+                    .fields
+                    .iter()
+                    .map(|field| self.field(field))
+                    .collect::<Result<_, _>>()?,
+            },
+            Parsed::Enum(all) => Type::Enum {
+                name: self.name(id, &all.name, &all.aliases),
+                symbols: all.symbols.as_slice().into(),
+            },
+            Parsed::Fixed(fixed) | Parsed::Duration(fixed) => self.fixed(id, fixed, Meaning::None),
+            Parsed::Uuid(UuidSchema::Fixed(fixed)) => self.fixed(id, fixed, Meaning::Uuid),
+            Parsed::Decimal(DecimalSchema {
+                precision,
+                scale,
+                inner,
+            }) => {
+                let (precision, scale) = (*precision, *scale);
+                // A logical type that cannot be used is ignored, says the specification.
+                let meaning = if scale <= MOST_DIGITS {
+                    Meaning::Decimal { precision, scale }
+                } else {
+                    Meaning::None
+                };
+                match inner {
+                    InnerDecimalSchema::Bytes => Type::Bytes(meaning),
+                    InnerDecimalSchema::Fixed(fixed) => self.fixed(id, fixed, meaning),
+                }
+            }
+        };
+        if let Some(place) = self.types.get_mut(id.0) {
+            *place = made;
+        }
+        Ok(id)
+    }
+
+    fn name(&mut self, id: TypeId, name: &Name, aliases: &Aliases) -> String {
+        for alias in aliases.iter().flatten() {
+            self.named
+                .entry(alias.fullname(name.namespace()))
+                .or_insert(id);
+        }
+        self.named.insert(name.fullname(None), id);
+        name.fullname(None)
+    }
+
+    fn fixed(&mut self, id: TypeId, fixed: &FixedSchema, meaning: Meaning) -> Type {
+        Type::Fixed {
+            name: self.name(id, &fixed.name, &fixed.aliases),
+            size: fixed.size,
+            meaning,
+        }
+    }
+
+    fn field(&mut self, field: &RecordField) -> Result<Field, BadSchema> {
+        Ok(Field {
+            name: field.name.clone(),
+            label: format!("{}:", Value::from(field.name.as_str())),
+            aliases: field.aliases.clone(),
+            default: field.custom_attributes.get(DEFAULT).cloned(),
+            of: self.add(&field.schema)?,
+        })
+    }
+}
+
+/// Java takes any letter in a name, and long took anything in a namespace: `my-company.com` is common.
+struct AnyName;
+
+impl AnyName {
+    /// The library has these for the whole process; a program that has set its own keeps them.
+    fn install() {
+        let _ = validator::set_schema_name_validator(Box::new(Self));
+        let _ = validator::set_schema_namespace_validator(Box::new(Self));
+        let _ = validator::set_enum_symbol_name_validator(Box::new(Self));
+        let _ = validator::set_record_field_name_validator(Box::new(Self));
+    }
+}
+
+impl validator::SchemaNameValidator for AnyName {
+    fn validate(&self, name: &str) -> AvroResult<usize> {
+        Ok(name.rfind('.').map_or(0, |dot| dot + 1))
+    }
+}
+
+impl validator::SchemaNamespaceValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::EnumSymbolNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}
+
+impl validator::RecordFieldNameValidator for AnyName {
+    fn validate(&self, _: &str) -> AvroResult<()> {
+        Ok(())
+    }
+}

@@ -1,0 +1,110 @@
+//! A value as JSON, as docs/payloads.md maps it.
+
+use serde::Serialize;
+
+use super::cursor::{Block, Cursor, Item, NotAvro};
+use super::find::in_letters;
+use super::{Schema, TypeId};
+
+/// The most bytes of JSON that a value may become: names stand in a schema once, and in JSON again and again.
+pub(crate) const LARGEST_JSON: usize = 16 << 20;
+
+impl Schema {
+    /// What these bytes hold, as one document.
+    ///
+    /// # Errors
+    /// As [`Self::check`], and where that would be more than 16 MiB.
+    pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
+        let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
+        let mut render = Render {
+            cursor: Cursor::new(self, bytes),
+            json,
+        };
+        render.value(self.root, 0)?;
+        render.cursor.end()?;
+        Ok(render.json)
+    }
+}
+
+struct Render<'a> {
+    cursor: Cursor<'a>,
+    json: Vec<u8>,
+}
+
+impl Render<'_> {
+    fn value(&mut self, of: TypeId, depth: usize) -> Result<(), NotAvro> {
+        match self.cursor.item(of, depth)? {
+            Item::Null => self.json.extend_from_slice(b"null"),
+            Item::Boolean(is) => self.scalar(&is),
+            Item::Whole { number, .. } => self.scalar(&number),
+            Item::Float(number) if number.is_finite() => self.scalar(&number),
+            Item::Double(number) if number.is_finite() => self.scalar(&number),
+            Item::Float(number) => self.scalar(endless(number.into())),
+            Item::Double(number) => self.scalar(endless(number)),
+            Item::Bytes(bytes, meaning) => self.scalar(&in_letters(bytes, meaning)),
+            Item::Text(text) | Item::Symbol(text) => self.scalar(text),
+            Item::Array(items) => self.blocks(*b"[]", items, depth)?,
+            Item::Map(values) => self.blocks(*b"{}", values, depth)?,
+            Item::Record(fields) => {
+                self.json.push(b'{');
+                for field in fields {
+                    self.json.extend_from_slice(field.label.as_bytes());
+                    // Before it goes deeper: a long name may be that of its own record.
+                    self.within_bounds()?;
+                    self.value(field.of, depth + 1)?;
+                    self.json.push(b',');
+                }
+                self.close(b'}');
+            }
+        }
+        self.within_bounds()
+    }
+
+    fn blocks(
+        &mut self,
+        [opens, closes]: [u8; 2],
+        of: TypeId,
+        depth: usize,
+    ) -> Result<(), NotAvro> {
+        let mut block = Block::default();
+        self.json.push(opens);
+        while self.cursor.has_more(&mut block)? {
+            if opens == b'{' {
+                let key = self.cursor.text()?;
+                self.scalar(key);
+                self.json.push(b':');
+            }
+            self.value(of, depth + 1)?;
+            self.json.push(b',');
+        }
+        self.close(closes);
+        Ok(())
+    }
+
+    fn close(&mut self, bracket: u8) {
+        self.json.pop_if(|last| *last == b',');
+        self.json.push(bracket);
+    }
+
+    fn scalar(&mut self, value: &(impl Serialize + ?Sized)) {
+        // Neither a vector nor a scalar can fail.
+        let _ = serde_json::to_writer(&mut self.json, value);
+    }
+
+    fn within_bounds(&self) -> Result<(), NotAvro> {
+        if self.json.len() > LARGEST_JSON {
+            Err(self.cursor.flaw("the end: it is 16 MiB of JSON by now"))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+/// The word for what is no number of JSON, as Protobuf's mapping has it.
+fn endless(number: f64) -> &'static str {
+    match (number.is_nan(), number > 0.0) {
+        (true, _) => "NaN",
+        (false, true) => "Infinity",
+        (false, false) => "-Infinity",
+    }
+}

@@ -1,0 +1,77 @@
+//! Schemas that were used lately, within a bound.
+
+use std::hash::Hash;
+use std::mem;
+use std::sync::Arc;
+
+use hashbrown::HashMap;
+
+use crate::schema::Schema;
+
+/// What one generation may weigh: 1,024 small schemas, or 8 MiB of their texts.
+const GENERATION: usize = 8 << 20;
+const LEAST_WEIGHT: usize = GENERATION / 1_024;
+
+/// Two generations: when the young one is full the old one is forgotten, but for what was used meanwhile. A hit changes nothing.
+#[derive(Clone, Debug)]
+pub(super) struct Cache<K> {
+    young: HashMap<K, Arc<Schema>>,
+    old: HashMap<K, Arc<Schema>>,
+    weight: usize,
+}
+
+impl<K> Default for Cache<K> {
+    fn default() -> Self {
+        Self {
+            young: HashMap::new(),
+            old: HashMap::new(),
+            weight: 0,
+        }
+    }
+}
+
+impl<K: Eq + Hash> Cache<K> {
+    pub(super) fn find(&mut self, name: K) -> Option<Arc<Schema>> {
+        if let Some(schema) = self.young.get(&name) {
+            return Some(Arc::clone(schema));
+        }
+        self.old
+            .remove(&name)
+            .inspect(|schema| self.keep(name, Arc::clone(schema)))
+    }
+
+    pub(super) fn keep(&mut self, name: K, schema: Arc<Schema>) {
+        if self.weight >= GENERATION {
+            (self.old, self.weight) = (mem::take(&mut self.young), 0);
+        }
+        self.weight = self.weight.saturating_add(schema.size.max(LEAST_WEIGHT));
+        self.young.insert(name, schema);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::frame::SchemaName;
+    use crate::schema::Kind;
+
+    #[test]
+    fn what_is_used_stays_and_the_rest_is_bounded_by_count_and_by_size() {
+        for (size, most) in [(10, 2_048), (1 << 20, 16)] {
+            let mut cache = Cache::default();
+            for id in 0..10_000 {
+                cache.keep(
+                    SchemaName::Id(id),
+                    Arc::new(Schema {
+                        id: None,
+                        size,
+                        kind: Kind::Unusable(String::new()),
+                    }),
+                );
+                assert!(cache.find(SchemaName::Id(0)).is_some());
+                assert!(cache.young.len() + cache.old.len() <= most);
+            }
+            assert!(cache.find(SchemaName::Id(1)).is_none());
+        }
+    }
+}

@@ -1,0 +1,148 @@
+//! What a codec does around a call of the handler: JSON on the way in, Avro on the way out.
+
+use std::sync::Arc;
+
+use crate::Codec;
+use crate::document::{Document, Unread};
+use crate::frame::Side;
+use crate::output::Writer;
+use crate::registry::Awaited;
+use redrive_core::class::Class;
+use redrive_core::decoded::{AsJson, Undecodable};
+use redrive_core::event::Delivery;
+use redrive_core::mask::Mask;
+use redrive_core::outcome::{Cause, ENCODE_FAILED, Failure, Finding, Outcome, Output, OutputName};
+use redrive_core::record::Header;
+use redrive_topology::model::Body;
+
+/// What is still to be done with the answer to a call.
+#[derive(Debug)]
+pub struct Epilogue {
+    /// Those that name the schema of the source's value, where the handler has not got that value's bytes.
+    stale: Vec<Header>,
+    writer: Option<Writer>,
+    /// The core cannot see into this value, and a handler may quote it.
+    masked: Option<(Arc<Mask>, Document)>,
+}
+
+impl Codec {
+    /// Gives a delivery its JSON, and makes sure of the output's schema before any work is done.
+    ///
+    /// Fails with [`Cause::NoSchema`] where something is awaited, and with [`Cause::Undecodable`] where the record cannot be read any more.
+    pub fn prepare(
+        &mut self,
+        delivery: &mut Delivery,
+        awaited: &mut Awaited,
+    ) -> Result<Option<Box<Epilogue>>, Failure> {
+        let reads = self.body == Body::Json || self.mask.is_some();
+        if !reads && self.encoding.is_none() {
+            return Ok(None);
+        }
+        let writer = self
+            .encoding
+            .as_ref()
+            .map(|encoding| encoding.writer(awaited).ok_or(Unread::NotYet))
+            .transpose()?;
+        let parts = (&*delivery.envelope).into();
+        let value = if reads {
+            self.opener.open(Side::Value, parts, awaited)?
+        } else {
+            None
+        };
+        if let Some(value) = value.as_ref().filter(|_| self.body == Body::Json) {
+            let key = self
+                .opener
+                .open(Side::Key, parts, awaited)?
+                .map(|key| key.to_json())
+                .transpose()?;
+            delivery.json = Some(Arc::new(AsJson {
+                key,
+                value: value.to_json()?,
+            }));
+        }
+        let headers = delivery
+            .envelope
+            .foreign
+            .iter()
+            .filter(|_| self.body == Body::Json);
+        let stale = headers
+            .filter(|header| names_schema(header))
+            .cloned()
+            .collect();
+        Ok(Some(Box::new(Epilogue {
+            stale,
+            writer,
+            masked: self.mask.clone().zip(value),
+        })))
+    }
+}
+
+impl Epilogue {
+    /// Of an execution.
+    pub fn handled(&self, outcome: &mut Outcome) {
+        if let Outcome::Done(outputs) = outcome
+            && let Err(detail) = outputs
+                .iter_mut()
+                .try_for_each(|output| self.finish(output))
+        {
+            *outcome = Outcome::failed(Class::Permanent, ENCODE_FAILED, detail);
+        }
+        if let Outcome::Failed(failure) = outcome {
+            self.scrub(failure);
+        }
+    }
+
+    /// Of a verification.
+    pub fn verified(&self, finding: &mut Finding) {
+        match finding {
+            Finding::Applied(outcome) => self.handled(outcome),
+            Finding::NoAnswer(failure) => self.scrub(failure),
+            Finding::NotApplied | Finding::Pending => {}
+        }
+    }
+
+    fn finish(&self, output: &mut Output) -> Result<(), String> {
+        let writer = self
+            .writer
+            .as_ref()
+            .filter(|_| output.to == OutputName::Main);
+        // Consumers would believe it before all else.
+        output.headers.retain(|header| {
+            !(writer.is_some() && names_schema(header) || self.stale.contains(header))
+        });
+        if let Some((writer, value)) = writer.zip(output.value.as_mut()) {
+            *value = writer.write(value)?;
+        }
+        Ok(())
+    }
+
+    fn scrub(&self, failure: &mut Failure) {
+        let Some((mask, document)) = &self.masked else {
+            return;
+        };
+        failure.detail = match document.to_json() {
+            Ok(json) => mask
+                .secrets(Some(&json), &[])
+                .scrub_cut(std::mem::take(&mut failure.detail)),
+            Err(_) => "not told: the value has no JSON in which its masked fields could be found"
+                .to_owned(),
+        };
+    }
+}
+
+fn names_schema(header: &Header) -> bool {
+    header.name.as_str() == Side::Value.header()
+}
+
+impl From<Unread> for Failure {
+    fn from(unread: Unread) -> Self {
+        match unread {
+            Unread::NotYet => Self {
+                cause: Cause::NoSchema,
+                detail: String::new(),
+                retry_after: None,
+            },
+            Unread::Never(undecodable) => undecodable.into(),
+        }
+    }
+}

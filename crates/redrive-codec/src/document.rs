@@ -1,0 +1,305 @@
+//! A key or a value together with its schema, and how it comes by that.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::cache::Cache;
+use crate::frame::{Frame, Parts, SchemaName, Side};
+use crate::plan::Plan;
+use crate::registry::{Answer, Awaited, Registry, Subject};
+use crate::schema::{Kind, Schema};
+use crate::{Codec, avro};
+use redrive_core::class::Reason;
+use redrive_core::decoded::{Decoded, Undecodable};
+use redrive_core::record::Record;
+use redrive_topology::model::{Format, Pipeline};
+
+/// Finds the schemas of a pipeline's keys and values. What it has seen lately it finds without a lock.
+#[derive(Clone, Debug)]
+pub(super) struct Opener {
+    keys: Format,
+    values: Format,
+    given: BTreeMap<u64, Arc<Schema>>,
+    seen: Cache<(Side, SchemaName)>,
+    key_subject: Subject,
+    value_subject: Subject,
+    /// Whether `json-schema` documents are validated. If not, their schemas are not fetched.
+    pub(super) validates_json: bool,
+    registry: Option<Registry>,
+}
+
+/// Why a key or a value is not read.
+#[derive(Clone, Debug)]
+pub(super) enum Unread {
+    /// Its schema is awaited.
+    NotYet,
+    Never(Undecodable),
+}
+
+/// A key or a value that can be read now.
+#[derive(Clone, Debug)]
+pub(super) struct Document {
+    side: Side,
+    form: Form,
+}
+
+#[derive(Clone, Debug)]
+enum Form {
+    /// With the schema id of its frame, if it had one.
+    Json(Bytes, Option<u32>),
+    Framed(Frame, Arc<Schema>),
+}
+
+/// Key and value of a record as JSON, for people; `None` where there is no schema to go by.
+#[derive(Clone, Debug, Default)]
+pub struct Rendered {
+    pub key: Option<Bytes>,
+    pub value: Option<Bytes>,
+    /// Why one that should have a schema is missing.
+    pub why_not: Option<String>,
+}
+
+impl Opener {
+    /// Fails with the place of a schema of `decode-schemas` that is none.
+    pub(super) fn new(
+        pipeline: &Pipeline,
+        registry: Option<&Registry>,
+    ) -> Result<Self, (usize, avro::BadSchema)> {
+        let (mut given, mut before) = (BTreeMap::new(), Vec::new());
+        for text in &pipeline.payload.schemas {
+            let schema = avro::Schema::parse(text, &before).map_err(|bad| (before.len(), bad))?;
+            given.insert(
+                schema.fingerprint(),
+                Arc::new(Schema {
+                    id: None,
+                    size: text.len(),
+                    kind: Kind::Avro(schema),
+                }),
+            );
+            before.push(text.as_str());
+        }
+        let registry = registry.filter(|_| pipeline.uses_schemas()).cloned();
+        Ok(Self {
+            keys: pipeline.payload.decode_key,
+            values: pipeline.decode,
+            given,
+            seen: Cache::default(),
+            key_subject: format!("{}-key", pipeline.source).into(),
+            value_subject: format!("{}-value", pipeline.source).into(),
+            validates_json: true,
+            registry,
+        })
+    }
+
+    pub(super) const fn registry(&self) -> Option<&Registry> {
+        self.registry.as_ref()
+    }
+
+    pub(super) fn reads(&self, side: Side) -> bool {
+        self.format(side) != Format::Bytes
+    }
+
+    pub(super) const fn format(&self, side: Side) -> Format {
+        match side {
+            Side::Key => self.keys,
+            Side::Value => self.values,
+        }
+    }
+
+    /// `None` of a null, and of what is only bytes.
+    pub(super) fn open(
+        &mut self,
+        side: Side,
+        parts: Parts<'_>,
+        awaited: &mut Awaited,
+    ) -> Result<Option<Document>, Unread> {
+        let format = self.format(side);
+        let Some(bytes) = parts.bytes(side).filter(|_| self.reads(side)) else {
+            return Ok(None);
+        };
+        if format == Format::Json {
+            return Ok(Some(Document {
+                side,
+                form: Form::Json(bytes.clone(), None),
+            }));
+        }
+        let frame = parts
+            .frame(side, bytes, format)
+            .map_err(|why| undecodable(side, None, Reason::DecodeFailed, &why))?;
+        let name = frame.schema;
+        if format == Format::JsonSchema && !self.validates_json {
+            return Ok(Some(Document {
+                side,
+                form: Form::Json(frame.body, name.id()),
+            }));
+        }
+        let never = |reason, why: &str| {
+            undecodable(
+                side,
+                name.id(),
+                reason,
+                &format!("names schema `{name}`, which {why}"),
+            )
+        };
+        let schema = match self.schema(side, name, awaited) {
+            Answer::Known(schema) => schema,
+            Answer::Unknown(why) => return Err(never(Reason::UnknownSchema, why).into()),
+            Answer::NotYet => return Err(Unread::NotYet),
+        };
+        match schema.flaw(format) {
+            Some(why) => Err(never(Reason::DecodeFailed, &why).into()),
+            None => Ok(Some(Document {
+                side,
+                form: Form::Framed(frame, schema),
+            })),
+        }
+    }
+
+    fn schema(&mut self, side: Side, name: SchemaName, awaited: &mut Awaited) -> Answer {
+        if let SchemaName::Fingerprint(print) = name {
+            return self.given.get(&print).cloned().map_or(
+                Answer::Unknown("is none of `decode-schemas`"),
+                Answer::Known,
+            );
+        }
+        if let Some(schema) = self.seen.find((side, name)) {
+            return Answer::Known(schema);
+        }
+        let Some(registry) = &self.registry else {
+            return Answer::Unknown("takes a `schema-registry`");
+        };
+        let subject = if side == Side::Key {
+            &self.key_subject
+        } else {
+            &self.value_subject
+        };
+        let answer = registry.schema(name, subject, awaited);
+        if let Answer::Known(schema) = &answer {
+            self.seen.keep((side, name), Arc::clone(schema));
+        }
+        answer
+    }
+}
+
+impl Document {
+    /// Checks all of it, and finds what a plan looks for.
+    pub(super) fn decoded(&self, plan: &mut Plan) -> Result<Decoded, Undecodable> {
+        let mut in_json = |body| plan.in_json(body).map_err(|not| not.to_string());
+        let decoded = match &self.form {
+            Form::Json(body, _) => in_json(body),
+            Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
+                Kind::Json(schema) => {
+                    in_json(body).and_then(|decoded| schema.check(body).map(|()| decoded))
+                }
+                Kind::Avro(schema) => {
+                    let outline = schema.outline(body).map_err(|not| not.to_string());
+                    outline.map(|outline| plan.in_typed(|place| schema.find(body, &outline, place)))
+                }
+                Kind::Protobuf(schema) => schema
+                    .read(frame)
+                    .map(|message| plan.in_typed(|place| message.find(place))),
+                Kind::Unusable(why) => Err(why.clone()),
+            },
+        };
+        decoded
+            .map(|decoded| Decoded {
+                schema_id: self.schema_id(),
+                ..decoded
+            })
+            .map_err(|why| self.is(&why))
+    }
+
+    /// What it holds. JSON stays as it is written, and is not checked again.
+    pub(super) fn to_json(&self) -> Result<Bytes, Undecodable> {
+        let json = match &self.form {
+            Form::Json(body, _) => Ok(body.clone()),
+            Form::Framed(frame @ Frame { body, .. }, schema) => match &schema.kind {
+                Kind::Json(_) => Ok(body.clone()),
+                Kind::Avro(schema) => schema
+                    .to_json(body)
+                    .map(Bytes::from)
+                    .map_err(|not| not.to_string()),
+                Kind::Protobuf(schema) => schema
+                    .read(frame)
+                    .and_then(|message| message.to_json())
+                    .map(Bytes::from),
+                Kind::Unusable(why) => Err(why.clone()),
+            },
+        };
+        json.map_err(|why| self.is(&why))
+    }
+
+    const fn schema_id(&self) -> Option<u32> {
+        match &self.form {
+            Form::Json(_, id) => *id,
+            Form::Framed(frame, _) => frame.schema.id(),
+        }
+    }
+
+    fn is(&self, what: &str) -> Undecodable {
+        undecodable(
+            self.side,
+            self.schema_id(),
+            Reason::DecodeFailed,
+            &format!("is {what}"),
+        )
+    }
+}
+
+impl Codec {
+    /// Key and value of any record, as far as that can be had after one try of the registry. Blocks for that.
+    pub fn render(&mut self, record: &Record) -> Rendered {
+        let mut rendered = Rendered::default();
+        for side in [Side::Key, Side::Value] {
+            if record.value.is_none() || !self.opener.format(side).has_schema() {
+                continue;
+            }
+            let mut awaited = Awaited::one_try();
+            let opened = self.opener.open(side, record.into(), &mut awaited);
+            match opened
+                .and_then(|document| Ok(document.map(|document| document.to_json()).transpose()?))
+            {
+                Ok(json) if side == Side::Key => rendered.key = json,
+                Ok(json) => rendered.value = json,
+                Err(Unread::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
+                Err(Unread::NotYet) => {
+                    rendered.why_not = Some(
+                        awaited
+                            .hindrance()
+                            .unwrap_or_else(|| "its schema has only just come".to_owned()),
+                    )
+                }
+            }
+        }
+        rendered
+    }
+}
+
+impl Unread {
+    /// Of a key, whose value names this schema.
+    pub(super) fn beside(self, schema_id: Option<u32>) -> Self {
+        match self {
+            Self::NotYet => Self::NotYet,
+            Self::Never(undecodable) => Self::Never(Undecodable {
+                schema_id,
+                ..undecodable
+            }),
+        }
+    }
+}
+
+impl From<Undecodable> for Unread {
+    fn from(undecodable: Undecodable) -> Self {
+        Self::Never(undecodable)
+    }
+}
+
+fn undecodable(side: Side, schema_id: Option<u32>, reason: Reason, what: &str) -> Undecodable {
+    Undecodable {
+        detail: format!("{side} {what}"),
+        reason,
+        schema_id,
+    }
+}

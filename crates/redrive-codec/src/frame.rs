@@ -1,0 +1,191 @@
+//! How a key or a value names its schema: before its bytes, or in a header.
+//!
+//! <https://docs.confluent.io/platform/current/schema-registry/fundamentals/serdes-develop/index.html#wire-format>,
+//! <https://avro.apache.org/docs/1.12.0/specification/#single-object-encoding>.
+
+use std::fmt;
+
+use bytes::Bytes;
+
+use redrive_core::envelope::Envelope;
+use redrive_core::record::{Header, Record};
+use redrive_topology::model::Format;
+
+/// Before an id.
+pub(super) const MAGIC: u8 = 0;
+/// Before a GUID.
+const MAGIC_OF_GUID: u8 = 1;
+/// Before a fingerprint.
+const SINGLE_OBJECT: [u8; 2] = [0xc3, 0x01];
+
+/// Key or value.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) enum Side {
+    Key,
+    Value,
+}
+
+impl Side {
+    /// The header in which Confluent's serializers may name its schema.
+    pub(super) const fn header(self) -> &'static str {
+        match self {
+            Self::Key => "__key_schema_id",
+            Self::Value => "__value_schema_id",
+        }
+    }
+}
+
+impl fmt::Display for Side {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(if *self == Self::Key {
+            "the key"
+        } else {
+            "the value"
+        })
+    }
+}
+
+/// What of a record a codec looks at.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Parts<'a> {
+    key: Option<&'a Bytes>,
+    value: Option<&'a Bytes>,
+    headers: &'a [Header],
+}
+
+impl<'a> From<&'a Record> for Parts<'a> {
+    fn from(record: &'a Record) -> Self {
+        Self {
+            key: record.key.as_ref(),
+            value: record.value.as_ref(),
+            headers: &record.headers,
+        }
+    }
+}
+
+impl<'a> From<&'a Envelope> for Parts<'a> {
+    fn from(envelope: &'a Envelope) -> Self {
+        Self {
+            key: envelope.key.as_ref(),
+            value: envelope.value.as_ref(),
+            headers: &envelope.foreign,
+        }
+    }
+}
+
+/// The name of a schema.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub(super) enum SchemaName {
+    Id(u32),
+    Guid(u128),
+    /// CRC-64-AVRO of its canonical form.
+    Fingerprint(u64),
+}
+
+impl SchemaName {
+    pub(super) const fn id(self) -> Option<u32> {
+        if let Self::Id(id) = self {
+            Some(id)
+        } else {
+            None
+        }
+    }
+}
+
+/// As a registry spells it.
+impl fmt::Display for SchemaName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Id(id) => id.fmt(f),
+            Self::Guid(guid) => Uuid(*guid).fmt(f),
+            Self::Fingerprint(print) => write!(f, "{print:#018x}"),
+        }
+    }
+}
+
+/// In the form of RFC 9562.
+pub(super) struct Uuid(pub(super) u128);
+
+impl fmt::Display for Uuid {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let [a, b, c, d, e] = [(96, 32), (80, 16), (64, 16), (48, 16), (0, 48)]
+            .map(|(from, bits)| (self.0 >> from) & ((1 << bits) - 1));
+        write!(f, "{a:08x}-{b:04x}-{c:04x}-{d:04x}-{e:012x}")
+    }
+}
+
+/// A key or a value, apart from the name of its schema.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Frame {
+    pub(super) schema: SchemaName,
+    pub(super) body: Bytes,
+    /// What follows the name where that is in a header; Protobuf's message indexes are there then, and not in the body.
+    pub(super) in_header: Option<Bytes>,
+}
+
+impl<'a> Parts<'a> {
+    pub(super) const fn of_key(key: &'a Bytes, headers: &'a [Header]) -> Self {
+        Self {
+            key: Some(key),
+            value: None,
+            headers,
+        }
+    }
+
+    pub(super) const fn bytes(self, side: Side) -> Option<&'a Bytes> {
+        match side {
+            Side::Key => self.key,
+            Side::Value => self.value,
+        }
+    }
+
+    /// The frame of these bytes of it; else why they have none. As with Confluent's deserializers, a header comes first.
+    pub(super) fn frame(self, side: Side, bytes: &Bytes, format: Format) -> Result<Frame, String> {
+        let header = self
+            .headers
+            .iter()
+            .rev()
+            .find(|header| header.name.as_str() == side.header());
+        if let Some(value) = header.and_then(|header| header.value.as_ref()) {
+            let guid = || {
+                let (guid, rest) = value.strip_prefix(&[MAGIC_OF_GUID])?.split_first_chunk()?;
+                Some((SchemaName::Guid(u128::from_be_bytes(*guid)), rest))
+            };
+            let (schema, rest) = id(value)
+                .or_else(guid)
+                .ok_or_else(|| format!("has a header `{}` that names no schema", side.header()))?;
+            return Ok(Frame {
+                schema,
+                body: bytes.clone(),
+                in_header: Some(value.slice_ref(rest)),
+            });
+        }
+        let fingerprint = || {
+            let (print, rest) = bytes
+                .strip_prefix(&SINGLE_OBJECT)
+                .filter(|_| format == Format::Avro)?
+                .split_first_chunk()?;
+            Some((SchemaName::Fingerprint(u64::from_le_bytes(*print)), rest))
+        };
+        let (schema, body) = id(bytes).or_else(fingerprint).ok_or_else(|| {
+            format!(
+                "names no schema: its {} bytes do not begin with a zero and an id",
+                bytes.len()
+            )
+        })?;
+        Ok(Frame {
+            schema,
+            body: bytes.slice_ref(body),
+            in_header: None,
+        })
+    }
+}
+
+/// Ids are Java's `int`. Of a larger number a registry would not say that it is unknown, but that the path is.
+fn id(bytes: &[u8]) -> Option<(SchemaName, &[u8])> {
+    let (id, rest) = bytes.strip_prefix(&[MAGIC])?.split_first_chunk()?;
+    Some((
+        SchemaName::Id(i32::from_be_bytes(*id).try_into().ok()?),
+        rest,
+    ))
+}

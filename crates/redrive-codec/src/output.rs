@@ -1,0 +1,70 @@
+//! `encode = "avro"`: the schema of an output, and values written by it.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+
+use crate::avro::Unfit;
+use crate::frame::MAGIC;
+use crate::registry::{Awaited, Registry, Ticket};
+use crate::schema::{Kind, Schema};
+use redrive_core::position::TopicName;
+use redrive_topology::model::OutputSchema;
+
+/// The schema of an output, as a worker last heard of it.
+#[derive(Clone, Debug)]
+pub(super) struct Encoding {
+    ticket: Ticket,
+    writer: Option<Writer>,
+}
+
+/// An Avro schema that has an id.
+#[derive(Clone, Debug)]
+pub(super) struct Writer(Arc<Schema>);
+
+impl Encoding {
+    pub(super) fn ask(registry: &Registry, schema: &OutputSchema, topic: &TopicName) -> Self {
+        Self {
+            ticket: registry.of_output(schema, format!("{topic}-value").into()),
+            writer: None,
+        }
+    }
+
+    pub(super) fn refresh(&mut self) {
+        self.writer = self.ticket.schema().map(Writer);
+    }
+
+    /// Where there is none yet it is awaited.
+    pub(super) fn writer(&self, awaited: &mut Awaited) -> Option<Writer> {
+        let writer = self
+            .writer
+            .clone()
+            .or_else(|| self.ticket.schema().map(Writer));
+        if writer.is_none() {
+            awaited.add(self.ticket.clone());
+        }
+        writer
+    }
+}
+
+impl Writer {
+    /// A document of JSON in the wire format; else why it does not fit, without any of its values.
+    pub(super) fn write(&self, json: &[u8]) -> Result<Bytes, String> {
+        let Schema {
+            id: Some(id),
+            kind: Kind::Avro(schema),
+            ..
+        } = &*self.0
+        else {
+            return Err("the schema of the output is no Avro with an id".to_owned());
+        };
+        let mut framed = Vec::with_capacity(json.len());
+        framed.push(MAGIC);
+        framed.extend(id.to_be_bytes());
+        let unfit = |unfit: Unfit| {
+            format!("the work is done, but its answer does not fit schema `{id}`: {unfit}")
+        };
+        schema.write(json, &mut framed).map_err(unfit)?;
+        Ok(framed.into())
+    }
+}

@@ -1,0 +1,275 @@
+//! The schemas of a registry, for all workers of a process.
+//!
+//! Owns a thread, what is known, and one question for each schema that is not: asked again with pauses for as long as anybody
+//! holds its ticket. Nobody who asks is blocked, unless they say so. No failure is remembered beyond the next try.
+
+use std::collections::BTreeMap;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use std::{fmt, thread};
+
+use tokio::runtime::{Builder, Handle};
+use tokio::sync::{Semaphore, oneshot};
+
+use crate::CodecError;
+use crate::cache::Cache;
+use crate::frame::SchemaName;
+use crate::schema::Schema;
+use client::Client;
+use redrive_topology::model::{OutputSchema, SchemaRegistry};
+
+mod client;
+mod question;
+mod request;
+
+/// So many schemas are asked for at a time for the first time, and so many again.
+const AT_A_TIME: usize = 8;
+/// Parsers of schemas call themselves, some with large frames.
+const STACK: usize = 16 << 20;
+
+/// The client of a schema registry. Its thread ends with the last clone.
+#[derive(Clone)]
+pub struct Registry {
+    shared: Arc<Shared>,
+    runtime: Handle,
+    _alive: Arc<oneshot::Sender<()>>,
+}
+
+struct Shared {
+    client: Client,
+    unknown_after: Duration,
+    /// Apart, so that schemas which are asked for in vain do not hold up a new one.
+    first_tries: Semaphore,
+    further_tries: Semaphore,
+    book: Mutex<Book>,
+    watchers: Mutex<Vec<Box<dyn Fn() + Send>>>,
+}
+
+#[derive(Default)]
+struct Book {
+    known: Cache<(SchemaName, Subject)>,
+    open: BTreeMap<Wanted, Ticket>,
+}
+
+/// The subject that a schema id is looked up with. Ids are unique only within a registry context, which the subject selects.
+pub(super) type Subject = Arc<str>;
+
+/// What is asked for.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Wanted {
+    Named(SchemaName, Subject),
+    /// With the subject of the output topic, for a schema that is given by its id.
+    Output(OutputSchema, Subject),
+}
+
+/// What is known of the schema that a record names.
+#[derive(Debug)]
+pub(super) enum Answer {
+    Known(Arc<Schema>),
+    /// There is none; in words that follow "which".
+    Unknown(&'static str),
+    NotYet,
+}
+
+/// Keeps a question open, and has its answer however soon the cache forgets that.
+#[derive(Clone, Debug)]
+pub(super) struct Ticket(Arc<Question>);
+
+#[derive(Debug)]
+struct Question {
+    wanted: Wanted,
+    state: Mutex<State>,
+    changed: Condvar,
+    /// Since the last try.
+    was_asked: AtomicBool,
+}
+
+#[derive(Clone, Debug)]
+enum State {
+    /// The first try is not over.
+    Asked,
+    /// The last one told nothing, with these words.
+    Away(String),
+    /// The registry does not have it.
+    Missing(String),
+    /// It has said so for `unknown-schema-after`.
+    Unknown,
+    Known(Arc<Schema>),
+}
+
+/// The schemas that some records wait for. They are asked for as long as this is kept.
+#[derive(Debug, Default)]
+pub struct Awaited {
+    tickets: BTreeMap<Wanted, Ticket>,
+    /// For people, who wait for one try and believe what it tells.
+    is_one_try: bool,
+}
+
+impl Registry {
+    /// Starts the client; nothing is asked yet.
+    ///
+    /// # Errors
+    /// Where there is no TLS, or no thread.
+    pub fn open(settings: &SchemaRegistry) -> Result<Self, CodecError> {
+        let failed = |why: String| CodecError::Registry { why };
+        let shared = Arc::new(Shared {
+            client: Client::new(settings).map_err(failed)?,
+            unknown_after: settings.unknown_after,
+            first_tries: Semaphore::new(AT_A_TIME),
+            further_tries: Semaphore::new(AT_A_TIME),
+            book: Mutex::default(),
+            watchers: Mutex::default(),
+        });
+        let ((alive, ended), (tell, started)) = (oneshot::channel(), crossbeam_channel::bounded(1));
+        let work = move || match Builder::new_current_thread().enable_all().build() {
+            Ok(runtime) => {
+                let _ = tell.send(Ok(runtime.handle().clone()));
+                let _ = runtime.block_on(ended);
+            }
+            Err(error) => drop(tell.send(Err(error))),
+        };
+        let thread = thread::Builder::new()
+            .name("schema-registry".to_owned())
+            .stack_size(STACK)
+            .spawn(work);
+        let runtime = thread.and_then(|_| started.recv().map_err(std::io::Error::other)?);
+        Ok(Self {
+            shared,
+            runtime: runtime.map_err(|error| failed(error.to_string()))?,
+            _alive: Arc::new(alive),
+        })
+    }
+
+    pub(super) fn watch(&self, wake: impl Fn() + Send + 'static) {
+        locked(&self.shared.watchers).push(Box::new(wake));
+    }
+
+    /// The schema of this name; what is not known yet is added to `awaited`.
+    pub(super) fn schema(
+        &self,
+        name: SchemaName,
+        subject: &Subject,
+        awaited: &mut Awaited,
+    ) -> Answer {
+        let wanted = Wanted::Named(name, Arc::clone(subject));
+        let ticket = match awaited.tickets.get(&wanted) {
+            Some(ticket) => ticket.clone(),
+            None => {
+                let mut book = locked(&self.shared.book);
+                match book.known.find((name, Arc::clone(subject))) {
+                    Some(schema) => return Answer::Known(schema),
+                    None => self.ticket(&mut book, wanted),
+                }
+            }
+        };
+        let is_first = |state: &mut State| awaited.is_one_try && matches!(state, State::Asked);
+        let state = ticket
+            .0
+            .changed
+            .wait_while(locked(&ticket.0.state), is_first);
+        let answer = match &*state.unwrap_or_else(PoisonError::into_inner) {
+            State::Known(schema) => Answer::Known(Arc::clone(schema)),
+            State::Missing(_) if !awaited.is_one_try => Answer::NotYet,
+            State::Missing(_) | State::Unknown => Answer::Unknown("the registry does not have"),
+            State::Asked | State::Away(_) => Answer::NotYet,
+        };
+        if matches!(answer, Answer::NotYet) {
+            awaited.add(ticket);
+        }
+        answer
+    }
+
+    /// Asks for the schema of an output, until there is one; for the latest of a subject again every minute.
+    pub(super) fn of_output(&self, schema: &OutputSchema, subject: Subject) -> Ticket {
+        self.ticket(
+            &mut locked(&self.shared.book),
+            Wanted::Output(schema.clone(), subject),
+        )
+    }
+
+    fn ticket(&self, book: &mut Book, wanted: Wanted) -> Ticket {
+        let ticket = book.open.entry(wanted).or_insert_with_key(|wanted| {
+            let (wanted, state) = (wanted.clone(), Mutex::new(State::Asked));
+            let question = Arc::new(Question {
+                wanted,
+                state,
+                changed: Condvar::new(),
+                was_asked: false.into(),
+            });
+            self.runtime.spawn(question::pursue(
+                Arc::clone(&self.shared),
+                Arc::clone(&question),
+            ));
+            Ticket(question)
+        });
+        ticket.0.was_asked.store(true, Ordering::Relaxed);
+        ticket.clone()
+    }
+}
+
+impl fmt::Debug for Registry {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("Registry")
+    }
+}
+
+impl Ticket {
+    pub(super) fn schema(&self) -> Option<Arc<Schema>> {
+        if let State::Known(schema) = &*locked(&self.0.state) {
+            Some(Arc::clone(schema))
+        } else {
+            None
+        }
+    }
+}
+
+impl Awaited {
+    /// Whoever reads with this is blocked for one try of the registry, and a 404 is the end.
+    pub fn one_try() -> Self {
+        Self {
+            is_one_try: true,
+            ..Self::default()
+        }
+    }
+
+    /// What the registry has last said of a schema that it has not given; `None` where none has been tried in vain.
+    pub fn hindrance(&self) -> Option<String> {
+        self.tickets
+            .values()
+            .find_map(|ticket| match &*locked(&ticket.0.state) {
+                State::Away(words) | State::Missing(words) => Some(words.clone()),
+                State::Asked | State::Unknown | State::Known(_) => None,
+            })
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.tickets.is_empty()
+    }
+
+    pub fn join(&mut self, mut other: Self) {
+        self.tickets.append(&mut other.tickets);
+    }
+
+    /// Forgets what has its answer; says whether anything is left.
+    pub fn keep_open(&mut self) -> bool {
+        self.tickets.retain(|_, ticket| {
+            !matches!(*locked(&ticket.0.state), State::Known(_) | State::Unknown)
+        });
+        !self.is_empty()
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.tickets.len()
+    }
+
+    pub(super) fn add(&mut self, ticket: Ticket) {
+        if !self.tickets.contains_key(&ticket.0.wanted) {
+            self.tickets.insert(ticket.0.wanted.clone(), ticket);
+        }
+    }
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

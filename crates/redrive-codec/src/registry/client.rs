@@ -1,0 +1,295 @@
+//! One try to get a schema, with all that it refers to, from any address of a registry.
+//!
+//! A schema is missing only if every address reports that.
+
+use std::collections::BTreeSet;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
+
+use super::Wanted;
+use super::request::{self, Reference, Registered};
+use crate::frame::SchemaName;
+use crate::schema::{Kind, LARGEST, Referred, Schema};
+use redrive_tls;
+use redrive_tls::Trust;
+use redrive_topology::model::{Auth, Format, OutputSchema, SchemaRegistry, Token};
+
+/// What is escaped of a subject in a path or a query.
+const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+    .remove(b'-')
+    .remove(b'.')
+    .remove(b'_')
+    .remove(b'~')
+    .remove(b':');
+/// The most schemas that one refers to, also through others.
+const MOST_REFERENCES: usize = 1_000;
+
+/// Why a try brought no schema, for people.
+#[derive(Debug)]
+pub(super) enum Miss {
+    NotFound(String),
+    Away(String),
+}
+
+pub(super) struct Client {
+    settings: SchemaRegistry,
+    http: reqwest::Client,
+    /// The address that has last answered.
+    first: AtomicUsize,
+}
+
+impl Client {
+    pub(super) fn new(settings: &SchemaRegistry) -> Result<Self, String> {
+        let is_plain = settings.urls.iter().all(|url| url.starts_with("http:"));
+        let trust = if is_plain {
+            Trust::Nobody
+        } else {
+            Trust::System(settings.ca_file.as_deref())
+        };
+        // As for handlers: no proxy of the environment, and no redirect.
+        let http = reqwest::Client::builder()
+            .tls_backend_preconfigured(
+                redrive_tls::client(trust).map_err(|error| error.to_string())?,
+            )
+            .redirect(reqwest::redirect::Policy::none())
+            .no_proxy()
+            .timeout(settings.timeout);
+        let http = http.build().map_err(|error| error.to_string())?;
+        Ok(Self {
+            settings: settings.clone(),
+            http,
+            first: AtomicUsize::new(0),
+        })
+    }
+
+    pub(super) async fn fetch(&self, wanted: &Wanted) -> Result<Schema, Miss> {
+        let (what, fetched) = match wanted {
+            Wanted::Named(name, subject) => {
+                (format!("schema `{name}`"), self.named(*name, subject).await)
+            }
+            Wanted::Output(schema, subject) => (
+                "the schema of the output".to_owned(),
+                self.of_output(schema, subject).await,
+            ),
+        };
+        fetched.map_err(|miss| match miss {
+            Miss::NotFound(words) => {
+                Miss::NotFound(format!("the registry does not have {what}: {words}"))
+            }
+            Miss::Away(words) => Miss::Away(format!("the registry does not give {what}: {words}")),
+        })
+    }
+
+    async fn named(&self, name: SchemaName, subject: &str) -> Result<Schema, Miss> {
+        let kind = if name.id().is_some() { "ids" } else { "guids" };
+        let path = format!("/schemas/{kind}/{name}?deleted=true");
+        let query = name.id().map(|_| format!("&subject={}", escaped(subject)));
+        let found = match self
+            .call(
+                &format!("{path}{}", query.as_deref().unwrap_or_default()),
+                None,
+            )
+            .await
+        {
+            // Producers may use another subject name strategy, and a registry may treat the subject as a filter.
+            Err(Miss::NotFound(_)) if query.is_some() && context(subject).is_none() => {
+                self.call(&path, None).await
+            }
+            found => found,
+        };
+        self.whole(name.id(), found?, subject).await
+    }
+
+    async fn of_output(&self, wanted: &OutputSchema, topic_subject: &str) -> Result<Schema, Miss> {
+        let (subject, found) = match wanted {
+            OutputSchema::Id(id) => {
+                return usable(self.named(SchemaName::Id(*id), topic_subject).await?);
+            }
+            OutputSchema::Latest { subject } => (
+                subject,
+                self.call(
+                    &format!("/subjects/{}/versions/latest", escaped(subject)),
+                    None,
+                )
+                .await,
+            ),
+            OutputSchema::Given { subject, text } => {
+                let path = format!("/subjects/{}", escaped(subject));
+                let body = serde_json::json!({ "schema": text }).to_string();
+                // Looked for first: who may only read can use what is there.
+                let found = match self
+                    .call(&format!("{path}?deleted=false"), Some(&body))
+                    .await
+                {
+                    Err(Miss::NotFound(_)) if self.settings.auto_register => {
+                        self.call(&format!("{path}/versions"), Some(&body)).await
+                    }
+                    found => found,
+                };
+                (subject, found)
+            }
+        };
+        let found = found.map_err(|miss| match miss {
+            Miss::NotFound(words) => {
+                Miss::NotFound(format!("register it under subject `{subject}`; {words}"))
+            }
+            away @ Miss::Away(_) => away,
+        })?;
+        let id = found
+            .id
+            .ok_or_else(|| Miss::Away("its answer has no `id`".to_owned()))?;
+        usable(
+            self.named(
+                SchemaName::Id(id),
+                found.subject.as_ref().unwrap_or(subject),
+            )
+            .await?,
+        )
+    }
+
+    /// Gets what a schema refers to, each once and behind what it refers to itself, and parses it.
+    async fn whole(&self, id: Option<u32>, raw: Registered, subject: &str) -> Result<Schema, Miss> {
+        let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
+        let (text, references) = parts(raw, subject)?;
+        let (mut size, mut seen, mut referred) = (text.len(), BTreeSet::new(), Vec::new());
+        let mut open = vec![(None, references.into_iter())];
+        while let Some((_, references)) = open.last_mut() {
+            let Some(Reference {
+                name,
+                subject,
+                version,
+            }) = references.next()
+            else {
+                referred.extend(open.pop().and_then(|(done, _)| done));
+                continue;
+            };
+            if !seen.insert((name.clone(), subject.clone(), version)) {
+                continue;
+            }
+            if seen.len() > MOST_REFERENCES || size > LARGEST {
+                let why = format!(
+                    "it exceeds the limit of {MOST_REFERENCES} references or {} MiB",
+                    LARGEST >> 20
+                );
+                return Ok(Schema {
+                    id,
+                    size: 0,
+                    kind: Kind::Unusable(why),
+                });
+            }
+            let path = format!(
+                "/subjects/{}/versions/{version}?deleted=true",
+                escaped(&subject)
+            );
+            let (text, references) = parts(self.call(&path, None).await?, &subject)?;
+            size = size.saturating_add(text.len());
+            open.push((Some(Referred { name, text }), references.into_iter()));
+        }
+        // Whoever may register a schema could else end the question with a panic of some parser, and it would never be answered.
+        std::panic::catch_unwind(|| Schema::parse(id, &kind, &text, &referred)).or_else(|_| {
+            Ok(Schema {
+                id,
+                size: 0,
+                kind: Kind::Unusable("its parser has failed".to_owned()),
+            })
+        })
+    }
+
+    /// One request to each address in turn, until one answers it. A request with a body is a POST.
+    async fn call(&self, path: &str, body: Option<&str>) -> Result<Registered, Miss> {
+        let SchemaRegistry { urls, auth, .. } = &self.settings;
+        let secret = auth.as_ref().map(secret).transpose().map_err(Miss::Away)?;
+        let (mut away, mut not_found) = (Vec::new(), String::new());
+        for (place, url) in urls
+            .iter()
+            .enumerate()
+            .cycle()
+            .skip(self.first.load(Ordering::Relaxed))
+            .take(urls.len())
+        {
+            let request = request::build(&self.http, format!("{url}{path}"), body);
+            let request = match auth.as_ref().zip(secret.as_deref()) {
+                Some((
+                    Auth {
+                        user: Some(user), ..
+                    },
+                    password,
+                )) => request.basic_auth(user, Some(password)),
+                Some((Auth { user: None, .. }, token)) => request.bearer_auth(token.trim()),
+                None => request,
+            };
+            match request::send(url, request).await {
+                Ok(raw) if raw.schema.is_none() && raw.id.is_none() => {
+                    away.push(format!("{url} answers with no schema"))
+                }
+                Ok(raw) => {
+                    self.first.store(place, Ordering::Relaxed);
+                    return Ok(raw);
+                }
+                Err(Miss::Away(words)) => away.push(words),
+                Err(Miss::NotFound(words)) => not_found = words,
+            }
+        }
+        Err(if away.is_empty() {
+            Miss::NotFound(not_found)
+        } else {
+            Miss::Away(away.join("; "))
+        })
+    }
+}
+
+fn secret(auth: &Auth) -> Result<String, String> {
+    match &auth.secret {
+        Token::Fixed(text) => Ok(text.plain.clone()),
+        Token::File(path) => redrive_topology::text_file::read_named(path)
+            .map(|text| text.trim_end_matches(['\r', '\n']).to_owned())
+            .map_err(|error| {
+                format!(
+                    "the file `{}` of `auth` cannot be read: {error}",
+                    path.display()
+                )
+            }),
+    }
+}
+
+/// The text and the references of a schema. A reference without a context is in the context of the schema's subject.
+fn parts(raw: Registered, requested_subject: &str) -> Result<(String, Vec<Reference>), Miss> {
+    let text = raw
+        .schema
+        .ok_or_else(|| Miss::Away("its answer has no `schema`".to_owned()))?;
+    let mut references = raw.references.unwrap_or_default();
+    if let Some(name) = raw
+        .subject
+        .as_deref()
+        .and_then(context)
+        .or_else(|| context(requested_subject))
+    {
+        for reference in references
+            .iter_mut()
+            .filter(|reference| context(&reference.subject).is_none())
+        {
+            reference.subject = format!(":.{name}:{}", reference.subject);
+        }
+    }
+    Ok((text, references))
+}
+
+/// The context of a qualified subject, which has the form `:.context:subject`.
+fn context(subject: &str) -> Option<&str> {
+    subject
+        .strip_prefix(":.")?
+        .split_once(':')
+        .map(|(context, _)| context)
+}
+
+/// An output's schema that cannot be used is no fault of any record: they wait.
+fn usable(schema: Schema) -> Result<Schema, Miss> {
+    schema.flaw(Format::Avro).map_or(Ok(schema), |why| {
+        Err(Miss::Away(format!("what it has {why}")))
+    })
+}
+
+fn escaped(subject: &str) -> String {
+    utf8_percent_encode(subject, ESCAPED).to_string()
+}

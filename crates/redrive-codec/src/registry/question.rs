@@ -1,0 +1,104 @@
+//! One question to a registry, from its first try until it has its answer or nobody wants that any more.
+
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use tokio::time::sleep;
+
+use super::client::Miss;
+use super::{Question, Shared, State, Wanted, locked};
+use redrive_topology::model::OutputSchema;
+
+/// The pause after the first try in vain; doubled after each further one.
+const FIRST_PAUSE: Duration = Duration::from_millis(100);
+/// The longest pause, and so the longest that "unknown" is believed without asking again.
+const LONGEST_PAUSE: Duration = Duration::from_secs(2);
+/// An unknown schema that nobody asks for is still tried so often, so that its next record need not wait the whole time again.
+const TRIES_FOR_NOBODY: u32 = 30;
+/// The latest schema of a subject is asked for anew after this.
+const LATEST_FOR: Duration = Duration::from_secs(60);
+
+pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
+    let is_output = matches!(question.wanted, Wanted::Output(..));
+    let (mut backoff, mut unwanted, mut is_known) = (FIRST_PAUSE, 0, false);
+    // The pauses between two answers in a row that there is no such schema: no time of an outage counts.
+    let (mut missing_for, mut last_pause) = (Duration::ZERO, Duration::ZERO);
+    loop {
+        let is_first = backoff == FIRST_PAUSE;
+        let mut turn = if is_first {
+            &shared.first_tries
+        } else {
+            &shared.further_tries
+        }
+        .acquire()
+        .await
+        .ok();
+        let mut pause = backoff;
+        let state = match shared.client.fetch(&question.wanted).await {
+            Ok(schema) => State::Known(Arc::new(schema)),
+            Err(Miss::Away(words)) => State::Away(words),
+            Err(Miss::NotFound(words)) => {
+                missing_for = missing_for.saturating_add(last_pause);
+                match shared.unknown_after.saturating_sub(missing_for) {
+                    _ if is_output => State::Missing(words),
+                    Duration::ZERO => State::Unknown,
+                    left => {
+                        pause = pause.min(left);
+                        State::Missing(words)
+                    }
+                }
+            }
+        };
+        let is_away = matches!(state, State::Away(_));
+        last_pause = if is_away { Duration::ZERO } else { pause };
+        // A registry that is in trouble gets no more requests for more schemas.
+        drop(turn.take_if(|_| is_first || !is_away));
+        let lingers = if matches!(state, State::Unknown) {
+            TRIES_FOR_NOBODY
+        } else {
+            0
+        };
+        match (&state, &question.wanted) {
+            (State::Known(_), Wanted::Output(OutputSchema::Latest { .. }, _)) => {
+                (pause, is_known) = (LATEST_FOR, true);
+                tell(&shared, &question, state);
+            }
+            (State::Known(schema), wanted) => {
+                let mut book = locked(&shared.book);
+                if let Wanted::Named(name, subject) = wanted {
+                    book.known
+                        .keep((*name, Arc::clone(subject)), Arc::clone(schema));
+                }
+                book.open.remove(wanted);
+                drop(book);
+                return tell(&shared, &question, state);
+            }
+            // The one that was the latest goes on being used.
+            _ if is_known => {}
+            _ => tell(&shared, &question, state),
+        }
+        sleep(pause).await;
+        drop(turn);
+        backoff = (backoff * 2).min(LONGEST_PAUSE);
+        // Tickets are given under this lock. The book has one, and so has this task.
+        let mut book = locked(&shared.book);
+        let is_wanted =
+            question.was_asked.swap(false, Ordering::Relaxed) || Arc::strong_count(&question) > 2;
+        unwanted = if is_wanted { 0 } else { unwanted + 1 };
+        if unwanted > lingers {
+            book.open.remove(&question.wanted);
+            return;
+        }
+    }
+}
+
+/// Wakes whoever watches, where records can go on.
+fn tell(shared: &Shared, question: &Question, state: State) {
+    let is_answer = matches!(state, State::Known(_) | State::Unknown);
+    *locked(&question.state) = state;
+    question.changed.notify_all();
+    if is_answer {
+        locked(&shared.watchers).iter().for_each(|wake| wake());
+    }
+}

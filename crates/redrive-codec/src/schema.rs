@@ -1,0 +1,97 @@
+//! A schema of any format, as a registry or a topology gave it.
+
+use serde_json::Value;
+
+use crate::{avro, json_schema, protobuf};
+use redrive_topology::model::Format;
+
+/// The texts of a schema and of all that it refers to take no more than this, in bytes. Confluent's cloud takes 1 MB a schema.
+pub(super) const LARGEST: usize = 4 << 20;
+
+/// The text of a schema that another refers to, under the name by which it does.
+#[derive(Clone, Debug)]
+pub(super) struct Referred {
+    pub(super) name: String,
+    pub(super) text: String,
+}
+
+/// A schema; it never changes.
+#[derive(Debug)]
+pub(super) struct Schema {
+    /// In its registry, where that is known.
+    pub(super) id: Option<u32>,
+    /// The bytes of its texts.
+    pub(super) size: usize,
+    pub(super) kind: Kind,
+}
+
+/// What reads values.
+#[derive(Debug)]
+pub(super) enum Kind {
+    Avro(avro::Schema),
+    Json(json_schema::Schema),
+    Protobuf(protobuf::Schema),
+    /// Nothing does, for this reason.
+    Unusable(String),
+}
+
+impl Schema {
+    /// `kind` is a registry's `schemaType`. Each of `referred` stands behind those that it refers to.
+    pub(super) fn parse(id: Option<u32>, kind: &str, text: &str, referred: &[Referred]) -> Self {
+        let size = referred
+            .iter()
+            .map(|other| other.text.len())
+            .fold(text.len(), usize::saturating_add);
+        let parsed = match kind {
+            _ if size > LARGEST => Err(format!(
+                "it exceeds the size limit of {} MiB, including its references",
+                LARGEST >> 20
+            )),
+            "AVRO" => {
+                let before: Vec<&str> = referred.iter().map(|other| other.text.as_str()).collect();
+                avro::Schema::parse(text, &before)
+                    .map(Kind::Avro)
+                    .map_err(|bad| bad.to_string())
+            }
+            "JSON" => json_schema::Schema::parse(text, referred).map(Kind::Json),
+            "PROTOBUF" => protobuf::Schema::parse(text, referred).map(Kind::Protobuf),
+            other => Err(format!("its type is `{other}`")),
+        };
+        Self {
+            id,
+            size,
+            kind: parsed.unwrap_or_else(|why| Kind::Unusable(short(&why))),
+        }
+    }
+
+    /// Why it reads no values of this format, if it does not.
+    pub(super) fn flaw(&self, format: Format) -> Option<String> {
+        let own = match &self.kind {
+            Kind::Avro(_) => Format::Avro,
+            Kind::Json(_) => Format::JsonSchema,
+            Kind::Protobuf(_) => Format::Protobuf,
+            Kind::Unusable(why) => return Some(format!("cannot be read: {why}")),
+        };
+        (own != format).then(|| format!("is {}, not {}", own.as_str(), format.as_str()))
+    }
+}
+
+/// The JSON text of an Avro schema or a JSON Schema.
+pub(super) fn parse_json(text: &str) -> Result<Value, String> {
+    serde_json::from_str(text).map_err(|error| match error.to_string() {
+        // The parser's own limit, which has no error kind.
+        message if message.starts_with("recursion limit") => {
+            "it exceeds the nesting limit of 127 levels".to_owned()
+        }
+        message => message,
+    })
+}
+
+/// The words of a parser or a server on one short line: they may quote a whole schema.
+pub(super) fn short(words: &str) -> String {
+    words
+        .chars()
+        .take(300)
+        .map(|letter| if letter.is_control() { ' ' } else { letter })
+        .collect()
+}

@@ -1,0 +1,54 @@
+//! Counts of successful and failed handler calls, for logs and status.
+
+use std::collections::BTreeMap;
+
+use crate::class::{Class, Reason, ReasonName};
+
+/// Handlers choose reasons freely, so the number of kinds needs a bound.
+const MAX_KINDS: usize = 64;
+
+/// The reason under which kinds beyond [`MAX_KINDS`] are counted.
+const OTHER: ReasonName = ReasonName::from_static("other");
+
+/// What failures are grouped by. Holds no free text of a handler.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct FailureKind {
+    pub class: Class,
+    pub reason: Reason,
+    /// The HTTP status, if there was a response.
+    pub status: Option<u16>,
+}
+
+/// The failures of one kind.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Failures {
+    pub count: u64,
+    /// The detail of the first one, masked.
+    pub detail: String,
+}
+
+/// How calls ended during one period. Records that become dead letters without a call count as failures too.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct CallCounts {
+    pub succeeded: u64,
+    pub failed: BTreeMap<FailureKind, Failures>,
+}
+
+impl CallCounts {
+    pub fn add_failure(&mut self, mut kind: FailureKind, detail: &str) {
+        if self.failed.len() >= MAX_KINDS && !self.failed.contains_key(&kind) {
+            kind = FailureKind {
+                class: kind.class,
+                reason: Reason::Named(OTHER),
+                status: None,
+            };
+        }
+        self.failed
+            .entry(kind)
+            .or_insert_with(|| Failures {
+                count: 0,
+                detail: detail.to_owned(),
+            })
+            .count += 1;
+    }
+}

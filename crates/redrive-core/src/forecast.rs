@@ -1,0 +1,147 @@
+//! When a backlog is gone: `T = B / (μ − λ)`.
+
+use std::time::Duration;
+
+/// Records that are due, and how fast they come and go.
+#[derive(Clone, Copy, Debug, PartialEq)]
+pub struct Backlog {
+    /// B.
+    pub records: u64,
+    /// λ, per second.
+    pub arrivals: f64,
+    /// μ, per second: first-time effects. Failures, hops and drops are none, or an outage would look like progress.
+    pub completions: f64,
+}
+
+impl Backlog {
+    /// Partitions as one, which completes no more per second than `downstream` takes.
+    pub fn together(partitions: &[Self], downstream: Option<f64>) -> Self {
+        let completions: f64 = partitions
+            .iter()
+            .map(|partition| partition.completions)
+            .sum();
+        Self {
+            records: partitions
+                .iter()
+                .map(|partition| partition.records)
+                .fold(0, u64::saturating_add),
+            arrivals: partitions.iter().map(|partition| partition.arrivals).sum(),
+            completions: downstream.map_or(completions, |most| completions.min(most)),
+        }
+    }
+
+    /// μ − λ: by how many records it shrinks per second.
+    pub fn net(self) -> f64 {
+        self.completions - self.arrivals
+    }
+
+    /// T, rounded up to seconds: zero only without records. `None` where it does not shrink.
+    pub fn drains_in(self) -> Option<Duration> {
+        let net = Some(self.net()).filter(|net| net.is_finite() && *net > 0.0)?;
+        Duration::try_from_secs_f64((approximate(self.records) / net).ceil()).ok()
+    }
+}
+
+/// When the slowest of these partitions is drained; `None` where one never is, or there is none.
+pub fn forecast(partitions: &[Backlog], downstream: Option<f64>) -> Option<Duration> {
+    let together = Backlog::together(partitions, downstream).drains_in()?;
+    let mut behind = partitions.iter().filter(|partition| partition.records > 0);
+    behind.try_fold(together, |slowest, partition| {
+        Some(slowest.max(partition.drains_in()?))
+    })
+}
+
+/// A count over a time as a rate; `None` where no time has passed.
+pub fn per_second(count: u64, time: Duration) -> Option<f64> {
+    (!time.is_zero()).then(|| approximate(count) / time.as_secs_f64())
+}
+
+/// A count to calculate with.
+#[expect(
+    clippy::as_conversions,
+    reason = "exact up to 2^53, and an estimate anyway"
+)]
+pub const fn approximate(count: u64) -> f64 {
+    count as f64
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::Value;
+
+    use super::*;
+
+    fn vectors(name: &str) -> Vec<Value> {
+        let all: Value =
+            serde_json::from_str(include_str!("../../../tests/cases/backlog.json")).unwrap();
+        all[name]
+            .as_array()
+            .filter(|cases| !cases.is_empty())
+            .unwrap()
+            .clone()
+    }
+
+    const fn backlog(records: u64, arrivals: f64, completions: f64) -> Backlog {
+        Backlog {
+            records,
+            arrivals,
+            completions,
+        }
+    }
+
+    #[test]
+    fn the_forecast_is_that_of_the_vectors() {
+        for case in vectors("cases") {
+            let [lambda, mu, net] =
+                ["lambda", "mu", "net"].map(|name| case[name].as_f64().unwrap());
+            let backlog = backlog(case["backlog"].as_u64().unwrap(), lambda, mu);
+            let seconds = case["seconds"].as_u64().map(Duration::from_secs);
+            assert_eq!(
+                (backlog.net(), forecast(&[backlog], None)),
+                (net, seconds),
+                "{case}"
+            );
+        }
+    }
+
+    #[test]
+    fn the_capacity_is_that_of_the_vectors() {
+        for case in vectors("capacity") {
+            let one = backlog(1, 0.0, case["per_partition"].as_f64().unwrap());
+            let all = vec![one; case["partitions"].as_u64().unwrap().try_into().unwrap()];
+            assert_eq!(
+                case["capacity"],
+                Backlog::together(&all, case["downstream"].as_f64()).completions
+            );
+        }
+    }
+
+    #[test]
+    fn the_slowest_partition_decides_unless_the_downstream_rate_is_slower() {
+        let (quick, hot, idle) = (
+            backlog(100, 0.0, 100.0),
+            backlog(900, 90.0, 100.0),
+            backlog(0, 0.0, 0.0),
+        );
+        assert_eq!(
+            forecast(&[quick, hot, idle], None),
+            Some(Duration::from_secs(90))
+        );
+        assert_eq!(
+            forecast(&[quick, hot], Some(95.0)),
+            Some(Duration::from_secs(200))
+        );
+        assert_eq!(forecast(&[quick, backlog(1, 5.0, 5.0)], None), None);
+    }
+
+    #[test]
+    fn a_backlog_is_never_gone_in_no_time_or_in_an_endless_one() {
+        assert_eq!(
+            backlog(1, 0.0, 1e30).drains_in(),
+            Some(Duration::from_secs(1))
+        );
+        for completions in [f64::MIN_POSITIVE, f64::INFINITY, f64::NAN] {
+            assert_eq!(backlog(u64::MAX, 0.0, completions).drains_in(), None);
+        }
+    }
+}

@@ -1,0 +1,151 @@
+//! The control headers of the replay lane, and those that a replayed record keeps on its way.
+
+use super::read::{
+    Control, LONGEST_WAIT, Problem, decimal, id, last_failure, life, natural, origin, parsed,
+    read_held, time, topic,
+};
+use super::{BadControlHeader, NoOperationId, from_source, name};
+use crate::case::CaseId;
+use crate::envelope::{Envelope, Identity, Life};
+use crate::guard::Version;
+use crate::policy::Policy;
+use crate::record::{Header, Record};
+use crate::replay::{Errand, Replay};
+use crate::time::Timestamp;
+
+/// A record of the replay lane.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Copied {
+    /// The record as it was at its origin, or as it was corrected.
+    pub envelope: Envelope,
+    /// What is asked for.
+    pub errand: Errand,
+    /// `redrive-due`: it is to wait in a tier first.
+    pub due: Option<Timestamp>,
+    /// Whose replay it is, where that is said.
+    pub operator: Option<String>,
+    /// Whether it has the operation id that is configured.
+    pub named: Result<(), NoOperationId>,
+}
+
+/// Reads a record of the replay lane. An id that it does not name is looked for as in a record of the source.
+///
+/// # Errors
+/// The first control header that cannot be believed.
+pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlHeader> {
+    let control = Control {
+        headers: &record.headers,
+    };
+    let errand = control
+        .optional(&name::ERRAND, parsed)?
+        .unwrap_or(Errand::Replay);
+    if matches!(errand, Errand::Expedite | Errand::Cancel(_)) {
+        return Ok(Copied {
+            envelope: read_held(record)?,
+            errand,
+            due: None,
+            operator: None,
+            named: Ok(()),
+        });
+    }
+    let replay = replay(&control)?.ok_or(BadControlHeader {
+        name: name::REPLAY_ID,
+        problem: Problem::Missing,
+    })?;
+    let count = |name| {
+        Ok(control
+            .optional(name, natural)?
+            .filter(|_| errand == Errand::Import)
+            .unwrap_or(0))
+    };
+    let life = life(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
+    let life = Life {
+        replay: Some(
+            Replay {
+                errand: Some(errand.clone()),
+                ..replay
+            }
+            .into(),
+        ),
+        ..life
+    };
+    let due = control.optional(&name::DUE, time)?;
+    if due.is_some_and(|due| due.since(record.timestamp) > LONGEST_WAIT) {
+        return Err(BadControlHeader {
+            name: name::DUE,
+            problem: Problem::OutOfBounds,
+        });
+    }
+    let decoded = record
+        .decoded
+        .as_deref()
+        .and_then(|decoded| decoded.as_ref().ok());
+    let at_origin = Record {
+        timestamp: control.required(&name::ORIGIN_TIMESTAMP, time)?,
+        ..record.clone()
+    };
+    let (found, named) = from_source(
+        at_origin,
+        decoded,
+        origin(&control, topic)?,
+        &policy.identity,
+    );
+    let operation_id = control.optional(&name::OPERATION_ID, id)?;
+    let named = if operation_id.is_some() {
+        Ok(())
+    } else {
+        named
+    };
+    let identity = Identity {
+        event_id: control
+            .optional(&name::EVENT_ID, id)?
+            .or(found.identity.event_id.clone()),
+        operation_id: operation_id.or(found.identity.operation_id.clone()),
+    };
+    let version = control.optional(&name::VERSION, |value| decimal(value).map(Version))?;
+    let schema_id = control.optional(&name::SCHEMA_ID, natural)?;
+    let mut envelope = Envelope {
+        identity,
+        version,
+        schema_id,
+        life,
+        ..found
+    };
+    if errand == Errand::Import {
+        envelope.life.last_failure = Some(last_failure(&control)?);
+        envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
+    }
+    Ok(Copied {
+        envelope,
+        errand,
+        due,
+        operator: control.optional(&name::OPERATOR, parsed)?,
+        named,
+    })
+}
+
+/// The headers of a waiting record, for its copy on the replay lane.
+pub fn with_errand(mut headers: Vec<Header>, errand: &Errand) -> Vec<Header> {
+    headers.retain(|header| header.name != name::ERRAND);
+    headers.push(Header {
+        name: name::ERRAND,
+        value: Some(errand.to_string().into()),
+    });
+    headers
+}
+
+/// The replay that a record belongs to, if any.
+pub(super) fn replay(control: &Control<'_>) -> Result<Option<Replay>, BadControlHeader> {
+    let Some(id) = control.optional(&name::REPLAY_ID, parsed)? else {
+        return Ok(None);
+    };
+    Ok(Some(Replay {
+        id,
+        count: control.required(&name::REPLAYS, natural)?,
+        case: control
+            .optional(&name::CASE, parsed)?
+            .map(|case: CaseId| case.number),
+        is_forced: control.optional(&name::FORCED, parsed)?.unwrap_or_default(),
+        errand: None,
+    }))
+}

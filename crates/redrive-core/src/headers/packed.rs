@@ -1,0 +1,165 @@
+//! The headers of records that are to be written, one behind the other in memory that many records share.
+//!
+//! A header is its name and its value, each behind its length. This form never leaves the process.
+
+use std::fmt::{self, Write as _};
+
+use bytes::{Bytes, BytesMut};
+
+use crate::record::{Header, HeaderName};
+
+/// In place of the length of a value that is Kafka's null.
+const NULL: usize = usize::MAX;
+
+/// Memory is asked for in pieces of this many bytes: the headers of about a hundred results, or of twenty copies.
+const PIECE: usize = 16 << 10;
+
+/// The headers of one record, in order.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct Packed {
+    bytes: Bytes,
+    count: usize,
+}
+
+impl Packed {
+    /// How many there are.
+    pub const fn len(&self) -> usize {
+        self.count
+    }
+
+    /// Whether there is none.
+    pub const fn is_empty(&self) -> bool {
+        self.count == 0
+    }
+
+    /// Name and value of each; `None` is Kafka's null.
+    pub fn iter(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
+        let mut rest = &*self.bytes;
+        let mut part = move || {
+            let (length, behind) = rest.split_first_chunk()?;
+            rest = behind;
+            rest.split_off(..usize::from_ne_bytes(*length))
+        };
+        std::iter::from_fn(move || Some((str::from_utf8(part()?).ok()?, part())))
+    }
+
+    /// As a record has them that is read.
+    pub fn to_vec(&self) -> Vec<Header> {
+        let header = |(name, value): (&str, Option<&[u8]>)| Header {
+            name: HeaderName::new(name),
+            value: value.map(Bytes::copy_from_slice),
+        };
+        self.iter().map(header).collect()
+    }
+}
+
+impl From<Vec<Header>> for Packed {
+    fn from(headers: Vec<Header>) -> Self {
+        let mut packer = Packer::default();
+        headers.iter().for_each(|header| packer.header(header));
+        packer.finish()
+    }
+}
+
+impl fmt::Debug for Packed {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_vec().fmt(f)
+    }
+}
+
+/// Makes the headers of one record after another, without an allocation for each.
+#[derive(Debug, Default)]
+pub struct Packer {
+    bytes: BytesMut,
+    count: usize,
+    text: String,
+}
+
+impl Packer {
+    /// Has room for the next record; one with many headers makes more.
+    pub(super) fn begin(&mut self) {
+        if self.bytes.capacity() < PIECE / 16 {
+            self.bytes = BytesMut::with_capacity(PIECE);
+        }
+    }
+
+    pub(super) fn header(&mut self, Header { name, value }: &Header) {
+        match value {
+            Some(value) => self.add(name, value),
+            None => self.name(name, NULL),
+        }
+    }
+
+    pub(super) fn add(&mut self, name: &HeaderName, value: impl AsRef<[u8]>) {
+        self.joined(name, &[value.as_ref()]);
+    }
+
+    pub(super) fn joined(&mut self, name: &HeaderName, parts: &[&[u8]]) {
+        self.name(name, parts.iter().map(|part| part.len()).sum());
+        parts
+            .iter()
+            .for_each(|part| self.bytes.extend_from_slice(part));
+    }
+
+    pub(super) fn number(&mut self, name: &HeaderName, value: impl itoa::Integer) {
+        self.add(name, itoa::Buffer::new().format(value));
+    }
+
+    pub(super) fn text(&mut self, name: &HeaderName, value: impl fmt::Display) {
+        self.text.clear();
+        // A string takes whatever is written.
+        let _ = write!(self.text, "{value}");
+        self.name(name, self.text.len());
+        self.bytes.extend_from_slice(self.text.as_bytes());
+    }
+
+    /// What was added since the last record.
+    pub(super) fn finish(&mut self) -> Packed {
+        Packed {
+            bytes: self.bytes.split().freeze(),
+            count: std::mem::take(&mut self.count),
+        }
+    }
+
+    /// All of a header but the bytes of its value.
+    fn name(&mut self, name: &HeaderName, value_length: usize) {
+        let name = name.as_str();
+        self.count += 1;
+        self.bytes.extend_from_slice(&name.len().to_ne_bytes());
+        self.bytes.extend_from_slice(name.as_bytes());
+        self.bytes.extend_from_slice(&value_length.to_ne_bytes());
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn header() -> impl Strategy<Value = Header> {
+        let large = (0..2 * PIECE).prop_map(|length| vec![0xff; length]);
+        let value = proptest::option::of(prop_oneof![9 => vec(any::<u8>(), 0..10), 1 => large]);
+        (".{0,3}", value).prop_map(|(name, value)| Header {
+            name: HeaderName::new(&name),
+            value: value.map(Bytes::from),
+        })
+    }
+
+    proptest! {
+        #[test]
+        fn records_that_share_memory_keep_their_own_headers(records in vec(vec(header(), 0..5), 0..10)) {
+            let mut packer = Packer::default();
+            let pack = |headers: &Vec<Header>| {
+                packer.begin();
+                headers.iter().for_each(|header| packer.header(header));
+                packer.finish()
+            };
+            let packed: Vec<_> = records.iter().map(pack).collect();
+            for (packed, headers) in packed.iter().zip(records) {
+                prop_assert_eq!((packed.len(), packed.to_vec()), (headers.len(), headers));
+            }
+        }
+    }
+}

@@ -1,0 +1,76 @@
+//! A policy for the tests of the core.
+
+use super::*;
+
+/// A policy with tiers of these many seconds, three executions in place, and generous bounds.
+pub fn policy(tiers: &[u64]) -> Policy {
+    let delays: Vec<Duration> = tiers
+        .iter()
+        .map(|seconds| Duration::from_secs(*seconds))
+        .collect();
+    Policy {
+        name: "orders".to_owned(),
+        source: TopicName::new("orders"),
+        control: TopicName::new("shop.orders.control"),
+        replay: TopicName::new("shop.orders.replay"),
+        draining: Vec::new(),
+        dead_letters: DeadLetterPolicy::default(),
+        tiers: tiers
+            .iter()
+            .map(|seconds| TopicName::new(&format!("shop.orders.retry.{seconds}s")))
+            .collect(),
+        outputs: Outputs {
+            main: Some(TopicName::new("orders.done")),
+            named: Vec::new(),
+        },
+        identity: IdentityPolicy::default(),
+        order: OrderPolicy::default(),
+        in_place: InPlace {
+            executions: 3,
+            base: Duration::from_millis(100),
+            cap: Duration::from_secs(2),
+            budget: Duration::from_secs(10),
+        },
+        ladder: Ladder {
+            delays,
+            last_tier_repeats: 1,
+        },
+        deadline: Duration::from_secs(24 * 60 * 60),
+        unknown: UnknownOutcome::DeadLetter,
+        handler_timeout: Duration::ZERO,
+        concurrency: None,
+        failure: Default::default(),
+        limits: Default::default(),
+        due: None,
+        flow: Flow {
+            window: 16,
+            batch: 0,
+            commit_interval: Duration::from_millis(50),
+            drain: Duration::from_secs(20),
+            revoke: Duration::from_secs(5),
+            transaction_timeout: Duration::from_secs(10),
+            recommit: Duration::from_secs(3600),
+            twins: Twins::Fences,
+        },
+    }
+}
+
+#[test]
+fn lanes_are_named_by_the_largest_unit_that_holds_their_delay() {
+    let mut policy = policy(&[5, 60, 90, 7200]);
+    policy.draining = vec![Duration::from_secs(86_400)];
+    let words: Vec<String> = policy.lanes().map(|lane| policy.word(lane)).collect();
+    assert_eq!(
+        words,
+        [
+            "source",
+            "control",
+            "replay",
+            "retry.5s",
+            "retry.1m",
+            "retry.90s",
+            "retry.2h",
+            "retry.1d"
+        ]
+    );
+}

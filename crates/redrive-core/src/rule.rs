@@ -1,0 +1,145 @@
+//! The failure rules of a topology, and the parts of a failure that they match.
+
+use std::ops::RangeInclusive;
+
+use crate::class::{Class, ReasonName};
+use crate::outcome::Cause;
+use crate::position::TierIndex;
+
+/// One `[[pipeline.X.failure]]`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Rule {
+    /// Which failures it is for.
+    pub when: Condition,
+    /// Their class.
+    pub class: Class,
+    /// Their reason; `None`: that of the built-in table.
+    pub reason: Option<ReasonName>,
+    /// Their ladder, rising; `None`: all tiers of the pipeline.
+    pub tiers: Option<Vec<TierIndex>>,
+}
+
+/// What a rule matches. Every part that is given must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Condition {
+    /// The status is within one of these.
+    pub status: Vec<RangeInclusive<u16>>,
+    /// The business code is one of these. Of a handler that names its failures, the reason counts as the code.
+    pub code: Vec<String>,
+    /// Where it failed.
+    pub stage: Option<Stage>,
+    /// Whether a side effect is possible.
+    pub sent: Option<bool>,
+    /// The answer has each of these headers, its name in any case, with exactly this value.
+    pub headers: Vec<(String, String)>,
+}
+
+/// Where a delivery failed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Stage {
+    /// The value is not of its format.
+    Decode,
+    /// There was no connection to send on.
+    Connect,
+    /// The request went out, and no whole answer came.
+    Send,
+    /// A whole answer came.
+    Response,
+    /// The question whether the work was done got no answer that tells.
+    Verify,
+}
+
+impl Stage {
+    /// Every stage.
+    pub const ALL: [Self; 5] = [
+        Self::Decode,
+        Self::Connect,
+        Self::Send,
+        Self::Response,
+        Self::Verify,
+    ];
+
+    /// Its word in the topology.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Decode => "decode",
+            Self::Connect => "connect",
+            Self::Send => "send",
+            Self::Response => "response",
+            Self::Verify => "verify",
+        }
+    }
+
+    /// Where an execution failed.
+    pub const fn of(cause: &Cause) -> Self {
+        match cause {
+            Cause::NotSent | Cause::NoToken | Cause::NoSchema => Self::Connect,
+            Cause::Undecodable(_) => Self::Decode,
+            Cause::TimedOut | Cause::Cut => Self::Send,
+            Cause::Status { .. } | Cause::Named { .. } => Self::Response,
+        }
+    }
+
+    /// Whether a side effect is possible.
+    pub const fn is_sent(self) -> bool {
+        !matches!(self, Self::Decode | Self::Connect)
+    }
+}
+
+impl Condition {
+    /// Whether it can make a failure of a 2xx answer: only by what that answer says, never by stage or `sent` alone.
+    pub fn may_match_success(&self) -> bool {
+        if self.status.is_empty() {
+            return !(self.code.is_empty() && self.headers.is_empty());
+        }
+        self.status
+            .iter()
+            .any(|range| *range.start() < 300 && *range.end() >= 200)
+    }
+
+    /// Whether it holds of a failure. One of decoding has no cause.
+    pub fn matches(&self, stage: Stage, cause: Option<&Cause>) -> bool {
+        let (status, code, headers) = match cause {
+            Some(Cause::Status {
+                status: 200..300, ..
+            }) if stage != Stage::Verify && !self.may_match_success() => {
+                return false;
+            }
+            Some(Cause::Status {
+                status,
+                code,
+                headers,
+                ..
+            }) => (Some(status), code.as_deref(), headers.as_slice()),
+            // A handler that knows the class is overruled by name only.
+            Some(Cause::Named { .. }) if self.code.is_empty() => return false,
+            Some(Cause::Named { reason, .. }) => (None, Some(reason.as_str()), [].as_slice()),
+            Some(
+                Cause::NotSent
+                | Cause::NoToken
+                | Cause::NoSchema
+                | Cause::Undecodable(_)
+                | Cause::TimedOut
+                | Cause::Cut,
+            )
+            | None => (None, None, [].as_slice()),
+        };
+        let has = |(name, value): &(String, String)| {
+            headers
+                .iter()
+                .any(|(found, with)| found.eq_ignore_ascii_case(name) && with == value)
+        };
+        // A rule that names no stage speaks of executions: what a 500 means there, it does not mean of a verification.
+        self.stage
+            .map_or(!matches!(stage, Stage::Decode | Stage::Verify), |wanted| {
+                wanted == stage
+            })
+            && self.sent.is_none_or(|sent| sent == stage.is_sent())
+            && (self.status.is_empty()
+                || status
+                    .is_some_and(|status| self.status.iter().any(|range| range.contains(status))))
+            && (self.code.is_empty()
+                || self.code.iter().any(|wanted| Some(wanted.as_str()) == code))
+            && self.headers.iter().all(has)
+    }
+}

@@ -1,0 +1,192 @@
+//! What the state topic says of the keys of a task, gathered from its entries one after another: the last of each key counts.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock, is_held_key};
+use crate::guard::{Entry, KeyHasher, VersionTable, fingerprint};
+use crate::policy::{Guard, OrderPolicy};
+use crate::position::{Going, Offset};
+use crate::record::Header;
+use crate::repartition::PLACED_KEY;
+use crate::time::Timestamp;
+
+/// What is known of the keys of a task.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Keys {
+    /// The newest applied version of each key.
+    pub versions: VersionTable,
+    /// The records that are held, by order key and place.
+    pub held: BTreeMap<(Vec<u8>, i64), HeldEntry>,
+    /// What holds keys up.
+    pub blockers: BTreeMap<Vec<u8>, Blockers>,
+    /// How long the task has processed.
+    pub clock: Duration,
+    /// Whether an earlier owner had a tier that this one does not read, as while a topology with a further tier is rolled out.
+    pub has_unread_tier: bool,
+    /// Whether a growth has moved keys since a task last noted a position.
+    has_grown: bool,
+    order: OrderPolicy,
+    /// Entries that cannot be read, by key of the entry: a later one may replace them.
+    bad: BTreeMap<Vec<u8>, BadStateEntry>,
+}
+
+/// What is kept of the entry of a held record: the record itself is read again when it is released.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct HeldEntry {
+    /// Where it stands in the state topic.
+    pub offset: Offset,
+    /// About how many bytes of memory the record takes.
+    pub weight: usize,
+    /// The [`fingerprint`] of its value.
+    pub tag: u64,
+    /// Its timestamp in the source.
+    pub stamp: Timestamp,
+    /// When its gap is over at the earliest, by the clock of its task.
+    pub due: Duration,
+    /// Whether the order can release it: another one may have held it.
+    pub fits: bool,
+}
+
+impl Keys {
+    /// Nothing yet; keys are hashed by `hasher`.
+    pub fn new(hasher: KeyHasher, order: &OrderPolicy) -> Self {
+        Self {
+            versions: VersionTable::new(hasher),
+            held: BTreeMap::new(),
+            blockers: BTreeMap::new(),
+            clock: Duration::ZERO,
+            has_unread_tier: false,
+            has_grown: false,
+            order: order.clone(),
+            bad: BTreeMap::new(),
+        }
+    }
+
+    /// Takes in a record of the state topic; `headers` are asked for where they matter. Gives back what says nothing of keys.
+    ///
+    /// # Errors
+    /// What is no entry of redrive. An entry that cannot be read is kept back: [`Self::unreadable`].
+    pub fn take<'a>(
+        &mut self,
+        offset: Offset,
+        key: Option<&'a [u8]>,
+        value: Option<&'a [u8]>,
+        headers: impl FnOnce() -> Vec<Header>,
+    ) -> Result<Option<StateEntry<'a>>, BadStateEntry> {
+        // Without an order nothing of keys matters, but for records that one has left held.
+        let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
+        let entry = match StateEntry::read(key, value) {
+            Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => {
+                return Ok(None);
+            }
+            Err(
+                bad @ (BadStateEntry::Applied { .. }
+                | BadStateEntry::Held { .. }
+                | BadStateEntry::Blockers { .. }
+                | BadStateEntry::Clock { .. }),
+            ) => {
+                self.bad
+                    .extend(matters.then(|| (key.unwrap_or_default().to_vec(), bad)));
+                return Ok(None);
+            }
+            other => other?,
+        };
+        if !self.bad.is_empty() {
+            self.bad.remove(key.unwrap_or_default());
+        }
+        match entry {
+            StateEntry::Applied { key, applied } => self.apply(key, applied),
+            StateEntry::Held {
+                key: of,
+                place,
+                held: Some(held),
+            } => match held.envelope(headers()) {
+                Ok(envelope) => {
+                    let entry = HeldEntry {
+                        offset,
+                        weight: envelope.weight(),
+                        tag: fingerprint(held.value),
+                        fits: held.fits(&self.order, (of, place), &envelope),
+                        due: held.due,
+                        stamp: envelope.origin_timestamp,
+                    };
+                    self.held.insert((of.to_vec(), place), entry);
+                }
+                Err(problem) => {
+                    let problem = problem.to_string();
+                    let bad = BadStateEntry::Held {
+                        key: of.to_vec(),
+                        place,
+                        problem,
+                    };
+                    self.bad.insert(key.unwrap_or_default().to_vec(), bad);
+                }
+            },
+            StateEntry::Held {
+                key,
+                place,
+                held: None,
+            } => drop(self.held.remove(&(key.to_vec(), place))),
+            StateEntry::Blockers {
+                key,
+                blockers: Some(blockers),
+            } => {
+                self.blockers.insert(key.to_vec(), blockers);
+            }
+            StateEntry::Blockers {
+                key,
+                blockers: None,
+            } => drop(self.blockers.remove(key)),
+            StateEntry::Clock(clock) => {
+                self.clock = clock.map_or(Duration::ZERO, |TaskClock(clock)| clock)
+            }
+            other @ (StateEntry::Position { .. } | StateEntry::Pause(_) | StateEntry::Unknown) => {
+                self.has_grown =
+                    key == Some(PLACED_KEY) || self.has_grown && other == StateEntry::Unknown;
+                return Ok(Some(other));
+            }
+        }
+        Ok(None)
+    }
+
+    /// An entry that cannot be read and that none has replaced.
+    pub fn unreadable(&self) -> Option<&BadStateEntry> {
+        self.bad.values().next()
+    }
+
+    /// How many held records are missing of those that the task's last commit has counted.
+    pub fn lost(&self, going: Going) -> usize {
+        match going {
+            Going::Holding(count) if !self.has_grown => count.saturating_sub(self.held.len()),
+            Going::Holding(_) | Going::On | Going::Stale => 0,
+        }
+    }
+
+    /// How many records another order has held, which this one would never release, or in no order.
+    pub fn misfits(&self) -> usize {
+        self.held.values().filter(|entry| !entry.fits).count()
+    }
+
+    fn apply(&mut self, key: &[u8], applied: Option<Applied<'_>>) {
+        let hash = self.versions.hash(key);
+        match applied {
+            Some(Applied {
+                version,
+                first,
+                fingerprint,
+                ..
+            }) => {
+                // A count that another guard did not keep starts with what that one applied.
+                let counts = matches!(self.order.guard, Guard::Contiguous(_));
+                let tag = if counts {
+                    first.unwrap_or(version).as_tag()
+                } else {
+                    fingerprint
+                };
+                self.versions.set(hash, Entry { version, tag });
+            }
+            None => drop(self.versions.remove(hash)),
+        }
+    }
+}

@@ -1,0 +1,57 @@
+//! The entry of a task that an operator has paused.
+
+use bytes::{BufMut, Bytes, BytesMut};
+use serde_json::{Value, json};
+
+use crate::time::Timestamp;
+
+/// Its key: the parts `o` and `pause`.
+pub const PAUSE_KEY: &[u8] = b"\0\0\0\x01o\0\0\0\x05pause";
+
+/// The only format so far: JSON.
+const FORMAT: u8 = 1;
+
+/// Who paused a task. A pause holds however little of this is known.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Pause {
+    /// Who asked.
+    pub by: Option<String>,
+    /// When.
+    pub at: Option<Timestamp>,
+    /// For which ticket.
+    pub ticket: Option<String>,
+}
+
+impl Pause {
+    /// The value of its entry.
+    pub fn to_bytes(&self) -> Bytes {
+        let mut value = BytesMut::new();
+        value.put_u8(FORMAT);
+        value.extend_from_slice(self.to_json().to_string().as_bytes());
+        value.freeze()
+    }
+
+    pub(super) fn read(value: &[u8]) -> Self {
+        let json = value
+            .strip_prefix(&[FORMAT])
+            .and_then(|text| serde_json::from_slice(text).ok());
+        Self::from_json(&json.unwrap_or_default())
+    }
+
+    fn to_json(&self) -> Value {
+        json!({ "by": self.by, "at": self.at.map(Timestamp::as_millis), "ticket": self.ticket })
+    }
+
+    fn from_json(json: &Value) -> Self {
+        let text = |name| Some(json.get(name)?.as_str()?.to_owned());
+        let at = json
+            .get("at")
+            .and_then(Value::as_i64)
+            .map(Timestamp::from_millis);
+        Self {
+            by: text("by"),
+            at,
+            ticket: text("ticket"),
+        }
+    }
+}

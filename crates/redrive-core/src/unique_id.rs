@@ -1,0 +1,59 @@
+//! Default event ids that differ between pipelines, clusters and incarnations of a source topic.
+//!
+//! An id depends on the source record alone, not on the broker's topic id. So every worker and operator command derives the
+//! same one, and a record that takes over an offset after log truncation gets another.
+
+use bytes::Bytes;
+use xxhash_rust::xxh3::Xxh3Default;
+
+use crate::envelope::Envelope;
+use crate::options::DefaultId;
+
+impl DefaultId {
+    /// The id for a record that is as it was in the source. `None` if it has an event id, or if its origin serves as one.
+    pub fn of(&self, envelope: &Envelope) -> Option<Bytes> {
+        let Self::Unique { scope } = self else {
+            return None;
+        };
+        envelope
+            .identity
+            .event_id
+            .is_none()
+            .then(|| unique(envelope, scope))
+    }
+}
+
+/// The origin in an id of either default form.
+pub fn origin_in(id: &str) -> Option<crate::position::Origin> {
+    let read = crate::position::Origin::read;
+    read(id).or_else(|| read(id.rsplit_once('-')?.0))
+}
+
+/// Whether an operator means this id. An origin such as `orders/3/17` also names the unique id of that record.
+pub fn is_named_by(id: &str, typed: &str) -> bool {
+    let is_hash =
+        |hash: &str| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());
+    id == typed
+        || id
+            .rsplit_once('-')
+            .is_some_and(|(origin, hash)| origin == typed && is_hash(hash))
+            && crate::position::Origin::read(typed).is_some()
+}
+
+/// Handlers store these ids: the hash and its input must never change.
+fn unique(envelope: &Envelope, scope: &str) -> Bytes {
+    let mut hash = Xxh3Default::new();
+    hash.update(&envelope.origin_timestamp.as_millis().to_be_bytes());
+    for part in [
+        Some(scope.as_bytes()),
+        envelope.key.as_deref(),
+        envelope.value.as_deref(),
+    ] {
+        let length = part
+            .and_then(|part| i64::try_from(part.len()).ok())
+            .unwrap_or(-1);
+        hash.update(&length.to_be_bytes());
+        hash.update(part.unwrap_or_default());
+    }
+    format!("{}-{:016x}", envelope.origin, hash.digest()).into()
+}

@@ -1,0 +1,353 @@
+//! The breaker and the flood guard.
+
+use super::deployment::*;
+use super::*;
+
+use redrive_core::breaker::BreakerState::{Closed, Closing, Open};
+use redrive_core::breaker::Trip;
+use redrive_core::control::Command;
+use redrive_core::limits::{BreakerPolicy, Fraction, Rate, Spread};
+use redrive_core::policy::UnknownOutcome;
+use redrive_core::rule::{Condition, Rule};
+
+fn breaking() -> Policy {
+    let mut policy = once(policy(&[5]));
+    let (over, probe_every) = (Duration::from_secs(10), Duration::from_secs(1));
+    policy.limits.breaker = Some(BreakerPolicy {
+        failing: Fraction::new(0.5).unwrap(),
+        over,
+        min: 10,
+        probe_every,
+    });
+    policy
+}
+
+fn flooding() -> Deployment {
+    let mut policy = once(policy(&[5]));
+    policy.limits.flood = Some(Rate {
+        count: 20,
+        per: Duration::from_secs(60),
+    });
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.answers(status(422));
+    deployment
+}
+
+#[test]
+fn it_opens_at_the_share_of_failures_among_enough_recent_calls() {
+    for (successes, between, (failures, code), opens) in [
+        (5, 100, (5, 503), true),
+        (5, 100, (5, 429), true),
+        (5, 100, (5, 504), true),
+        (5, 100, (50, 422), false),
+        (6, 100, (5, 503), false),
+        (0, 100, (9, 503), false),
+        (50, 9_900, (10, 503), false),
+        (50, 10_100, (10, 503), true),
+    ] {
+        let mut deployment = Deployment::new(breaking(), 1);
+        deployment.send(successes);
+        deployment.run(between);
+        deployment.answers(status(code));
+        deployment.send(failures);
+        deployment.run(50);
+        assert_eq!(
+            deployment.breaker().is_open(),
+            opens,
+            "{successes}, {between} ms, {failures} of {code}"
+        );
+    }
+}
+
+#[test]
+fn an_outage_of_minutes_costs_no_record_more_than_one_attempt() {
+    for (unknown, code) in [
+        (UnknownOutcome::DeadLetter, 503),
+        (UnknownOutcome::Retry, 504),
+        (UnknownOutcome::Verify, 504),
+    ] {
+        let mut deployment = Deployment::new(
+            Policy {
+                unknown,
+                ..breaking()
+            },
+            1,
+        );
+        deployment.answers(status(code));
+        deployment.send(100);
+        deployment.run(60_500);
+        let probes = deployment
+            .run(500_000)
+            .iter()
+            .filter(|call| !call.asks)
+            .count();
+        assert!((495..=500).contains(&probes), "{probes}");
+        assert!(
+            deployment
+                .told(TIER, "attempt")
+                .iter()
+                .all(|attempt| attempt == "1")
+        );
+        deployment.answers(done());
+        deployment.run(7_000);
+        assert_eq!(
+            (deployment.to(Target::Output).len(), deployment.breaker()),
+            (100, Closed),
+            "{unknown:?}"
+        );
+    }
+}
+
+#[test]
+fn questions_that_are_left_from_before_it_opened_use_up_no_probes() {
+    let mut deployment = Deployment::new(
+        Policy {
+            unknown: UnknownOutcome::Verify,
+            ..breaking()
+        },
+        1,
+    );
+    deployment.answers(status(504));
+    deployment.send(100);
+    deployment.run(500);
+    deployment.answers(done());
+    deployment.run(1_000);
+    assert_eq!(deployment.breaker(), Closed);
+}
+
+#[test]
+fn it_closes_in_steps_and_opens_again_where_one_fails() {
+    let mut deployment = Deployment::new(breaking(), 4);
+    deployment.takes = 100;
+    deployment.answers(status(503));
+    deployment.send(100);
+    deployment.run(1_050);
+    deployment.answers(done());
+    assert_eq!([(); 4].map(|()| deployment.run(100).len()), [1, 2, 4, 8]);
+    assert_eq!(deployment.breaker(), Closing);
+    deployment.answers(status(503));
+    deployment.run(300);
+    assert_eq!(deployment.breaker(), Open(Trip::Failing));
+}
+
+#[test]
+fn records_that_always_fail_do_not_keep_it_open_for_others() {
+    let mut deployment = Deployment::new(breaking(), 1);
+    deployment.handler = Box::new(|delivery| {
+        Some(if delivery.envelope.origin.offset.0 < 12 {
+            status(500)
+        } else {
+            done()
+        })
+    });
+    deployment.send(12);
+    deployment.run(60_000);
+    deployment.send(500);
+    deployment.run(10_000);
+    assert_eq!(
+        (
+            deployment.to(Target::Output).len(),
+            deployment.to(Target::DeadLetter).len()
+        ),
+        (500, 12)
+    );
+}
+
+#[test]
+fn records_that_always_fail_are_exhausted_though_no_other_comes() {
+    let mut deployment = Deployment::new(breaking(), 1);
+    deployment.answers(status(500));
+    deployment.send(12);
+    deployment.run(700_000);
+    assert_eq!(
+        deployment.told(Target::DeadLetter, "reason"),
+        ["exhausted"; 12]
+    );
+}
+
+#[test]
+fn a_flood_stops_behind_its_count_and_spares_what_was_under_way() {
+    let mut deployment = flooding();
+    deployment.send(100);
+    deployment.run(10_000);
+    assert_eq!(deployment.breaker(), Open(Trip::Flood));
+    deployment.answers(done());
+    deployment.ask(Command::Resume);
+    assert!(
+        deployment
+            .run(1_000)
+            .iter()
+            .all(|call| (call.delivery.attempt, call.delivery.execution) == (1, 1))
+    );
+    assert_eq!(
+        (
+            deployment.to(Target::DeadLetter).len(),
+            deployment.to(Target::Output).len()
+        ),
+        (21, 79)
+    );
+}
+
+#[test]
+fn behind_a_flood_no_unknown_outcome_is_repeated_whatever_its_class() {
+    let mut deployment = flooding();
+    let when = Condition {
+        sent: Some(true),
+        ..Condition::default()
+    };
+    deployment.policy.failure.rules = vec![Rule {
+        when,
+        class: Class::Permanent,
+        reason: None,
+        tiers: None,
+    }];
+    deployment.restart();
+    deployment.answers(status(504));
+    deployment.send(100);
+    deployment.run(1_000);
+    deployment.answers(done());
+    deployment.run(60_000);
+    assert_eq!(deployment.calls.len(), 100);
+}
+
+#[test]
+fn a_worker_has_its_part_of_the_flood_and_five_at_least() {
+    for (partitions, dead) in [(2, 11), (20, 6)] {
+        let mut deployment = flooding();
+        deployment.worker.tell(Event::Spread(Spread {
+            pipeline: partitions,
+            group: 100,
+        }));
+        deployment.send(100);
+        deployment.run(1_000);
+        assert_eq!(deployment.to(Target::DeadLetter).len(), dead);
+    }
+}
+
+#[test]
+fn dead_letters_at_the_rate_of_the_flood_are_none() {
+    let mut deployment = flooding();
+    for _ in 0..100 {
+        deployment.send(1);
+        deployment.run(3_000);
+    }
+    assert_eq!(deployment.breaker(), Closed);
+}
+
+#[test]
+fn a_flood_of_poison_is_stopped_too_and_a_success_ends_it() {
+    let mut deployment = flooding();
+    deployment.answers(done());
+    (0..23).for_each(|_| {
+        deployment.append(
+            P,
+            Lane::Source,
+            Record {
+                unnamed_headers: 1,
+                ..record(0, "")
+            },
+        )
+    });
+    deployment.send(100);
+    deployment.run(40_000);
+    assert_eq!(deployment.to(Target::DeadLetter).len(), 22, "one probe");
+    deployment.run(60_000);
+    assert_eq!(
+        (deployment.to(Target::Output).len(), deployment.breaker()),
+        (100, Closed)
+    );
+}
+
+#[test]
+fn retries_do_not_take_every_probe_from_the_poison_before_a_good_record() {
+    let mut deployment = flooding();
+    deployment.handler = Box::new(|delivery| {
+        Some(if delivery.envelope.key.is_some() {
+            status(500)
+        } else {
+            done()
+        })
+    });
+    deployment.send(4);
+    deployment.run(100);
+    (0..22).for_each(|_| {
+        deployment.append(
+            P,
+            Lane::Source,
+            Record {
+                unnamed_headers: 1,
+                ..record(0, "")
+            },
+        )
+    });
+    deployment.append(P, Lane::Source, record(0, ""));
+    deployment.run(70_000);
+    assert_eq!(deployment.to(Target::Output).len(), 1);
+}
+
+#[test]
+fn a_token_that_cannot_be_read_is_no_failure_of_any_record() {
+    let mut deployment = Deployment::new(once(policy(&[])), 1);
+    deployment.answers(Outcome::Failed(failure(Cause::NoToken)));
+    deployment.send(50);
+    assert!(deployment.run(60_000).len() < 50);
+    assert_eq!(deployment.breaker(), Open(Trip::NoToken));
+    deployment.answers(done());
+    deployment.run(3_000);
+    assert_eq!(deployment.to(Target::Output).len(), 50);
+}
+
+#[test]
+fn a_schema_that_is_not_there_yet_is_no_failure_of_any_record_and_opens_no_breaker() {
+    let mut deployment = Deployment::new(once(policy(&[])), 1);
+    deployment.answers(Outcome::Failed(failure(Cause::NoSchema)));
+    deployment.send(5);
+    assert!(deployment.run(60_000).len() <= 5 * 121, "twice a second");
+    assert!(!deployment.breaker().is_open());
+    deployment.answers(done());
+    deployment.run(1_000);
+    assert_eq!(
+        (
+            deployment.to(Target::Output).len(),
+            deployment.to(Target::DeadLetter).len()
+        ),
+        (5, 0)
+    );
+}
+
+#[test]
+fn a_record_that_cannot_be_given_to_its_handler_is_a_dead_letter_at_once() {
+    let mut deployment = Deployment::new(policy(&[5]), 1);
+    deployment.answers(Outcome::Failed(failure(Cause::Undecodable(
+        redrive_core::class::Reason::UnknownSchema,
+    ))));
+    deployment.send(1);
+    assert_eq!(
+        (
+            deployment.run(60_000).len(),
+            deployment.to(Target::DeadLetter).len()
+        ),
+        (1, 1)
+    );
+}
+
+#[test]
+fn the_clock_of_gaps_stands_behind_an_open_breaker() {
+    let mut guarding = guarding::Guarding::new(guarding::contiguous(60));
+    guarding.apply(10);
+    guarding.arrives(12, Some("v"));
+    guarding.commit_all();
+    guarding.fetch(
+        Lane::Source,
+        Record {
+            key: Some("other".into()),
+            ..guarding::versioned(2, 1, None)
+        },
+    );
+    guarding
+        .worker
+        .answer(Outcome::Failed(failure(Cause::NoToken)));
+    guarding.worker.wait(600_000);
+    guarding.run(guarding::echo);
+    assert_eq!((guarding.held(), guarding.dead()), (vec![12], vec![]));
+}

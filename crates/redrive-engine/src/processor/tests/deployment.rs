@@ -1,0 +1,401 @@
+//! A worker that runs by itself in virtual time: its lanes, its commits, and a handler that the test plays.
+
+use super::*;
+use redrive_core::breaker::BreakerState;
+use redrive_core::control::{Command, Request};
+use redrive_core::isolation::Floor;
+use redrive_core::limits::Spread;
+use redrive_core::outcome::Finding;
+use redrive_core::state::Withdrawn;
+use redrive_core::status::TaskStatus;
+
+/// One call of the handler.
+#[derive(Clone, Debug)]
+pub(super) struct Call {
+    pub(super) at: u64,
+    pub(super) asks: bool,
+    pub(super) delivery: Delivery,
+}
+
+/// What the handler does; `None`: it ends the process.
+type Handler = Box<dyn FnMut(&Delivery) -> Option<Outcome>>;
+
+pub(super) struct Deployment {
+    pub(super) policy: Policy,
+    options: Options,
+    pub(super) worker: Worker,
+    pub(super) handler: Handler,
+    /// The answers to the next verifications; behind them nothing is applied.
+    pub(super) findings: VecDeque<Finding>,
+    /// How long a call takes, in ms.
+    pub(super) takes: u64,
+    pub(super) aborts: bool,
+    pub(super) calls: Vec<Call>,
+    pub(super) written: Vec<Write>,
+    pub(super) marks: BTreeMap<Partition, CommitMark>,
+    pub(super) deaths: usize,
+    tasks: i32,
+    logs: BTreeMap<(Partition, Lane), Vec<Record>>,
+    offsets: BTreeMap<(Partition, Lane), Offset>,
+    answers: VecDeque<(u64, Event)>,
+}
+
+impl Deployment {
+    pub(super) fn new(policy: Policy, tasks: i32) -> Self {
+        Self::with_options(policy, Options::default(), tasks)
+    }
+
+    pub(super) fn with_options(policy: Policy, options: Options, tasks: i32) -> Self {
+        let mut deployment = Self {
+            options,
+            worker: Worker::new(policy.clone()),
+            policy,
+            handler: Box::new(|_| Some(done())),
+            findings: VecDeque::new(),
+            takes: 1,
+            aborts: false,
+            calls: Vec::new(),
+            written: Vec::new(),
+            marks: BTreeMap::new(),
+            deaths: 0,
+            tasks,
+            logs: BTreeMap::new(),
+            offsets: BTreeMap::new(),
+            answers: VecDeque::new(),
+        };
+        deployment.restart();
+        deployment
+    }
+
+    /// From now on every execution ends like this.
+    pub(super) fn answers(&mut self, outcome: Outcome) {
+        self.handler = Box::new(move |_| Some(outcome.clone()));
+    }
+
+    /// The process is gone, and another one has its tasks.
+    pub(super) fn restart(&mut self) {
+        self.worker = Worker {
+            millis: self.worker.millis,
+            ..Worker::with_options(self.policy.clone(), self.options.clone())
+        };
+        self.answers.clear();
+        let all = self.tasks.unsigned_abs();
+        self.worker.tell(Event::Spread(Spread {
+            pipeline: all,
+            group: all,
+        }));
+        for partition in (0..self.tasks).map(Partition) {
+            let own = || {
+                self.written
+                    .iter()
+                    .filter(|write| write.partition == partition)
+            };
+            let (mut docket, mut withdrawn) = (Docket::default(), Withdrawn::default());
+            cases::steps(own())
+                .iter()
+                .for_each(|step| docket.set(&step.id, &step.case));
+            if self
+                .marks
+                .get(&partition)
+                .is_some_and(|mark| mark.withdraws)
+            {
+                let state = own().filter(|write| write.target == Target::State);
+                state
+                    .for_each(|write| withdrawn.take(write.key.as_deref(), write.value.as_deref()));
+            }
+            self.worker.docket = Some(docket);
+            self.worker.tell(Event::Assigned(vec![partition]));
+            let start = |lane| {
+                LaneStart::Committed(*self.offsets.get(&(partition, lane)).unwrap_or(&Offset(0)))
+            };
+            let found = Box::new(Restored {
+                // Through its text, as Kafka keeps it.
+                mark: self
+                    .marks
+                    .get(&partition)
+                    .map(|mark| mark.to_string().parse().unwrap()),
+                lanes: self.policy.lanes().map(start).collect(),
+                ends: self
+                    .policy
+                    .lanes()
+                    .map(|lane| self.end(partition, lane))
+                    .collect(),
+                withdrawn,
+                ..Restored::default()
+            });
+            self.worker.tell(Event::Restored {
+                partition,
+                epoch: self.worker.core.last_epoch,
+                found,
+            });
+        }
+    }
+
+    pub(super) fn restart_in_order(&mut self) {
+        self.worker.tell(Event::Drain);
+        while self.worker.core.mode != Mode::Stopped {
+            self.run(1);
+        }
+        self.restart();
+    }
+
+    fn end(&self, partition: Partition, lane: Lane) -> Offset {
+        Offset(
+            self.logs
+                .get(&(partition, lane))
+                .map_or(0, Vec::len)
+                .try_into()
+                .unwrap(),
+        )
+    }
+
+    pub(super) fn append(&mut self, partition: Partition, lane: Lane, record: Record) {
+        let offset = self.end(partition, lane);
+        self.logs
+            .entry((partition, lane))
+            .or_default()
+            .push(Record { offset, ..record });
+    }
+
+    /// So many records for each task, of a hundred keys.
+    pub(super) fn send(&mut self, count: usize) {
+        for partition in (0..self.tasks).map(Partition) {
+            (0..count).for_each(|number| {
+                self.append(
+                    partition,
+                    Lane::Source,
+                    record(0, &(number % 100).to_string()),
+                )
+            });
+        }
+    }
+
+    pub(super) fn ask(&mut self, command: Command) {
+        let (id, at) = ("1".parse().unwrap(), self.worker.now().wall);
+        let request = Request {
+            id,
+            by: "ada".to_owned(),
+            at,
+            ticket: None,
+            command,
+        };
+        let record = Record {
+            key: Some(request.key()),
+            value: Some(request.value()),
+            ..record(0, "")
+        };
+        (0..self.tasks)
+            .for_each(|partition| self.append(Partition(partition), Lane::Control, record.clone()));
+    }
+
+    pub(super) fn status(&self) -> TaskStatus {
+        self.worker
+            .core
+            .task_statuses(self.worker.now())
+            .next()
+            .unwrap()
+            .1
+    }
+
+    pub(super) fn breaker(&self) -> BreakerState {
+        self.worker.core.worker_status(self.worker.now()).breaker
+    }
+
+    pub(super) fn to(&self, target: Target) -> Vec<&Write> {
+        self.written
+            .iter()
+            .filter(|write| write.target == target)
+            .collect()
+    }
+
+    /// One control header of everything written to a target.
+    pub(super) fn told(&self, target: Target, name: &str) -> Vec<String> {
+        self.to(target)
+            .iter()
+            .filter_map(|write| header(&write.headers, &format!("redrive-{name}")))
+            .collect()
+    }
+
+    /// Lets so many ms pass, waking the worker only when it asks for that. The calls that began meanwhile.
+    pub(super) fn run(&mut self, millis: u64) -> Vec<Call> {
+        let (until, before) = (self.worker.millis + millis, self.calls.len());
+        loop {
+            while self.serve() {}
+            assert_eq!(self.worker.breaches(), Vec::<&Action>::new());
+            let wait = self
+                .worker
+                .core
+                .poll_timeout(self.worker.now())
+                .filter(|_| self.worker.core.mode != Mode::Stopped);
+            let tick = wait.map(|wait| {
+                self.worker.millis + u64::try_from(wait.as_nanos().div_ceil(1_000_000)).unwrap()
+            });
+            let next = tick
+                .into_iter()
+                .chain(self.answers.front().map(|(at, _)| *at))
+                .min();
+            self.worker.millis = next.unwrap_or(until).min(until);
+            if next != Some(self.worker.millis) {
+                return self.calls[before..].to_vec();
+            }
+            let answers = self
+                .answers
+                .front()
+                .is_some_and(|(at, _)| Some(*at) == next);
+            self.worker.tell(if answers {
+                self.answers.pop_front().unwrap().1
+            } else {
+                Event::Tick
+            });
+        }
+    }
+
+    /// Does one thing that the worker has asked for.
+    fn serve(&mut self) -> bool {
+        let at = self.worker.millis;
+        for delivery in std::mem::take(&mut self.worker.deliveries) {
+            let Some(outcome) = (self.handler)(&delivery) else {
+                self.deaths += 1;
+                assert!(self.deaths < 100, "it dies for ever");
+                self.restart();
+                return true;
+            };
+            self.answers.push_back((
+                at + self.takes,
+                Event::Handled {
+                    delivery: delivery.id,
+                    outcome,
+                },
+            ));
+            self.calls.push(Call {
+                at,
+                asks: false,
+                delivery,
+            });
+        }
+        for action in std::mem::take(&mut self.worker.others) {
+            match action {
+                Action::Verify(delivery) => {
+                    let finding = self.findings.pop_front().unwrap_or(Finding::NotApplied);
+                    self.answers.push_back((
+                        at + self.takes,
+                        Event::Verified {
+                            delivery: delivery.id,
+                            finding,
+                        },
+                    ));
+                    self.calls.push(Call {
+                        at,
+                        asks: true,
+                        delivery,
+                    });
+                }
+                Action::Seek {
+                    partition,
+                    epoch,
+                    lane,
+                    offset,
+                } => {
+                    let mut log = self.logs.get(&(partition, lane)).into_iter().flatten();
+                    let record = log
+                        .find(|record| record.offset == offset)
+                        .cloned()
+                        .map(Box::new);
+                    let sought = Event::Sought {
+                        at: DeliveryId {
+                            partition,
+                            epoch,
+                            lane,
+                            offset,
+                        },
+                        record,
+                    };
+                    self.answers.push_back((at + self.takes, sought));
+                }
+                Action::Report(Report::Broken(_)) => self.worker.others.push(action),
+                _ => {}
+            }
+        }
+        let core = &self.worker.core;
+        let floor = (core.stance().wants && core.trials.floor == Floor::Shared)
+            .then_some(Event::Floor(Floor::Ours));
+        let event = floor.or_else(|| self.commit()).or_else(|| self.fetch());
+        event.map(|event| self.worker.tell(event)).is_some()
+    }
+
+    fn commit(&mut self) -> Option<Event> {
+        let Transaction {
+            id, tasks, writes, ..
+        } = self.worker.transactions.pop()?;
+        if self.aborts {
+            // Halving what a transaction may take would hide how much is in flight.
+            self.worker.core.pace.most_bytes = usize::MAX;
+            return Some(Event::Transacted {
+                transaction: id,
+                result: passing(),
+            });
+        }
+        for task in tasks {
+            self.marks.insert(task.partition, task.mark);
+            self.offsets.extend(
+                task.offsets
+                    .iter()
+                    .map(|(lane, offset)| ((task.partition, *lane), *offset)),
+            );
+        }
+        for write in &writes {
+            let lane = match write.target {
+                Target::Tier(tier) => Lane::Tier(tier),
+                Target::Replay => Lane::Replay,
+                _ => continue,
+            };
+            self.append(write.partition, lane, guarding::as_record(write, 0));
+        }
+        self.written.extend(writes);
+        Some(Event::Transacted {
+            transaction: id,
+            result: TransactionResult::Committed,
+        })
+    }
+
+    /// The source first: nothing may rely on requests being quicker.
+    fn fetch(&self) -> Option<Event> {
+        self.logs.iter().find_map(|(&(partition, lane), log)| {
+            let task = self
+                .worker
+                .core
+                .tasks
+                .get(&partition)
+                .filter(|task| task.executes())?;
+            let state = task
+                .lanes
+                .get(lane.index())
+                .filter(|state| state.fetching)?;
+            let records: Vec<Record> = log[usize::try_from(state.next_read.0).unwrap()..]
+                .iter()
+                .take(8)
+                .cloned()
+                .collect();
+            (!records.is_empty()).then_some(Event::Fetched {
+                partition,
+                epoch: task.epoch,
+                lane,
+                records,
+            })
+        })
+    }
+}
+
+pub(super) const TIER: Target = Target::Tier(TierIndex(0));
+
+pub(super) fn failure(cause: Cause) -> Failure {
+    Failure {
+        cause,
+        detail: String::new(),
+        retry_after: None,
+    }
+}
+
+pub(super) fn status(status: u16) -> Outcome {
+    Outcome::Failed(failure(Cause::status(status)))
+}

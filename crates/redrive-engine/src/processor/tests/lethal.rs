@@ -1,0 +1,239 @@
+//! Records that end the process.
+
+use super::deployment::*;
+use super::*;
+use redrive_core::control::Command;
+use redrive_core::isolation::{Arbiter, Floor, Stance};
+
+fn mortal(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
+    let mut policy = once(policy(&[5]));
+    policy.failure.crash_limit = Some(3);
+    let mut deployment = Deployment::new(policy, tasks);
+    deployment.handler = Box::new(move |delivery| (!kills(delivery)).then(done));
+    deployment.send(40);
+    deployment.restart();
+    deployment
+}
+
+/// Innocent records, whose process was killed until their task is on trial.
+fn on_trial() -> Deployment {
+    let mut deployment = mortal(2, |_| false);
+    deployment.takes = 100;
+    for _ in 0..3 {
+        assert!(deployment.run(10).len() > 1);
+        deployment.restart();
+    }
+    deployment
+}
+
+#[test]
+fn a_lethal_record_is_a_dead_letter_and_no_other_is() {
+    let mut deployment = mortal(3, |delivery| {
+        delivery.envelope.origin.to_string() == "orders/0/7"
+    });
+    deployment.run(10_000);
+    assert_eq!(
+        deployment.told(Target::DeadLetter, "case"),
+        ["orders/0/7#1"]
+    );
+    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["lethal"]);
+    assert_eq!(
+        (deployment.to(Target::Output).len(), deployment.deaths),
+        (119, 3 + 2)
+    );
+    assert!(
+        deployment
+            .marks
+            .values()
+            .all(|mark| mark.custody == Default::default())
+    );
+}
+
+#[test]
+fn a_lethal_record_that_first_waits_for_its_schema_in_every_process_is_found() {
+    let (mut deployment, is_known) = (mortal(1, |_| false), std::cell::Cell::new(false));
+    deployment.handler = Box::new(move |delivery| match delivery.envelope.origin.offset.0 {
+        7 if is_known.replace(!is_known.get()) => None,
+        7 => Some(Outcome::Failed(failure(Cause::NoSchema))),
+        _ => Some(done()),
+    });
+    deployment.run(60_000);
+    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["lethal"]);
+}
+
+#[test]
+fn many_lethal_records_are_found_one_after_another() {
+    let mut deployment = mortal(2, |delivery| delivery.id.offset.0 % 10 == 0);
+    deployment.run(10_000);
+    assert!(
+        deployment
+            .told(Target::DeadLetter, "origin-offset")
+            .iter()
+            .all(|offset| offset.ends_with('0'))
+    );
+    assert_eq!(
+        (
+            deployment.to(Target::DeadLetter).len(),
+            deployment.to(Target::Output).len()
+        ),
+        (8, 72)
+    );
+}
+
+#[test]
+fn two_lethal_records_behind_one_that_waits_in_place_do_not_cover_for_each_other() {
+    let mut deployment = mortal(1, |_| false);
+    deployment.policy.in_place.executions = 3;
+    deployment.handler = Box::new(|delivery| match delivery.envelope.origin.offset.0 {
+        0 => Some(status(500)),
+        1 | 2 => None,
+        _ => Some(done()),
+    });
+    deployment.run(60_000);
+    assert_eq!(
+        deployment.told(Target::DeadLetter, "reason"),
+        ["lethal", "lethal", "exhausted"]
+    );
+}
+
+#[test]
+fn a_fate_that_is_not_committed_is_no_progress() {
+    let mut deployment = mortal(1, |delivery| delivery.id.offset == Offset(41));
+    deployment.run(1_000);
+    deployment.append(
+        P,
+        Lane::Source,
+        Record {
+            unnamed_headers: 1,
+            ..record(0, "")
+        },
+    );
+    deployment.send(1);
+    deployment.run(1_000);
+    assert_eq!(
+        deployment.told(Target::DeadLetter, "reason"),
+        ["bad-header-name", "lethal"]
+    );
+}
+
+#[test]
+fn progress_of_the_source_does_not_hide_a_lethal_record_in_a_tier() {
+    let mut deployment = mortal(1, |_| false);
+    deployment.worker.millis = 6_000;
+    deployment.append(P, Lane::Tier(TierIndex(0)), waiting(999, 5_000));
+    deployment.restart();
+    deployment.run(0);
+    let (of_tier, of_source): (Vec<_>, Vec<_>) = deployment
+        .calls
+        .iter()
+        .map(|call| call.delivery.id)
+        .partition(|id| id.lane != Lane::Source);
+    deployment.worker.tell(Event::Handled {
+        delivery: of_source[0],
+        outcome: done(),
+    });
+    deployment.worker.wait(100);
+    let commit = deployment.worker.end(TransactionResult::Committed);
+    assert_eq!(
+        deployment.worker.transactions,
+        [],
+        "nothing clears the count"
+    );
+    assert_eq!(
+        (
+            of_tier.len(),
+            source_offset(&commit),
+            commit.tasks[0].mark.custody.starts
+        ),
+        (1, Offset(1), 1)
+    );
+}
+
+#[test]
+fn kills_from_outside_condemn_no_suspect() {
+    let mut deployment = on_trial();
+    for _ in 0..10 {
+        assert_eq!(
+            deployment.run(150).len(),
+            2,
+            "one at a time, over all tasks"
+        );
+        deployment.restart();
+    }
+    deployment.run(60_000);
+    assert_eq!(deployment.to(Target::Output).len(), 80);
+}
+
+#[test]
+fn starts_do_not_count_that_make_progress_or_have_nothing_to_do() {
+    let mut deployment = mortal(1, |_| false);
+    for _ in 0..10 {
+        deployment.run(1);
+        deployment.restart();
+        assert_eq!(deployment.marks[&P].custody.starts, 0);
+    }
+}
+
+#[test]
+fn a_stop_in_order_clears_the_starts_and_a_rebalance_keeps_them() {
+    for (event, starts) in [(Event::Drain, 0), (Event::Revoked(vec![P]), 3)] {
+        let mut deployment = on_trial();
+        deployment.run(10);
+        deployment.worker.tell(event);
+        deployment.run(1_000);
+        assert_eq!(
+            (
+                deployment.marks[&P].custody.starts,
+                deployment.marks[&P].custody.suspect
+            ),
+            (starts, None)
+        );
+    }
+}
+
+#[test]
+fn a_trial_waits_for_the_floor_and_leaves_it_when_it_is_paused() {
+    let mut deployment = on_trial();
+    deployment.worker.tell(Event::Floor(Floor::Taken));
+    assert_eq!(
+        (deployment.run(1_000).len(), deployment.worker.core.stance()),
+        (
+            0,
+            Stance {
+                wants: true,
+                rests: true
+            }
+        )
+    );
+    deployment.worker.tell(Event::Floor(Floor::Ours));
+    deployment.ask(Command::Pause);
+    deployment.run(1_000);
+    assert_eq!(
+        (
+            deployment.worker.core.stance().wants,
+            deployment.marks[&P].custody.suspect
+        ),
+        (false, None)
+    );
+}
+
+#[test]
+fn the_floor_is_given_once_every_other_worker_rests_or_has_ended() {
+    let (mut arbiter, [one, two, three]) = (Arbiter::default(), [1, 2, 3].map(WriterId));
+    let stance = |wants, rests| Stance { wants, rests };
+    assert_eq!(
+        [two, three].map(|worker| arbiter.hear(worker, stance(false, false))),
+        [Floor::Shared; 2]
+    );
+    assert_eq!(arbiter.hear(one, stance(true, false)), Floor::Taken);
+    assert_eq!(arbiter.hear(two, stance(true, true)), Floor::Taken);
+    assert_eq!(arbiter.hear(one, stance(true, true)), Floor::Taken);
+    arbiter.leaves(three);
+    assert_eq!(arbiter.hear(one, stance(true, true)), Floor::Ours);
+    assert_eq!(arbiter.hear(one, stance(false, false)), Floor::Shared);
+    assert_eq!(
+        arbiter.hear(two, stance(true, true)),
+        Floor::Taken,
+        "the first may call again"
+    );
+}

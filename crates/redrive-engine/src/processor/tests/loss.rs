@@ -1,0 +1,98 @@
+//! Losses stand in the mark until their acknowledgement is audited.
+
+use super::deployment::Deployment;
+use super::*;
+use redrive_core::control::{Command, Request};
+
+fn loses(worker: &mut Worker, from: i64, to: i64) -> Timestamp {
+    worker.tell(Event::Deleted {
+        partition: P,
+        epoch: worker.epoch(),
+        lane: Lane::Source,
+        offsets: Offset(from)..Offset(to),
+    });
+    worker.now().wall
+}
+
+fn acknowledges(worker: &mut Worker, seen: Timestamp) {
+    let request = Request {
+        id: "1".parse().unwrap(),
+        by: "ada".to_owned(),
+        at: seen,
+        ticket: None,
+        command: Command::AcknowledgeLoss(seen),
+    };
+    worker.fetch(
+        Lane::Control,
+        vec![Record {
+            key: Some(request.key()),
+            value: Some(request.value()),
+            ..record(0, "")
+        }],
+    );
+}
+
+/// What the next commit says is lost.
+fn commits(worker: &mut Worker) -> Option<u64> {
+    worker.wait(200);
+    worker.end(TransactionResult::Committed).tasks[0]
+        .mark
+        .lost
+        .map(|lost| lost.records)
+}
+
+#[test]
+fn a_loss_outlives_restarts_and_its_acknowledgement_does() {
+    let mut deployment = Deployment::new(policy(&[5]), 1);
+    let seen = loses(&mut deployment.worker, 0, 7);
+    for lost in [Some(7), None] {
+        deployment.run(200);
+        deployment.restart();
+        assert_eq!(
+            deployment.worker.core.tasks[&P]
+                .lost
+                .map(|lost| lost.records),
+            lost
+        );
+        deployment.ask(Command::AcknowledgeLoss(seen));
+    }
+    assert_eq!(deployment.to(Target::Audit).len(), 1);
+}
+
+#[test]
+fn a_loss_is_marked_once_by_the_commit_that_passes_it() {
+    let mut worker = Worker::running(policy(&[5]));
+    worker.fetch(Lane::Source, vec![record(0, "a"), record(1, "a")]);
+    loses(&mut worker, 2, 9);
+    worker.fetch(Lane::Source, vec![record(9, "a")]);
+    for lost in [None, Some(7), Some(7)] {
+        worker.answer(done());
+        assert_eq!(commits(&mut worker), lost);
+    }
+}
+
+#[test]
+fn an_acknowledgement_covers_only_what_was_seen() {
+    let mut worker = Worker::running(policy(&[5]));
+    let seen = loses(&mut worker, 0, 7);
+    loses(&mut worker, 7, 9);
+    acknowledges(&mut worker, seen);
+    assert_eq!(
+        [commits(&mut worker), commits(&mut worker)],
+        [Some(7), Some(2)]
+    );
+}
+
+#[test]
+fn an_acknowledgement_that_cannot_be_audited_changes_nothing() {
+    let mut worker = Worker::running(policy(&[5]));
+    let seen = loses(&mut worker, 0, 7);
+    commits(&mut worker);
+    acknowledges(&mut worker, seen);
+    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
+        target: Target::Audit,
+        detail: String::new(),
+    }));
+    loses(&mut worker, 7, 9);
+    assert_eq!(commits(&mut worker), Some(9));
+}

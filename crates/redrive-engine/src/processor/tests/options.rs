@@ -1,0 +1,325 @@
+//! What [`Options`] turn on: the breaker for outages, the adaptive limit, and unique ids. Also the counts of calls.
+
+use super::deployment::*;
+use super::*;
+use redrive_core::calls::FailureKind;
+use redrive_core::limits::{BreakerPolicy, Fraction};
+use redrive_core::options::BreakerCounts;
+use redrive_core::policy::UnknownOutcome;
+
+/// With the breaker of edition 2, and every status retried.
+fn counting_outages(tiers: &[u64]) -> Deployment {
+    let mut policy = Policy {
+        unknown: UnknownOutcome::Retry,
+        concurrency: Some(64),
+        ..once(policy(tiers))
+    };
+    let (over, probe_every) = (Duration::from_secs(30), Duration::from_secs(5));
+    policy.limits.breaker = Some(BreakerPolicy {
+        failing: Fraction::new(0.5).unwrap(),
+        over,
+        min: 20,
+        probe_every,
+    });
+    policy.deadline = Duration::from_secs(3_600);
+    policy.failure.rules.push(redrive_core::rule::Rule {
+        when: redrive_core::rule::Condition {
+            status: vec![401..=415],
+            ..Default::default()
+        },
+        class: Class::Transient,
+        reason: None,
+        tiers: None,
+    });
+    Deployment::with_options(
+        policy,
+        Options::default().with_breaker_counts(BreakerCounts::Outages),
+        1,
+    )
+}
+
+fn failing(cause: Cause) -> Outcome {
+    Outcome::Failed(failure(cause))
+}
+
+#[test]
+fn only_signs_of_an_outage_open_the_breaker() {
+    let outages = [401, 408, 429, 502, 503, 504]
+        .map(Cause::status)
+        .into_iter()
+        .chain([Cause::NotSent, Cause::TimedOut]);
+    let others = [403, 404, 409, 422, 500].map(Cause::status).into_iter();
+    for (cause, opens) in outages
+        .map(|cause| (cause, true))
+        .chain(others.map(|cause| (cause, false)))
+    {
+        let mut deployment = counting_outages(&[5]);
+        deployment.answers(failing(cause.clone()));
+        deployment.send(200);
+        deployment.run(200);
+        assert_eq!(deployment.breaker().is_open(), opens, "{cause:?}");
+    }
+}
+
+#[test]
+fn an_outage_after_a_busy_period_opens_the_breaker_before_short_tiers_are_used_up() {
+    let mut deployment = counting_outages(&[1, 2]);
+    deployment.send(5_000);
+    deployment.run(5_000);
+    deployment.answers(status(502));
+    deployment.send(200);
+    deployment.run(15_000);
+    deployment.answers(done());
+    deployment.run(10_000);
+    assert_eq!(deployment.to(Target::Output).len(), 5_200);
+}
+
+#[test]
+fn a_dead_handler_behind_a_tcp_proxy_exhausts_no_record() {
+    let mut deployment = counting_outages(&[1, 2]);
+    deployment.answers(failing(Cause::Cut));
+    deployment.send(200);
+    deployment.run(15_000);
+    deployment.answers(done());
+    deployment.run(5_000);
+    assert_eq!(deployment.to(Target::Output).len(), 200);
+}
+
+#[test]
+fn records_that_make_the_handler_close_the_connection_do_not_hold_up_those_behind_them() {
+    let mut deployment = counting_outages(&[60]);
+    deployment.handler = Box::new(|delivery| {
+        Some(if delivery.id.offset.0 < 1_000 {
+            failing(Cause::Cut)
+        } else {
+            done()
+        })
+    });
+    deployment.send(1_100);
+    deployment.run(3_000);
+    assert_eq!(deployment.to(Target::Output).len(), 100);
+}
+
+#[test]
+fn a_handler_that_hangs_opens_the_breaker_although_the_limit_allows_few_calls() {
+    let policy = Policy {
+        handler_timeout: Duration::from_secs(5),
+        ..counting_outages(&[60]).policy
+    };
+    let mut deployment = Deployment::with_options(
+        policy,
+        Options::default().with_adaptive_concurrency(true),
+        1,
+    );
+    deployment.takes = 5_000;
+    deployment.answers(failing(Cause::TimedOut));
+    deployment.send(200);
+    deployment.run(15_100);
+    assert!(deployment.breaker().is_open());
+}
+
+#[test]
+fn a_short_outage_is_over_long_before_probe_every() {
+    let mut deployment = counting_outages(&[1]);
+    deployment.answers(failing(Cause::NotSent));
+    deployment.send(200);
+    deployment.run(400);
+    assert!(deployment.breaker().is_open());
+    deployment.answers(done());
+    deployment.run(1_000);
+    assert_eq!(deployment.to(Target::Output).len(), 200);
+}
+
+#[test]
+fn failed_connections_cost_no_attempt_whether_or_not_the_breaker_opens() {
+    for (tiers, records) in [(&[1, 2][..], 1), (&[1, 2], 100), (&[], 1), (&[], 100)] {
+        let mut deployment = counting_outages(tiers);
+        deployment.answers(failing(Cause::NotSent));
+        deployment.send(records);
+        deployment.run(1_800_000);
+        deployment.answers(done());
+        let calls = deployment.run(20_000);
+        assert_eq!(deployment.to(Target::Output).len(), records, "{tiers:?}");
+        assert!(calls.iter().all(|call| call.delivery.attempt == 1));
+    }
+}
+
+#[test]
+fn failed_connections_end_at_the_deadline() {
+    for tiers in [&[1, 2][..], &[]] {
+        let mut deployment = counting_outages(tiers);
+        deployment.answers(failing(Cause::NotSent));
+        deployment.send(1);
+        deployment.run(3_590_000);
+        assert!(deployment.to(Target::DeadLetter).is_empty());
+        deployment.run(20_000);
+        assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["deadline"]);
+    }
+}
+
+#[test]
+fn other_failed_probes_count_again_after_ten_minutes() {
+    let mut deployment = counting_outages(&[1, 2]);
+    deployment.answers(status(503));
+    deployment.send(30);
+    deployment.run(590_000);
+    assert!(deployment.to(Target::DeadLetter).is_empty());
+    deployment.run(600_000);
+    assert_eq!(
+        deployment.told(Target::DeadLetter, "reason"),
+        ["exhausted"; 30]
+    );
+}
+
+#[test]
+fn the_limit_starts_low_reaches_the_ceiling_and_falls_on_503() {
+    let mut policy = Policy {
+        concurrency: Some(8),
+        handler_timeout: Duration::from_secs(2),
+        ..once(policy(&[60]))
+    };
+    policy.flow.window = 256;
+    let mut deployment = Deployment::with_options(
+        policy,
+        Options::default().with_adaptive_concurrency(true),
+        1,
+    );
+    deployment.takes = 100;
+    deployment.send(300);
+    assert_eq!(deployment.run(99).len(), 2);
+    deployment.run(300);
+    assert_eq!(deployment.run(1_000).len(), 80);
+    deployment.answers(status(503));
+    deployment.run(10_000);
+    assert_eq!(deployment.worker.core.concurrency_limit(), Some(1));
+}
+
+fn unique_ids(scope: &str) -> Deployment {
+    let default_id = DefaultId::Unique {
+        scope: scope.to_owned(),
+    };
+    Deployment::with_options(
+        once(policy(&[1])),
+        Options::default().with_default_id(default_id),
+        1,
+    )
+}
+
+#[test]
+fn a_unique_id_is_the_same_after_a_crash_and_in_a_tier() {
+    let mut deployment = unique_ids("shop.orders");
+    deployment.answers(status(500));
+    deployment.send(1);
+    deployment.run(0);
+    deployment.restart();
+    deployment.run(2_000);
+    let ids: Vec<_> = deployment
+        .calls
+        .iter()
+        .map(|call| call.delivery.envelope.operation_id())
+        .collect();
+    // Handlers store ids, so the hash is fixed for ever.
+    assert_eq!(ids, ["orders/0/0-b1fc1eeed0a0a6a4"; 3]);
+    assert_eq!(
+        deployment.told(Target::DeadLetter, "operation-id"),
+        ["orders/0/0-b1fc1eeed0a0a6a4"]
+    );
+}
+
+#[test]
+fn a_unique_id_is_the_same_in_a_replay_and_in_a_resend() {
+    let mut deployment = unique_ids("shop.orders");
+    deployment.answers(status(422));
+    deployment.send(1);
+    deployment.run(1_000);
+    let replay = copies::copy_of(deployment.to(Target::DeadLetter)[0], "a", &[]);
+    // A resend copies the source record, which has neither ids nor a case.
+    let mut resend = Record {
+        timestamp: deployment.worker.now().wall,
+        ..replay.clone()
+    };
+    resend.headers.retain(|header| {
+        !["redrive-event-id", "redrive-operation-id", "redrive-case"]
+            .contains(&header.name.as_str())
+    });
+    deployment.answers(done());
+    [replay, resend]
+        .into_iter()
+        .for_each(|copy| deployment.append(P, Lane::Replay, copy));
+    deployment.run(1_000);
+    let ids: Vec<_> = deployment
+        .calls
+        .iter()
+        .map(|call| call.delivery.envelope.operation_id())
+        .collect();
+    assert_eq!(ids, [&ids[0]; 3].map(Bytes::clone));
+}
+
+#[test]
+fn records_at_the_same_offset_get_different_unique_ids() {
+    let first = record(0, "a");
+    let ids = [
+        ("shop.orders", first.clone()),
+        ("shop.receipts", first.clone()),
+        (
+            "shop.orders",
+            Record {
+                timestamp: Timestamp::from_millis(WALL + 1),
+                ..first.clone()
+            },
+        ),
+        (
+            "shop.orders",
+            Record {
+                value: Some(Bytes::from_static(b"pay 99")),
+                ..first.clone()
+            },
+        ),
+        (
+            "shop.orders",
+            Record {
+                key: None,
+                value: Some(Bytes::from_static(b"av")),
+                ..first
+            },
+        ),
+    ]
+    .map(|(scope, record)| {
+        let mut deployment = unique_ids(scope);
+        deployment.append(P, Lane::Source, record);
+        deployment.run(10)[0].delivery.envelope.operation_id()
+    });
+    assert_eq!(BTreeSet::from(ids).len(), 5);
+}
+
+#[test]
+fn calls_are_counted_by_kind_until_they_are_taken() {
+    let mut deployment = Deployment::new(once(policy(&[60])), 1);
+    deployment.handler = Box::new(|delivery| {
+        Some(if delivery.id.offset.0 < 3 {
+            status(422)
+        } else {
+            done()
+        })
+    });
+    deployment.send(5);
+    deployment.run(100);
+    let counts = deployment.worker.core.take_call_counts();
+    let kind = FailureKind {
+        class: Class::Permanent,
+        reason: Reason::Http(422),
+        status: Some(422),
+    };
+    assert_eq!(
+        (
+            counts.succeeded,
+            counts.failed.len(),
+            counts.failed[&kind].count
+        ),
+        (2, 1, 3)
+    );
+    assert_eq!(
+        deployment.worker.core.take_call_counts(),
+        CallCounts::default()
+    );
+}

@@ -1,0 +1,382 @@
+//! Rules with their ladders, and the edges of deadline, budget, expiry and due time.
+
+use super::deployment::*;
+use super::*;
+use redrive_core::classify::{classify, classify_undecodable, classify_unverified};
+use redrive_core::record::HeaderName;
+use redrive_core::rule::{Condition, Rule, Stage};
+
+fn rule(when: Condition) -> Rule {
+    Rule {
+        when,
+        class: Class::Transient,
+        reason: None,
+        tiers: None,
+    }
+}
+
+fn statuses(from: u16, to: u16) -> Condition {
+    Condition {
+        status: vec![from..=to],
+        ..Condition::default()
+    }
+}
+
+/// When one record is executed that always fails like this, and why it ends.
+fn life(policy: Policy, takes: u64, outcome: Outcome) -> (Vec<u64>, String) {
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.takes = takes;
+    deployment.answers(outcome);
+    deployment.send(1);
+    (
+        deployment
+            .run(3_000_000)
+            .iter()
+            .map(|call| call.at)
+            .collect(),
+        deployment.told(Target::DeadLetter, "reason").concat(),
+    )
+}
+
+fn wait_for(millis: u64) -> Outcome {
+    Outcome::Failed(Failure {
+        retry_after: Some(Duration::from_millis(millis)),
+        ..failure(Cause::status(429))
+    })
+}
+
+#[test]
+fn a_rule_matches_where_all_its_parts_hold() {
+    let (any, pair) = (Condition::default, |name: &str, value: &str| {
+        vec![(name.to_owned(), value.to_owned())]
+    });
+    let coded = |status| Cause::Status {
+        status,
+        reason: None,
+        code: Some("limit".to_owned()),
+        headers: pair("x-why", "a"),
+    };
+    let named = Cause::Named {
+        class: Class::Permanent,
+        reason: "limit".parse().unwrap(),
+    };
+    let causes = [
+        Cause::NotSent,
+        Cause::TimedOut,
+        Cause::Cut,
+        coded(200),
+        coded(499),
+        Cause::status(500),
+        named,
+    ];
+    // By cause; then of a verification that got a 500, and of a value that cannot be decoded.
+    for (when, expected) in [
+        (statuses(500, 599), ".....x..."),
+        (statuses(200, 499), "...xx...."),
+        (
+            Condition {
+                code: vec!["limit".to_owned()],
+                ..any()
+            },
+            "...xx.x..",
+        ),
+        (
+            Condition {
+                code: vec!["limit".to_owned()],
+                ..statuses(400, 599)
+            },
+            "....x....",
+        ),
+        (
+            Condition {
+                headers: pair("X-Why", "a"),
+                ..any()
+            },
+            "...xx....",
+        ),
+        (
+            Condition {
+                headers: pair("x-why", "A"),
+                ..any()
+            },
+            ".........",
+        ),
+        (
+            Condition {
+                sent: Some(false),
+                ..any()
+            },
+            "x........",
+        ),
+        (
+            Condition {
+                sent: Some(true),
+                ..any()
+            },
+            ".xx.xx...",
+        ),
+        (
+            Condition {
+                stage: Some(Stage::Connect),
+                ..any()
+            },
+            "x........",
+        ),
+        (
+            Condition {
+                stage: Some(Stage::Send),
+                ..any()
+            },
+            ".xx......",
+        ),
+        (
+            Condition {
+                stage: Some(Stage::Response),
+                ..any()
+            },
+            "....xx...",
+        ),
+        (
+            Condition {
+                stage: Some(Stage::Verify),
+                ..statuses(500, 500)
+            },
+            ".......x.",
+        ),
+        (
+            Condition {
+                stage: Some(Stage::Decode),
+                ..any()
+            },
+            "........x",
+        ),
+    ] {
+        let rules = [rule(when)];
+        let others = [
+            classify_unverified(&rules, &failure(Cause::status(500))),
+            classify_undecodable(&rules, Reason::DecodeFailed),
+        ];
+        let all = causes
+            .iter()
+            .map(|cause| classify(&rules, &failure(cause.clone())))
+            .chain(others);
+        assert_eq!(
+            all.map(|found| found.rule.map_or('.', |_| 'x'))
+                .collect::<String>(),
+            expected,
+            "{rules:?}"
+        );
+    }
+}
+
+#[test]
+fn the_first_rule_that_matches_gives_class_reason_and_ladder() {
+    let mut policy = once(policy(&[5, 60, 600]));
+    policy.ladder.last_tier_repeats = 2;
+    policy.failure.rules = vec![
+        Rule {
+            class: Class::Permanent,
+            reason: "gone".parse().ok(),
+            ..rule(statuses(410, 410))
+        },
+        Rule {
+            tiers: Some(vec![TierIndex(1)]),
+            ..rule(statuses(400, 499))
+        },
+        Rule {
+            tiers: Some(vec![]),
+            ..rule(statuses(500, 500))
+        },
+    ];
+    for (outcome, times, reason) in [
+        (status(410), vec![0], "gone"),
+        (status(409), vec![0, 60_000, 120_000], "exhausted"),
+        (wait_for(90_000), vec![0, 90_000, 180_000], "exhausted"),
+        (status(500), vec![0], "exhausted"),
+        (
+            status(503),
+            vec![0, 5_000, 65_000, 665_000, 1_265_000],
+            "exhausted",
+        ),
+    ] {
+        assert_eq!(life(policy.clone(), 0, outcome), (times, reason.to_owned()));
+    }
+}
+
+#[test]
+fn the_ladder_is_that_of_the_rule_that_matched_last() {
+    let mut policy = once(policy(&[5, 60, 600]));
+    policy.failure.rules = vec![Rule {
+        tiers: Some(vec![TierIndex(0)]),
+        ..rule(statuses(409, 409))
+    }];
+    let mut deployment = Deployment::new(policy, 1);
+    deployment.handler =
+        Box::new(|delivery| Some(status(if delivery.attempt == 3 { 409 } else { 500 })));
+    deployment.send(1);
+    deployment.run(100_000);
+    assert_eq!(deployment.told(Target::DeadLetter, "attempt"), ["3"]);
+}
+
+#[test]
+fn a_tier_is_taken_only_where_wait_and_timeout_end_by_the_deadline() {
+    for (deadline, takes, outcome, times, reason) in [
+        (7_000, 0, status(500), vec![0, 5_000], "exhausted"),
+        (6_999, 0, status(500), vec![0], "deadline"),
+        (8_500, 1_500, status(500), vec![0, 6_500], "exhausted"),
+        (8_500, 1_501, status(500), vec![0], "deadline"),
+        (22_000, 0, wait_for(20_000), vec![0, 20_000], "exhausted"),
+        (22_000, 0, wait_for(20_001), vec![0], "deadline"),
+    ] {
+        let (deadline, handler_timeout) = (Duration::from_millis(deadline), Duration::from_secs(2));
+        assert_eq!(
+            life(
+                Policy {
+                    deadline,
+                    handler_timeout,
+                    ..once(policy(&[5]))
+                },
+                takes,
+                outcome
+            ),
+            (times, reason.to_owned())
+        );
+    }
+}
+
+#[test]
+fn executions_in_place_begin_within_budget_and_deadline() {
+    for (budget, deadline, executions) in
+        [(200, 999, 3), (199, 999, 2), (999, 200, 3), (999, 199, 2)]
+    {
+        let mut policy = Policy {
+            deadline: Duration::from_millis(deadline),
+            ..policy(&[])
+        };
+        (policy.in_place.cap, policy.in_place.budget) =
+            (Duration::ZERO, Duration::from_millis(budget));
+        assert_eq!(
+            life(policy, 100, status(500)).0.len(),
+            executions,
+            "{budget} {deadline}"
+        );
+    }
+}
+
+#[test]
+fn retry_after_is_kept_to_whatever_the_class() {
+    let failure = Failure {
+        retry_after: Some(Duration::from_secs(5)),
+        ..failure(Cause::status(500))
+    };
+    assert_eq!(
+        life(policy(&[5]), 0, Outcome::Failed(failure)).0,
+        [0, 5_000]
+    );
+}
+
+#[test]
+fn waits_in_place_are_uniform_up_to_the_cap() {
+    let mut policy = policy(&[]);
+    (policy.in_place.executions, policy.in_place.budget) = (5_001, Duration::MAX);
+    policy.in_place.cap = policy.in_place.base;
+    let mut tenths = [0; 10];
+    for pair in life(policy, 0, status(500)).0.windows(2) {
+        tenths[usize::try_from((pair[1] - pair[0]).saturating_sub(1) / 10).unwrap()] += 1;
+    }
+    assert!(
+        tenths.iter().all(|count| (430..570).contains(count)),
+        "{tenths:?}"
+    );
+}
+
+#[test]
+fn a_record_found_past_its_deadline_is_delivered_once_more() {
+    let mut deployment = Deployment::new(
+        Policy {
+            deadline: Duration::from_secs(100),
+            ..policy(&[5, 6, 7])
+        },
+        1,
+    );
+    deployment.answers(status(500));
+    deployment.send(1);
+    deployment.run(4_000);
+    deployment.worker.millis = 200_000;
+    assert_eq!(deployment.run(100_000).len(), 1);
+    assert_eq!(deployment.told(Target::DeadLetter, "reason"), ["deadline"]);
+}
+
+#[test]
+fn a_deadline_that_is_shortened_makes_no_poison_of_what_waits() {
+    const DAY: u64 = 86_400_000;
+    let mut deployment = Deployment::new(
+        Policy {
+            deadline: Duration::from_millis(7 * DAY),
+            ..policy(&[3_600])
+        },
+        1,
+    );
+    deployment.answers(wait_for(3 * DAY));
+    deployment.send(1);
+    deployment.run(1_000);
+    deployment.policy.deadline = Duration::from_secs(7_200);
+    deployment.restart();
+    assert_eq!(deployment.run(4 * DAY).len(), 1);
+}
+
+#[test]
+fn a_record_expires_when_it_would_be_executed_a_millisecond_too_old() {
+    for (limit, times, reason) in [
+        (5_000, vec![0, 5_000], "exhausted"),
+        (4_999, vec![0], "expired"),
+    ] {
+        let mut policy = once(policy(&[5]));
+        policy.failure.expires_after = Some(Duration::from_millis(limit));
+        assert_eq!(life(policy, 0, status(500)), (times, reason.to_owned()));
+    }
+}
+
+#[test]
+fn a_record_that_says_when_it_is_due_has_its_first_attempt_then() {
+    let name = HeaderName::from_static("deliver-at");
+    for (due, at) in [
+        ("1130000", Some(130_000)),
+        ("1970-01-01T00:17:41Z", Some(65_000)),
+        ("1000000", Some(0)),
+        ("soon", None),
+        ("99999999999", None),
+    ] {
+        let mut deployment = Deployment::new(
+            Policy {
+                due: Some(name.clone()),
+                ..policy(&[5, 60])
+            },
+            1,
+        );
+        let headers = vec![Header {
+            name: name.clone(),
+            value: Some(due.into()),
+        }];
+        deployment.append(
+            P,
+            Lane::Source,
+            Record {
+                headers,
+                ..record(0, "a")
+            },
+        );
+        assert_eq!(
+            deployment
+                .run(900_000)
+                .pop()
+                .map(|call| (call.at, call.delivery.attempt)),
+            at.zip(Some(1)),
+            "{due}"
+        );
+        assert_eq!(
+            deployment.to(Target::DeadLetter).len(),
+            usize::from(at.is_none())
+        );
+    }
+}

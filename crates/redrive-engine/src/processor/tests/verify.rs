@@ -1,0 +1,177 @@
+//! Unknown outcomes: after a call without a verdict, and after a crash.
+
+use super::deployment::*;
+use super::*;
+use redrive_core::outcome::Finding::{self, NotApplied, Pending};
+use redrive_core::policy::UnknownOutcome;
+
+fn verifying(executions: u32) -> Deployment {
+    let mut policy = Policy {
+        unknown: UnknownOutcome::Verify,
+        deadline: Duration::from_secs(18),
+        ..policy(&[5])
+    };
+    policy.in_place.executions = executions;
+    Deployment::new(policy, 1)
+}
+
+/// Executions as `x`, verifications as `?`, each with its attempt.
+fn story(calls: &[Call]) -> String {
+    let word = |call: &Call| {
+        format!(
+            "{}{}",
+            if call.asks { '?' } else { 'x' },
+            call.delivery.attempt
+        )
+    };
+    calls.iter().map(word).collect::<Vec<_>>().join(" ")
+}
+
+fn asked(calls: &[Call]) -> Vec<i64> {
+    calls
+        .iter()
+        .filter(|call| call.asks)
+        .map(|call| call.delivery.id.offset.0)
+        .collect()
+}
+
+#[test]
+fn every_finding_has_its_next_step() {
+    let (applied, silent) = (
+        || Finding::Applied(done()),
+        || Finding::NoAnswer(failure(Cause::status(400))),
+    );
+    for (executions, findings, calls, dead) in [
+        (1, vec![applied()], "x1 ?1", ""),
+        (2, vec![NotApplied, applied()], "x1 ?1 x1 ?1", ""),
+        (1, vec![NotApplied, applied()], "x1 ?1 ?2", ""),
+        (1, vec![], "x1 ?1 ?2 x2 ?2", "exhausted"),
+        (1, vec![Pending, Pending, applied()], "x1 ?1 ?1 ?1", ""),
+        (
+            1,
+            vec![Pending, NotApplied, Pending, NotApplied],
+            "x1 ?1 ?1 x1 ?1 ?1",
+            "exhausted",
+        ),
+        (1, vec![Pending; 9], "x1 ?1 ?1 ?1 ?1", "deadline"),
+        (2, vec![silent(); 9], "x1 ?1 ?1 ?2 ?2", "exhausted"),
+    ] {
+        let mut deployment = verifying(executions);
+        deployment.answers(status(504));
+        deployment.findings = findings.into();
+        deployment.send(1);
+        assert_eq!(story(&deployment.run(60_000)), calls);
+        assert_eq!(
+            deployment.told(Target::DeadLetter, "reason").concat(),
+            dead,
+            "{calls}"
+        );
+        assert_eq!(
+            deployment.to(Target::Output).len(),
+            usize::from(dead.is_empty()),
+            "{calls}"
+        );
+    }
+}
+
+#[test]
+fn a_failure_without_a_side_effect_is_not_verified() {
+    let mut deployment = verifying(2);
+    deployment.answers(status(503));
+    deployment.send(1);
+    assert_eq!(story(&deployment.run(60_000)), "x1 x1 x2 x2");
+}
+
+#[test]
+fn a_call_that_outlasts_budget_and_deadline_is_verified_before_it_is_a_dead_letter() {
+    let mut deployment = verifying(3);
+    deployment.takes = 20_000;
+    deployment.answers(status(504));
+    deployment.send(1);
+    assert_eq!(story(&deployment.run(90_000)), "x1 ?1");
+}
+
+#[test]
+fn after_a_crash_what_was_there_is_verified_first_even_behind_a_stop_in_order() {
+    let mut deployment = verifying(1);
+    deployment.send(3);
+    assert_eq!(story(&deployment.run(0)), "x1 x1 x1");
+    deployment.restart();
+    deployment.restart_in_order();
+    deployment.send(3);
+    deployment.findings = [Pending].into();
+    assert_eq!(asked(&deployment.run(1_000)), [0, 1, 2]);
+    assert_eq!(story(&deployment.run(9_000)), "?1 x1");
+    deployment.send(3);
+    deployment.restart_in_order();
+    assert_eq!(story(&deployment.run(1_000)), "x1 x1 x1");
+}
+
+#[test]
+fn all_that_was_executed_while_nothing_could_be_committed_is_verified_whatever_the_window_is_then()
+{
+    let mut deployment = verifying(1);
+    deployment.send(500);
+    deployment.run(0);
+    deployment.aborts = true;
+    deployment.run(60_000);
+    let executed: Vec<i64> = deployment
+        .calls
+        .iter()
+        .map(|call| call.delivery.id.offset.0)
+        .collect();
+    (deployment.aborts, deployment.policy.flow.window) = (false, 4);
+    deployment.restart();
+    assert_eq!(asked(&deployment.run(60_000)), executed);
+}
+
+#[test]
+fn a_call_that_a_stop_cuts_off_is_verified_and_work_that_was_done_does_not_expire() {
+    let mut deployment = verifying(1);
+    deployment.takes = 60_000;
+    deployment.send(2);
+    deployment.run(1);
+    deployment.policy.failure.expires_after = Some(Duration::from_secs(1));
+    deployment.restart_in_order();
+    deployment.findings = [Finding::Applied(done())].into();
+    assert_eq!(story(&deployment.run(200_000)), "?1 ?1");
+    assert_eq!(
+        (
+            deployment.to(Target::Output).len(),
+            deployment.told(Target::DeadLetter, "reason")
+        ),
+        (1, vec!["expired".to_owned()])
+    );
+}
+
+#[test]
+fn a_worker_that_was_frozen_calls_only_once_it_has_committed_again() {
+    let mut deployment = verifying(1);
+    deployment.policy.concurrency = Some(1);
+    deployment.restart();
+    deployment.send(9);
+    deployment.run(0);
+    let (delivery, outcome) = (deployment.calls[0].delivery.id, done());
+    deployment.worker.millis += 20_000;
+    deployment.worker.tell(Event::Handled { delivery, outcome });
+    assert_eq!(deployment.worker.deliveries.len(), 0);
+    deployment.worker.end(TransactionResult::Committed);
+    assert_eq!(deployment.worker.deliveries.len(), 1);
+}
+
+#[test]
+fn work_that_was_done_is_not_lethal_unless_asking_for_it_is() {
+    for (deaths, target) in [(3, Target::Output), (4, Target::DeadLetter)] {
+        let mut deployment = verifying(1);
+        deployment.policy.failure.crash_limit = Some(1);
+        deployment.send(1);
+        deployment.restart();
+        for _ in 0..deaths {
+            deployment.run(0);
+            deployment.restart();
+        }
+        deployment.findings = [Finding::Applied(done())].into();
+        deployment.run(100);
+        assert_eq!(deployment.to(target).len(), 1);
+    }
+}

@@ -1,0 +1,200 @@
+//! Records that are taken out of their tiers: handled at once or never, and once at most.
+
+use super::cases::{refusal, request, told, with_a_letter};
+use super::copies::{results, send};
+use super::deployment::Deployment;
+use super::*;
+use redrive_core::control::Command;
+use redrive_core::outcome::Finding;
+use redrive_core::policy::UnknownOutcome;
+
+fn expedite(offset: i64) -> Command {
+    Command::Expedite {
+        lane: "retry.1m".to_owned(),
+        offset: Offset(offset),
+    }
+}
+
+fn cancel(offset: i64) -> Command {
+    Command::Cancel {
+        lane: "retry.1m".to_owned(),
+        offset: Offset(offset),
+    }
+}
+
+/// Three records wait for a minute, and the handler is mended.
+fn three_waiting(policy: Policy) -> Deployment {
+    let mut deployment = Deployment::new(once(policy), 1);
+    deployment.answers(fails(Class::Transient));
+    deployment.send(3);
+    deployment.run(200);
+    deployment.answers(done());
+    deployment.calls.clear();
+    deployment
+}
+
+/// The origins and attempts of what was executed.
+fn executed(deployment: &Deployment) -> Vec<(i64, u32)> {
+    let calls = deployment.calls.iter().filter(|call| !call.asks);
+    calls
+        .map(|call| {
+            (
+                call.delivery.envelope.origin.offset.0,
+                call.delivery.attempt,
+            )
+        })
+        .collect()
+}
+
+#[test]
+fn an_expedited_record_is_handled_at_once_and_the_next_owner_passes_over_it() {
+    let mut deployment = three_waiting(policy(&[60]));
+    assert_eq!(refusal(&mut deployment, "ada", expedite(1)), None);
+    assert_eq!(executed(&deployment), [(1, 2)]);
+    deployment.restart();
+    deployment.run(200_000);
+    assert_eq!(executed(&deployment), [(1, 2), (0, 2), (2, 2)]);
+    let ended = deployment
+        .to(Target::State)
+        .iter()
+        .filter(|write| write.value.is_none())
+        .count();
+    assert_eq!(
+        (ended, deployment.marks[&P].withdraws),
+        (1, false),
+        "its note is gone"
+    );
+}
+
+#[test]
+fn a_cancelled_record_is_never_handled_and_is_a_dead_letter_with_a_closed_case() {
+    let mut deployment = three_waiting(policy(&[60]));
+    assert_eq!(refusal(&mut deployment, "ada", cancel(0)), None);
+    deployment.run(200_000);
+    assert_eq!(executed(&deployment), [(1, 2), (2, 2)]);
+    let said = ["reason", "detail", "case"].map(|name| deployment.told(Target::DeadLetter, name));
+    assert_eq!(
+        said,
+        [["cancelled"], ["cancelled by `ada`"], ["orders/0/0#1"]]
+    );
+    assert_eq!(told(&deployment.written), ["#1 1 cancelled"]);
+}
+
+#[test]
+fn what_was_withdrawn_or_is_with_the_handler_or_is_not_there_is_refused() {
+    let mut deployment = three_waiting(policy(&[60]));
+    refusal(&mut deployment, "ada", expedite(1));
+    assert!(
+        refusal(&mut deployment, "ada", cancel(1))
+            .unwrap()
+            .starts_with("too late: it was expedited")
+    );
+    assert_eq!(
+        refusal(&mut deployment, "ada", cancel(3)).unwrap(),
+        "`retry.1m` has no record at `3`"
+    );
+    let source = Command::Cancel {
+        lane: "source".to_owned(),
+        offset: Offset(0),
+    };
+    assert_eq!(
+        refusal(&mut deployment, "ada", source).unwrap(),
+        "there is no tier `source`"
+    );
+    deployment.takes = 10_000;
+    deployment.run(60_000);
+    assert!(
+        refusal(&mut deployment, "ada", cancel(2))
+            .unwrap()
+            .starts_with("too late: it was handled")
+    );
+    assert_eq!(deployment.to(Target::Replay).len(), 1);
+}
+
+#[test]
+fn a_tier_does_not_pass_over_a_record_for_a_request_that_is_not_committed() {
+    let (mut worker, tier) = (Worker::running(policy(&[60])), Lane::Tier(TierIndex(0)));
+    worker.notes_by_themselves = Answers::Committed;
+    worker.fetch(tier, vec![waiting(0, 60_000)]);
+    worker.wait(59_900);
+    worker.fetch(Lane::Control, vec![request(0, "ada", cancel(0))]);
+    let at = DeliveryId {
+        partition: P,
+        epoch: worker.epoch(),
+        lane: tier,
+        offset: Offset(0),
+    };
+    worker.tell(Event::Sought {
+        at,
+        record: Some(Box::new(waiting(0, 60_000))),
+    });
+    worker.end(TransactionResult::Aborted(AbortCause::Unwritable {
+        target: Target::Replay,
+        detail: String::new(),
+    }));
+    worker.wait(900);
+    assert!(worker.transactions.is_empty() && worker.deliveries.is_empty());
+    worker.wait(100);
+    worker.end(TransactionResult::Committed);
+    worker.wait(10);
+    assert!(
+        worker.end(TransactionResult::Committed).tasks[0]
+            .offsets
+            .contains(&(tier, Offset(1)))
+    );
+    assert!(worker.deliveries.is_empty());
+}
+
+#[test]
+fn a_replay_hears_that_its_record_was_cancelled() {
+    let mut deployment = with_a_letter(policy(&[60]));
+    deployment.answers(fails(Class::Transient));
+    send(&mut deployment, "a", &[]);
+    deployment.run(200);
+    refusal(&mut deployment, "ada", cancel(0));
+    assert_eq!(results(&deployment.written, "a"), ["waiting", "failed"]);
+    assert_eq!(
+        told(&deployment.written)[2..],
+        ["#2 1 cancelled", "#1 3 failed"]
+    );
+}
+
+#[test]
+fn an_expedited_record_that_an_earlier_owner_may_have_executed_is_verified_first() {
+    let mut deployment = three_waiting(Policy {
+        unknown: UnknownOutcome::Verify,
+        ..policy(&[60])
+    });
+    deployment.takes = 10_000;
+    deployment.run(61_000);
+    assert_eq!(executed(&deployment).len(), 3);
+    deployment.append(P, Lane::Control, request(0, "ada", expedite(1)));
+    deployment
+        .findings
+        .extend([done(), done(), done()].map(Finding::Applied));
+    deployment.takes = 1;
+    deployment.restart();
+    deployment.run(1_000);
+    assert_eq!(
+        (
+            deployment.to(Target::Replay).len(),
+            deployment.to(Target::Output).len()
+        ),
+        (1, 3)
+    );
+    assert_eq!(executed(&deployment).len(), 3);
+}
+
+#[test]
+fn what_was_withdrawn_is_still_known_after_an_owner_that_lacks_its_tier() {
+    let mut deployment = three_waiting(policy(&[60]));
+    refusal(&mut deployment, "ada", expedite(1));
+    let whole = std::mem::replace(&mut deployment.policy, policy(&[]));
+    deployment.restart();
+    deployment.send(1);
+    deployment.run(200);
+    deployment.policy = whole;
+    deployment.restart();
+    deployment.run(200_000);
+    assert_eq!(executed(&deployment), [(1, 2), (3, 1), (0, 2), (2, 2)]);
+}

@@ -1,0 +1,190 @@
+//! From an HTTP answer to an outcome.
+
+use std::collections::BTreeSet;
+
+use bytes::Bytes;
+use hyper::StatusCode;
+use hyper::header::{HeaderMap, HeaderName};
+use serde_json::Value;
+
+use crate::http::response::{Body, Whole};
+use crate::http::{explanation, payload_headers, retry_after, without_bom};
+use crate::passthrough::Answer;
+use redrive_core::class::Class;
+use redrive_core::classify::classify;
+use redrive_core::envelope::Envelope;
+use redrive_core::outcome::{
+    ANSWER_TOO_LARGE, Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName,
+};
+use redrive_core::pointer::Pointer;
+use redrive_core::rule::{Rule, Stage};
+use redrive_topology::model::{OutputHeaders, Pipeline};
+
+const REDRIVE_REASON: HeaderName = HeaderName::from_static("redrive-reason");
+
+/// Takes from answers what the pipeline goes by.
+#[derive(Debug)]
+pub(super) struct Reader {
+    pub(super) rules: Vec<Rule>,
+    code: Option<Pointer>,
+    /// The headers that rules name.
+    named: BTreeSet<String>,
+    success: Scrutiny,
+    answer: Answer,
+    output_headers: OutputHeaders,
+    /// Whether the body is converted to another format before it is written.
+    encodes: bool,
+}
+
+/// How much of a 2xx answer rules look at.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum Scrutiny {
+    Nothing,
+    Head,
+    Body,
+}
+
+impl Reader {
+    pub(super) fn new(
+        pipeline: &Pipeline,
+        code: Option<Pointer>,
+        answer: Answer,
+        output_headers: OutputHeaders,
+    ) -> Self {
+        let (rules, encodes) = (
+            &pipeline.policy.failure.rules,
+            pipeline.payload.encode.is_some(),
+        );
+        let conditions = || rules.iter().map(|rule| &rule.when);
+        let named = conditions()
+            .flat_map(|when| &when.headers)
+            .map(|(name, _)| name.clone())
+            .collect();
+        let success = conditions()
+            .filter(|when| when.may_match_success() && when.stage != Some(Stage::Verify))
+            .map(|when| {
+                if when.code.is_empty() {
+                    Scrutiny::Head
+                } else {
+                    Scrutiny::Body
+                }
+            })
+            .fold(Scrutiny::Nothing, Ord::max);
+        Self {
+            rules: rules.clone(),
+            code,
+            named,
+            success,
+            answer,
+            output_headers,
+            encodes,
+        }
+    }
+
+    /// The outcome of an answer whose status says that the work is done.
+    pub(super) fn result(&self, whole: Whole, envelope: &Envelope) -> Outcome {
+        let status = whole.status;
+        if self.success != Scrutiny::Nothing && status.is_success() {
+            let failure = self.failure(&whole);
+            if classify(&self.rules, &failure).rule.is_some() {
+                return Outcome::Failed(failure);
+            }
+        }
+        match (whole.body, self.answer) {
+            (Body::Whole(value), Answer::Written) if status != StatusCode::NO_CONTENT => {
+                Outcome::Done(vec![self.output(value, &whole.headers, envelope)])
+            }
+            (Body::Whole(_), _) => Outcome::done(),
+            // Unless its code, which was not read, might have said no.
+            (_, Answer::Ignored) if self.success != Scrutiny::Body => Outcome::done(),
+            (Body::Longer(limit), _) => {
+                let detail = format!(
+                    "{status} with a body of more than {limit} bytes: raise `max-response-size` or the output topic's `max.message.bytes`"
+                );
+                Outcome::failed(Class::Permanent, ANSWER_TOO_LARGE, detail)
+            }
+            (Body::Undecodable(why), _) => Outcome::failed(
+                Class::Permanent,
+                ENCODE_FAILED,
+                format!("{status} with a body that cannot be decoded: {why}"),
+            ),
+        }
+    }
+
+    fn output(&self, value: Bytes, response: &HeaderMap, envelope: &Envelope) -> Output {
+        let mut headers = envelope.foreign.clone();
+        if self.output_headers == OutputHeaders::DescribeResponse {
+            // A value that comes back unchanged may need its schema id to be read.
+            let is_echo = envelope.value.as_ref() == Some(&value)
+                && !self.encodes
+                && !response.contains_key("ce-id");
+            if !is_echo {
+                payload_headers::remove_descriptions(&mut headers);
+                payload_headers::add_cloud_event(&mut headers, response);
+            }
+            if !self.encodes {
+                payload_headers::add_content_type(&mut headers, response);
+            }
+        }
+        Output {
+            to: OutputName::Main,
+            key: envelope.key.clone(),
+            value: Some(value),
+            headers,
+        }
+    }
+
+    /// An answer in the parts that rules match.
+    pub(super) fn failure(&self, whole: &Whole) -> Failure {
+        let (
+            Whole {
+                status, headers, ..
+            },
+            body,
+        ) = (whole, whole.bytes());
+        let reason = headers
+            .get(REDRIVE_REASON)
+            .and_then(|reason| reason.to_str().ok()?.parse().ok());
+        let code = self.code.as_ref().and_then(|place| code(body, place));
+        let named = self.named.iter().flat_map(|name| {
+            let values = headers.get_all(name).into_iter();
+            values.map(|value| {
+                (
+                    name.clone(),
+                    String::from_utf8_lossy(value.as_bytes()).into_owned(),
+                )
+            })
+        });
+        let mut detail = status.to_string();
+        if let Some(code) = code.as_deref().and_then(explanation::one_line) {
+            detail = format!("{detail}, code `{code}`");
+        }
+        // The body of a 2xx is a result, whatever its type.
+        if !status.is_success()
+            && let Some(text) = explanation::of(whole)
+        {
+            detail = format!("{detail}: {text}");
+        }
+        let cause = Cause::Status {
+            status: status.as_u16(),
+            reason,
+            code,
+            headers: named.collect(),
+        };
+        Failure {
+            cause,
+            detail,
+            retry_after: retry_after::read(headers),
+        }
+    }
+}
+
+/// The string or the number at this place of a JSON body.
+fn code(body: &[u8], place: &Pointer) -> Option<String> {
+    let document: Value = serde_json::from_slice(without_bom(body)).ok()?;
+    match document.pointer(place.as_str())? {
+        Value::String(text) => Some(text.clone()),
+        Value::Number(number) => Some(number.to_string()),
+        Value::Null | Value::Bool(_) | Value::Array(_) | Value::Object(_) => None,
+    }
+}

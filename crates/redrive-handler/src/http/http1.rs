@@ -1,0 +1,281 @@
+//! The pool of HTTP/1.1 connections to one server.
+//!
+//! hyper-util's pool opens a connection for every call that finds none idle, and keeps opening it after another has become
+//! free. Such bursts overflow a short listen backlog (5 in Python's `http.server`), and the calls time out. This pool grows by
+//! a few connections at a time, and a waiting call takes whichever is available first.
+
+use std::collections::VecDeque;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use std::time::Duration;
+
+use bytes::Bytes;
+use http_body_util::Full;
+use hyper::body::Incoming;
+use hyper::client::conn::http1::{self, SendRequest};
+use hyper::header::{HOST, HeaderMap, HeaderValue};
+use hyper::{Response, Uri};
+use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::{Instant, sleep, sleep_until, timeout, timeout_at};
+use tower::{BoxError, ServiceExt};
+
+use crate::http::client::{IDLE, Request};
+use crate::http::connection::{Connector, Evidence, expiry};
+use crate::http::response::{Body, Whole};
+use crate::http::{Bounds, broken, not_sent};
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::outcome::{Cause, Failure};
+
+const INCOMPLETE_REQUEST: ReasonName = ReasonName::from_static("incomplete-request");
+
+/// How many additional connections may wait for the server to accept them.
+const MAX_OPENING: usize = 4;
+
+/// A connection counts as accepted at its first response, or after this.
+const ACCEPTED_AFTER: Duration = Duration::from_millis(100);
+
+/// A call waits for its turn no longer than this, nor than a tenth of its timeout. Then it connects anyway.
+const MAX_WAIT: Duration = Duration::from_millis(250);
+
+#[derive(Debug)]
+pub(super) struct Http1 {
+    connector: Connector,
+    max_age: Option<Duration>,
+    idle: Arc<Mutex<Idle>>,
+    released: Notify,
+    opening: Arc<Semaphore>,
+}
+
+#[derive(Debug, Default)]
+struct Idle {
+    /// Oldest first. One that the server has closed stays: its replacement is no growth, and need not wait.
+    connections: VecDeque<(Instant, Connection)>,
+    has_timer: bool,
+}
+
+#[derive(Debug)]
+struct Connection {
+    sender: SendRequest<Full<Bytes>>,
+    evidence: Evidence,
+    expires: Option<Instant>,
+    task: AbortHandle,
+    is_reused: bool,
+    /// Dropped at the first response, which lets the next connection open.
+    opening: Option<oneshot::Sender<()>>,
+}
+
+impl Http1 {
+    pub(super) fn new(connector: Connector, max_age: Option<Duration>) -> Self {
+        let opening = Arc::new(Semaphore::new(MAX_OPENING));
+        Self {
+            connector,
+            max_age,
+            idle: Arc::default(),
+            released: Notify::new(),
+            opening,
+        }
+    }
+
+    /// Sends one request and reads its response. Repeats it only if a reused connection provably did not carry it.
+    pub(super) async fn call(
+        &self,
+        request: impl Fn() -> Request,
+        bounds: Bounds,
+    ) -> Result<Whole, Failure> {
+        loop {
+            let mut request = request();
+            let connection =
+                timeout_at(bounds.deadline, self.acquire(request.uri(), bounds.timeout)).await;
+            let connection = connection
+                .map_err(|_| not_sent(format!("no connection within {:?}", bounds.timeout)))?;
+            let mut connection = connection.map_err(|error| broken(Cause::NotSent, &*error))?;
+            to_origin_form(&mut request);
+            connection.evidence.begin_request();
+            let failure =
+                match timeout_at(bounds.deadline, connection.sender.send_request(request)).await {
+                    Ok(Ok(response)) => return self.finish(connection, response, bounds).await,
+                    Ok(Err(error)) => broken(Cause::Cut, &error),
+                    Err(_) => bounds.timed_out(),
+                };
+            if let Some(detail) = connection.evidence.refused_handshake() {
+                return Err(not_sent(detail));
+            }
+            if !connection.evidence.abandon_if_incomplete() {
+                return Err(failure);
+            }
+            if connection.is_reused && failure.cause != Cause::TimedOut {
+                continue;
+            }
+            // A server may refuse one record for its size. That must cost attempts, and is no sign of an outage.
+            let partly_sent = Cause::Named {
+                class: Class::Transient,
+                reason: INCOMPLETE_REQUEST,
+            };
+            let cause = if connection.evidence.has_sent_bytes() {
+                partly_sent
+            } else {
+                Cause::NotSent
+            };
+            let detail = format!(
+                "the request could not be sent completely: {}",
+                failure.detail
+            );
+            return Err(Failure {
+                cause,
+                detail,
+                retry_after: None,
+            });
+        }
+    }
+
+    /// Reads a response, which may have arrived before the request is written.
+    async fn finish(
+        &self,
+        mut connection: Connection,
+        response: Response<Incoming>,
+        bounds: Bounds,
+    ) -> Result<Whole, Failure> {
+        connection.opening = None;
+        let status = response.status();
+        let whole = Whole::read(response, bounds).await;
+        if status.is_success() && whole.is_ok() {
+            // A handler may acknowledge first and read afterwards.
+            timeout_at(bounds.deadline, connection.evidence.written())
+                .await
+                .map_err(|_| bounds.timed_out())?;
+        }
+        match (whole, connection.evidence.abandon_if_incomplete()) {
+            (Ok(whole), false) if !connection.evidence.has_early_response() => {
+                self.release(connection);
+                Ok(whole)
+            }
+            // A server that refuses a request unread resets the connection, which can cut its response.
+            (Err(_), true) if !status.is_success() => Ok(Whole {
+                status,
+                headers: HeaderMap::new(),
+                body: Body::Whole(Bytes::new()),
+            }),
+            (whole, _) => whole,
+        }
+    }
+
+    async fn acquire(&self, uri: &Uri, call_timeout: Duration) -> Result<Connection, BoxError> {
+        let permit = tokio::select! {
+            biased;
+            idle = self.next_idle() => match idle {
+                Some(connection) => return Ok(connection),
+                None => None,
+            },
+            permit = Arc::clone(&self.opening).acquire_owned() => permit.ok(),
+            () = async { sleep(MAX_WAIT.min(call_timeout / 10)).await } => None,
+        };
+        // A server with a full listen backlog drops the attempt, while it still serves the connections that it has.
+        let fallback = async {
+            sleep(call_timeout / 4).await;
+            loop {
+                if let Some(connection) = self.next_idle().await {
+                    return connection;
+                }
+            }
+        };
+        tokio::select! {
+            biased;
+            connected = self.connect(uri, permit) => connected,
+            connection = fallback => Ok(connection),
+        }
+    }
+
+    /// Waits for an idle connection. `None` if that one is closed or too old.
+    async fn next_idle(&self) -> Option<Connection> {
+        loop {
+            let newest = lock(&self.idle).connections.pop_back();
+            if let Some((since, mut connection)) = newest {
+                let now = Instant::now();
+                let is_current =
+                    now < since + IDLE && connection.expires.is_none_or(|expires| now < expires);
+                return (is_current && connection.sender.ready().await.is_ok())
+                    .then_some(connection);
+            }
+            self.released.notified().await;
+        }
+    }
+
+    async fn connect(
+        &self,
+        uri: &Uri,
+        permit: Option<OwnedSemaphorePermit>,
+    ) -> Result<Connection, BoxError> {
+        let opening = permit.map(|permit| {
+            let (opening, accepted) = oneshot::channel();
+            tokio::spawn(async move {
+                let _ = timeout(ACCEPTED_AFTER, accepted).await;
+                drop(permit);
+            });
+            opening
+        });
+        let stream = self.connector.clone().oneshot(uri.clone()).await?;
+        let evidence = stream.evidence.clone();
+        let (sender, connection) = http1::handshake(stream).await?;
+        let task = tokio::spawn(connection).abort_handle();
+        Ok(Connection {
+            sender,
+            evidence,
+            expires: expiry(self.max_age),
+            task,
+            is_reused: false,
+            opening,
+        })
+    }
+
+    fn release(&self, mut connection: Connection) {
+        connection.is_reused = true;
+        let mut idle = lock(&self.idle);
+        idle.connections.push_back((Instant::now(), connection));
+        if !std::mem::replace(&mut idle.has_timer, true) {
+            tokio::spawn(close_idle(Arc::downgrade(&self.idle)));
+        }
+        drop(idle);
+        self.released.notify_one();
+    }
+}
+
+impl Drop for Connection {
+    fn drop(&mut self) {
+        // In these cases its task may never end by itself.
+        if self.evidence.abandon_if_incomplete() || self.evidence.has_early_response() {
+            self.task.abort();
+        }
+    }
+}
+
+/// Closes connections as they reach the idle timeout. Ends when none is idle.
+async fn close_idle(idle: Weak<Mutex<Idle>>) {
+    let next_timeout = || {
+        let idle = idle.upgrade()?;
+        let (mut idle, now) = (lock(&idle), Instant::now());
+        idle.connections.retain(|(since, _)| now < *since + IDLE);
+        idle.has_timer = !idle.connections.is_empty();
+        idle.connections.front().map(|(since, _)| *since + IDLE)
+    };
+    while let Some(at) = next_timeout() {
+        sleep_until(at).await;
+    }
+}
+
+fn lock(idle: &Mutex<Idle>) -> MutexGuard<'_, Idle> {
+    idle.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Moves the authority from the request target to `Host` (RFC 9112, section 3.2.1).
+fn to_origin_form(request: &mut Request) {
+    let uri = std::mem::take(request.uri_mut());
+    if let Some(Ok(host)) = uri
+        .authority()
+        .map(|authority| HeaderValue::from_str(authority.as_str()))
+    {
+        request.headers_mut().entry(HOST).or_insert(host);
+    }
+    if let Some(target) = uri.into_parts().path_and_query {
+        *request.uri_mut() = target.into();
+    }
+}

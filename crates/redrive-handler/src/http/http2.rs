@@ -1,0 +1,180 @@
+//! Calls that share one connection: which of them were never processed, and so are sent again or count as not sent.
+
+use std::pin::pin;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+
+use h2::Reason;
+use hyper::Response;
+use hyper::body::Incoming;
+use hyper::http::Extensions;
+use hyper::rt::Executor;
+use hyper_util::client::legacy::connect::{CaptureConnection, capture_connection};
+use hyper_util::client::legacy::{Builder, Error, ResponseFuture};
+use hyper_util::rt::TokioTimer;
+use tokio::time::{Instant, timeout_at};
+
+use crate::http::client::{Pool, Request, pool};
+use crate::http::connection::{Connector, Evidence, expiry};
+use crate::http::response::Whole;
+use crate::http::{Bounds, broken, chain, not_sent};
+use redrive_core::outcome::{Cause, Failure};
+
+/// How often a request is sent that is turned away unprocessed: the second time is on a new connection.
+const MOST_TRIES: u8 = 3;
+
+/// Servers end the whole connection for a head that is too large, nginx from 8 KiB. Key and forwarded headers are a
+/// producer's to choose, and one record must not cut the calls of others.
+const LARGE_HEAD: usize = 8_000;
+
+/// The connections to one server.
+#[derive(Debug)]
+pub(super) struct Http2 {
+    builder: Builder,
+    connector: Connector,
+    max_age: Option<Duration>,
+    /// The one connection that calls share, and when it is replaced. Calls in flight finish on the old one.
+    shared: Mutex<(Pool, Option<Instant>)>,
+    /// Makes one for each request.
+    apart: Pool,
+}
+
+impl Http2 {
+    pub(super) fn new(
+        connector: Connector,
+        concurrency: usize,
+        timeout: Duration,
+        max_age: Option<Duration>,
+    ) -> Self {
+        let mut builder = Builder::new(OneAtATime::default());
+        builder.http2_only(true).timer(TokioTimer::new());
+        // A call that times out leaves its connection open: a dead one would take all further calls with it.
+        builder
+            .http2_keep_alive_interval(timeout)
+            .http2_keep_alive_timeout(timeout);
+        builder.http2_keep_alive_while_idle(true);
+        // Until the server has told its limit. Nobody knows what became of a call that waits for a stream at a GOAWAY.
+        builder.http2_initial_max_send_streams(concurrency + 1);
+        let [shared, apart] = [1, 0].map(|kept| pool(builder.clone(), connector.clone(), kept));
+        Self {
+            builder,
+            connector,
+            max_age,
+            shared: Mutex::new((shared, expiry(max_age))),
+            apart,
+        }
+    }
+
+    /// Sends one request and reads its response.
+    pub(super) async fn call(
+        &self,
+        request: impl Fn() -> Request,
+        bounds: Bounds,
+    ) -> Result<Whole, Failure> {
+        let response = timeout_at(bounds.deadline, self.send(request, bounds.timeout / 2)).await;
+        Whole::read(response.map_err(|_| bounds.timed_out())??, bounds).await
+    }
+
+    /// A request until the head of its answer. All calls wait for one of them to connect, and when that fails for the next: so
+    /// each gives up by itself after `to_connect`.
+    async fn send(
+        &self,
+        request: impl Fn() -> Request,
+        to_connect: Duration,
+    ) -> Result<Response<Incoming>, Failure> {
+        let mut tries = 1..MOST_TRIES;
+        loop {
+            let mut request = request();
+            let connection = capture_connection(&mut request);
+            let had_connection = || connection.connection_metadata().is_some();
+            let head: usize = request
+                .headers()
+                .iter()
+                .map(|(name, value)| name.as_str().len() + value.len())
+                .sum();
+            let mut response = if head > LARGE_HEAD {
+                self.apart.request(request)
+            } else {
+                self.on_shared(request)
+            };
+            let result = match tokio::time::timeout(to_connect, &mut response).await {
+                Ok(result) => result,
+                Err(_) if had_connection() => response.await,
+                Err(_) => return Err(not_sent(format!("no connection within {to_connect:?}"))),
+            };
+            match result.map_err(|error| (refused_handshake(&connection), error)) {
+                Ok(response) => return Ok(response),
+                Err((Some(detail), _)) => return Err(not_sent(detail)),
+                Err((_, error)) if error.is_connect() || !had_connection() => {
+                    return Err(broken(Cause::NotSent, &error));
+                }
+                Err((_, error)) if !is_turned_away(&error) => {
+                    return Err(broken(Cause::Cut, &error));
+                }
+                Err((_, error)) if tries.next().is_none() => {
+                    return Err(broken(Cause::NotSent, &error));
+                }
+                Err(_) => {}
+            }
+        }
+    }
+
+    fn on_shared(&self, request: Request) -> ResponseFuture {
+        let mut shared = self.shared.lock().unwrap_or_else(PoisonError::into_inner);
+        if shared.1.is_some_and(|expires| expires <= Instant::now()) {
+            *shared = (
+                pool(self.builder.clone(), self.connector.clone(), 1),
+                expiry(self.max_age),
+            );
+        }
+        shared.0.request(request)
+    }
+}
+
+fn refused_handshake(connection: &CaptureConnection) -> Option<String> {
+    let mut extras = Extensions::new();
+    connection
+        .connection_metadata()
+        .as_ref()?
+        .get_extras(&mut extras);
+    extras.get::<Evidence>()?.refused_handshake()
+}
+
+/// Whether the connection ended before a request was begun, or the server has said that it does not process it (RFC 9113,
+/// section 8.7): it refuses the stream, or ends the connection in order before it, as nginx does after every 1,000 requests.
+fn is_turned_away(error: &Error) -> bool {
+    let promises = |said: &h2::Error| {
+        let promise = if said.is_go_away() {
+            Reason::NO_ERROR
+        } else {
+            Reason::REFUSED_STREAM
+        };
+        said.is_remote() && said.reason() == Some(promise)
+    };
+    chain(error).any(|error| {
+        error.downcast_ref().is_some_and(hyper::Error::is_canceled)
+            || error.downcast_ref().is_some_and(promises)
+    })
+}
+
+/// Runs the tasks of a client, never two at a time. Otherwise (hyper 1.12, `proto::h2::client`):
+///
+/// 1. one task queues the head of a request;
+/// 2. another sends it, and reads that the server goes away *behind* that request;
+/// 3. the first fails the request with that GOAWAY, as if it had been turned away, and it is sent twice.
+#[derive(Clone, Default)]
+struct OneAtATime(Arc<Mutex<()>>);
+
+impl<F: Future<Output = ()> + Send + 'static> Executor<F> for OneAtATime {
+    fn execute(&self, task: F) {
+        let turns = Arc::clone(&self.0);
+        tokio::spawn(async move {
+            let mut task = pin!(task);
+            std::future::poll_fn(|context| {
+                let _turn = turns.lock();
+                task.as_mut().poll(context)
+            })
+            .await;
+        });
+    }
+}

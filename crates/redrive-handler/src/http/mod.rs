@@ -1,0 +1,250 @@
+//! The HTTP handler: one POST per execution, and one question per verification.
+//!
+//! Owns the connection, what goes over it and how the answer is read. It reports what happened; what that means for
+//! the record is decided in the core.
+//!
+//! **What was sent.** A side effect is possible as soon as the whole request may have reached the handler. So
+//! a call without a response is transient only with proof that it did not: there was no connection, the TLS handshake was refused, part
+//! of the request was never written, or HTTP/2 promises that it was not processed. Only such requests are repeated here and,
+//! once, a call whose token was refused.
+
+use std::error::Error;
+use std::io;
+use std::time::Duration;
+
+use hyper::StatusCode;
+use hyper::header::{AUTHORIZATION, HeaderValue};
+use tokio::time::{Instant, timeout_at};
+
+use crate::http::answer::Reader;
+use crate::http::client::{Client, Request};
+use crate::http::request::Form;
+use crate::http::response::Whole;
+use crate::http::token::{Renewal, Token};
+use crate::http::verify::Verifier;
+use crate::passthrough::Answer;
+use crate::{BuildHandlerError, Handler};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Cause, Failure, Finding, Outcome};
+use redrive_topology::model::{HttpHandler, HttpOptions, Pipeline};
+
+mod answer;
+pub mod client;
+mod connection;
+mod explanation;
+mod http1;
+mod http2;
+mod payload_headers;
+mod request;
+mod response;
+mod retry_after;
+mod token;
+mod value;
+mod verify;
+
+/// Calls an HTTP endpoint.
+#[derive(Debug)]
+pub(super) struct Http {
+    client: Client,
+    form: Form,
+    token: Option<Token>,
+    timeout: Duration,
+    max_response_size: usize,
+    reader: Reader,
+    verifier: Option<Verifier>,
+}
+
+/// The limits of one call.
+#[derive(Clone, Copy, Debug)]
+struct Bounds {
+    timeout: Duration,
+    deadline: Instant,
+    max_response_size: usize,
+}
+
+impl Http {
+    /// Prepares everything that is the same for each call. Opens no connection.
+    pub(super) fn new(
+        app: &str,
+        pipeline: &Pipeline,
+        spec: &HttpHandler,
+        options: HttpOptions,
+        answer: Answer,
+    ) -> Result<Self, BuildHandlerError> {
+        let (form, max_age) = (
+            Form::new(app, pipeline, spec, options.cloudevents)?,
+            options.max_connection_age,
+        );
+        Ok(Self {
+            client: client::new(spec, form.url(), spec.timeout, max_age)?,
+            form,
+            token: spec.token.as_ref().map(Token::new).transpose()?,
+            timeout: spec.timeout,
+            max_response_size: options
+                .max_response_size
+                .unwrap_or(HttpOptions::MAX_RESPONSE_SIZE),
+            reader: Reader::new(pipeline, spec.code.clone(), answer, options.output_headers),
+            verifier: spec
+                .verify
+                .as_ref()
+                .map(|verify| Verifier::new(spec, verify, max_age))
+                .transpose()?,
+        })
+    }
+
+    /// A call, and once more where the token was refused and there is a newer one.
+    async fn send(
+        &self,
+        client: &Client,
+        timeout: Duration,
+        request: impl Fn() -> Request,
+    ) -> Result<Whole, Failure> {
+        let bounds = Bounds {
+            timeout,
+            deadline: Instant::now() + timeout,
+            max_response_size: self.max_response_size,
+        };
+        let Some(token) = &self.token else {
+            return self.call(client, &request, None, bounds).await;
+        };
+        let bearer = token.current();
+        let whole = self
+            .call(client, &request, Some(bearer.clone()), bounds)
+            .await?;
+        if whole.status != StatusCode::UNAUTHORIZED {
+            return Ok(whole);
+        }
+        match timeout_at(bounds.deadline, token.renew(&bearer)).await {
+            Ok(Renewal::Newer(bearer)) => self.call(client, &request, Some(bearer), bounds).await,
+            Ok(Renewal::Same) | Err(_) => Ok(whole),
+            Ok(Renewal::Unreadable(detail)) => Err(Failure {
+                cause: Cause::NoToken,
+                detail,
+                retry_after: None,
+            }),
+        }
+    }
+
+    async fn call(
+        &self,
+        client: &Client,
+        request: &impl Fn() -> Request,
+        bearer: Option<HeaderValue>,
+        bounds: Bounds,
+    ) -> Result<Whole, Failure> {
+        let request = || {
+            let mut request = request();
+            if let Some(bearer) = &bearer {
+                request.headers_mut().insert(AUTHORIZATION, bearer.clone());
+            }
+            request
+        };
+        let mut whole = match client {
+            Client::Http1(client) => client.call(request, bounds).await?,
+            // Boxed, so that the future of every HTTP/1.1 call stays small.
+            Client::Http2(client) => Box::pin(client.call(request, bounds)).await?,
+        };
+        if !(whole.status.is_success() && self.form.asks_for_coding()) {
+            whole.decode(bounds.max_response_size);
+        }
+        Ok(whole)
+    }
+}
+
+impl Handler for Http {
+    async fn handle(&self, delivery: Delivery) -> Outcome {
+        match self
+            .send(&self.client, self.timeout, || self.form.request(&delivery))
+            .await
+        {
+            Ok(whole) if whole.status.is_success() => self.reader.result(whole, &delivery.envelope),
+            Ok(whole) => Outcome::Failed(self.reader.failure(&whole)),
+            Err(failure) => Outcome::Failed(failure),
+        }
+    }
+
+    async fn verify(&self, delivery: Delivery) -> Finding {
+        let Some(verifier) = &self.verifier else {
+            return Finding::NoAnswer(not_sent("the handler has no `verify`".to_owned()));
+        };
+        verifier
+            .ask(self, &delivery)
+            .await
+            .unwrap_or_else(Finding::NoAnswer)
+    }
+}
+
+impl Bounds {
+    fn timed_out(self) -> Failure {
+        Failure {
+            cause: Cause::TimedOut,
+            detail: format!("no complete response within {:?}", self.timeout),
+            retry_after: None,
+        }
+    }
+}
+
+const fn not_sent(detail: String) -> Failure {
+    Failure {
+        cause: Cause::NotSent,
+        detail,
+        retry_after: None,
+    }
+}
+
+/// JSON parsers may ignore a byte order mark (RFC 8259, section 8.1).
+fn without_bom(json: &[u8]) -> &[u8] {
+    json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json)
+}
+
+/// An error and what lies behind it.
+fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
+    std::iter::successors(Some(error), |&error| error.source())
+}
+
+/// A call that ended without a whole answer. The client's words do not hold the URL, which may hold secrets.
+fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
+    // The system has time limits of its own: for keep-alive, and for bytes that are not acknowledged.
+    let mut of_system = chain(error).filter_map(|error| {
+        error
+            .downcast_ref()
+            .or_else(|| error.downcast_ref().and_then(h2::Error::get_io))
+    });
+    let timed_out = cause == Cause::Cut
+        && of_system.any(|error: &io::Error| error.kind() == io::ErrorKind::TimedOut);
+    Failure {
+        cause: if timed_out { Cause::TimedOut } else { cause },
+        detail: in_words(error),
+        retry_after: None,
+    }
+}
+
+/// An error and its causes on one line.
+pub fn in_words(error: &(dyn Error + 'static)) -> String {
+    chain(error)
+        .map(ToString::to_string)
+        .collect::<Vec<_>>()
+        .join(": ")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_time_limit_of_the_system_is_a_timeout_once_the_request_was_sent() {
+        let cause = |cause, kind| {
+            let error = anyhow::Error::new(io::Error::from(kind)).context("connection error");
+            broken(cause, error.as_ref()).cause
+        };
+        assert_eq!(cause(Cause::Cut, io::ErrorKind::TimedOut), Cause::TimedOut);
+        assert_eq!(
+            cause(Cause::Cut, io::ErrorKind::ConnectionReset),
+            Cause::Cut
+        );
+        assert_eq!(
+            cause(Cause::NotSent, io::ErrorKind::TimedOut),
+            Cause::NotSent
+        );
+    }
+}

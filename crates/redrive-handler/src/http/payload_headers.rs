@@ -1,0 +1,144 @@
+//! The headers that describe a payload: its content type and its CloudEvents attributes, in requests and in output records.
+//!
+//! Follows the Kafka and HTTP protocol bindings of CloudEvents 1.0.
+
+use bytes::Bytes;
+use hyper::header::{CONTENT_ENCODING, CONTENT_TYPE, HeaderMap, HeaderName, HeaderValue};
+use percent_encoding::percent_decode;
+use serde::de::IgnoredAny;
+
+use crate::http::{value, without_bom};
+use redrive_core::event::Delivery;
+use redrive_core::record::{self, Header};
+
+/// Headers of a Kafka record that describe its value, in lower case: those of HTTP, Spring and Confluent.
+const DESCRIBE_VALUE: [&str; 8] = [
+    "content-type",
+    "content-encoding",
+    "content-length",
+    "contenttype",
+    "__typeid__",
+    "__contenttypeid__",
+    "__keytypeid__",
+    "__value_schema_id",
+];
+
+/// Prefixes of such headers: those of CloudEvents and Apicurio.
+const DESCRIBE_VALUE_PREFIXES: [&str; 2] = ["ce_", "apicurio.value."];
+
+/// The content type of a request for which the topology sets none. A tombstone has none.
+pub(super) fn content_type(delivery: &Delivery) -> Option<HeaderValue> {
+    const JSON: HeaderValue = HeaderValue::from_static("application/json");
+    let (body, headers) = (delivery.body()?, &delivery.envelope.foreign);
+    if delivery.json.is_some() {
+        return Some(JSON);
+    }
+    let declared = last(headers, "content-type").or_else(|| last(headers, "ce_datacontenttype"));
+    let declared = declared
+        .filter(|text| text.contains(&b'/'))
+        .and_then(|text| HeaderValue::from_maybe_shared(text.clone()).ok());
+    let is_json = || {
+        str::from_utf8(without_bom(body))
+            .is_ok_and(|text| serde_json::from_str::<IgnoredAny>(text).is_ok())
+    };
+    declared.or_else(|| {
+        Some(if is_json() {
+            JSON
+        } else {
+            HeaderValue::from_static("application/octet-stream")
+        })
+    })
+}
+
+/// The `ce-*` headers of a record that is a CloudEvent. Empty in structured mode, where the value holds the attributes.
+pub(super) fn cloud_event(delivery: &Delivery) -> Option<Vec<(HeaderName, HeaderValue)>> {
+    let headers = &delivery.envelope.foreign;
+    let is_structured = last(headers, "content-type").is_some_and(|text| {
+        text.to_ascii_lowercase()
+            .starts_with(b"application/cloudevents")
+    });
+    if is_structured && delivery.json.is_none() {
+        return Some(Vec::new());
+    }
+    let has = |name| last(headers, name).is_some_and(|text| !text.is_empty());
+    if !(has("ce_id") && has("ce_source") && has("ce_type")) {
+        return None;
+    }
+    let attributes = headers.iter().filter_map(|header| {
+        let name = header.name.as_str().to_ascii_lowercase();
+        let attribute = name
+            .strip_prefix("ce_")
+            .filter(|attribute| is_attribute(attribute))?;
+        Some((
+            HeaderName::try_from(format!("ce-{attribute}")).ok()?,
+            value::text(header.value.as_ref()?),
+        ))
+    });
+    // The record's own version replaces this one.
+    let version = (
+        HeaderName::from_static("ce-specversion"),
+        HeaderValue::from_static("1.0"),
+    );
+    Some(std::iter::once(version).chain(attributes).collect())
+}
+
+/// Removes the headers that describe the value of the source record.
+pub(super) fn remove_descriptions(headers: &mut Vec<Header>) {
+    headers.retain(|header| {
+        let name = header.name.as_str().to_ascii_lowercase();
+        !DESCRIBE_VALUE.contains(&name.as_str())
+            && !DESCRIBE_VALUE_PREFIXES
+                .iter()
+                .any(|prefix| name.starts_with(prefix))
+    });
+}
+
+/// Adds the content type and coding of a response, unless the record has them.
+pub(super) fn add_content_type(headers: &mut Vec<Header>, response: &HeaderMap) {
+    for name in [CONTENT_TYPE, CONTENT_ENCODING] {
+        if let Some(text) = response
+            .get(&name)
+            .filter(|_| last(headers, name.as_str()).is_none())
+        {
+            headers.push(header(name.as_str(), text.as_bytes().to_vec()));
+        }
+    }
+}
+
+/// Adds the attributes of a response that is a CloudEvent in binary mode.
+pub(super) fn add_cloud_event(headers: &mut Vec<Header>, response: &HeaderMap) {
+    headers.extend(response.iter().filter_map(|(name, text)| {
+        let attribute = name
+            .as_str()
+            .strip_prefix("ce-")
+            .filter(|attribute| is_attribute(attribute))?;
+        Some(header(
+            &format!("ce_{attribute}"),
+            percent_decode(text.as_bytes()).collect(),
+        ))
+    }));
+}
+
+/// `datacontenttype` travels as the content type in both bindings.
+fn is_attribute(name: &str) -> bool {
+    !name.is_empty()
+        && name.bytes().all(|byte| byte.is_ascii_alphanumeric())
+        && name != "datacontenttype"
+}
+
+/// Of repeated headers the last one counts, as in Kafka's `lastHeader`.
+fn last<'a>(headers: &'a [Header], name: &str) -> Option<&'a Bytes> {
+    headers
+        .iter()
+        .rfind(|header| header.name.as_str().eq_ignore_ascii_case(name))?
+        .value
+        .as_ref()
+}
+
+/// The value is a copy, so that the record does not keep a connection's buffer.
+fn header(name: &str, value: Vec<u8>) -> Header {
+    Header {
+        name: record::HeaderName::new(name),
+        value: Some(value.into()),
+    }
+}

@@ -1,0 +1,344 @@
+//! What one call sends: the value's bytes, and everything else in headers (CloudEvents 1.0, binary mode).
+
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use hyper::header::{
+    ACCEPT, ACCEPT_ENCODING, AUTHORIZATION, CACHE_CONTROL, CONTENT_LENGTH, CONTENT_TYPE, HeaderMap,
+    HeaderName, HeaderValue, USER_AGENT,
+};
+use hyper::{Method, Uri};
+use url::Url;
+
+use crate::BuildHandlerError;
+use crate::http::client::Request;
+use crate::http::{payload_headers, value};
+use redrive_core::event::Delivery;
+use redrive_core::record::Header;
+use redrive_core::trace::{self, TraceContext};
+use redrive_topology::model::{
+    CloudEvents, FRAMING_HEADERS, HttpHandler, IDENTITY_HEADERS, Pipeline, Shown, VerifyMethod,
+};
+
+const CE_SPECVERSION: HeaderName = HeaderName::from_static("ce-specversion");
+const CE_ID: HeaderName = HeaderName::from_static("ce-id");
+const CE_SOURCE: HeaderName = HeaderName::from_static("ce-source");
+const CE_TYPE: HeaderName = HeaderName::from_static("ce-type");
+const CE_TIME: HeaderName = HeaderName::from_static("ce-time");
+const IDEMPOTENCY_KEY: HeaderName = HeaderName::from_static("idempotency-key");
+const KEY: HeaderName = HeaderName::from_static("redrive-key");
+const KEY_JSON: HeaderName = HeaderName::from_static("redrive-key-json");
+const SCHEMA_ID: HeaderName = HeaderName::from_static("redrive-schema-id");
+const ATTEMPT: HeaderName = HeaderName::from_static("redrive-attempt");
+const EXECUTION: HeaderName = HeaderName::from_static("redrive-execution");
+const VERSION: HeaderName = HeaderName::from_static("redrive-version");
+const DUE: HeaderName = HeaderName::from_static("redrive-due");
+const REPLAY_ID: HeaderName = HeaderName::from_static("redrive-replay-id");
+const TOMBSTONE: HeaderName = HeaderName::from_static("redrive-tombstone");
+const TRACEPARENT: HeaderName = HeaderName::from_static(trace::TRACEPARENT);
+const TRACESTATE: HeaderName = HeaderName::from_static(trace::TRACESTATE);
+
+/// Room for the headers that differ from call to call, and those that the client adds.
+const OF_EACH_CALL: usize = 20;
+
+/// A record adds no further header names beyond this. No server accepts so many, and `HeaderMap` panics at 32,768.
+const MAX_HEADERS: usize = 1_000;
+
+const AGENT: HeaderValue = HeaderValue::from_static(concat!("redrive/", env!("CARGO_PKG_VERSION")));
+
+/// What is the same in every call of a handler.
+#[derive(Debug)]
+pub(super) struct Form {
+    url: Url,
+    uri: Uri,
+    headers: HeaderMap,
+    /// `ce-source` and `ce-type` of records that are not sent as their own CloudEvent.
+    event: [(HeaderName, HeaderValue); 2],
+    cloudevents: CloudEvents,
+    /// The names in `forward-headers`.
+    forward: Vec<HeaderName>,
+    /// Its patterns, without their `*`.
+    forward_prefixes: Vec<String>,
+    trace_context: bool,
+}
+
+impl Form {
+    /// Checks the URL and every header that the topology names.
+    pub(super) fn new(
+        app: &str,
+        pipeline: &Pipeline,
+        spec: &HttpHandler,
+        cloudevents: CloudEvents,
+    ) -> Result<Self, BuildHandlerError> {
+        let mut headers = HeaderMap::new();
+        for (name, text) in &spec.headers {
+            let key = match name.eq_ignore_ascii_case("host") {
+                true => hyper::header::HOST,
+                false => own_name(name)?,
+            };
+            if key == AUTHORIZATION && spec.token.is_some() {
+                return Err(header(name, "`token` sets it"));
+            }
+            let mut value = HeaderValue::from_str(&text.plain)
+                .map_err(|_| header(name, "its value holds characters that HTTP does not carry"))?;
+            value.set_sensitive(text.shown == Shown::Masked);
+            headers.append(key, value);
+        }
+        let (mut forward, mut forward_prefixes) = (Vec::new(), Vec::new());
+        for name in &spec.forward_headers {
+            let key = own_name(name.as_str())?;
+            if let Some(prefix) = key.as_str().strip_suffix('*') {
+                forward_prefixes.push(prefix.to_owned());
+                continue;
+            }
+            if headers.contains_key(&key) || (key == AUTHORIZATION && spec.token.is_some()) {
+                return Err(header(
+                    name.as_str(),
+                    "it is forwarded, and the handler sets it as well",
+                ));
+            }
+            // The context is sent anyway, and only where it is well-formed.
+            if !(spec.trace_context && [TRACEPARENT, TRACESTATE].contains(&key)) {
+                forward.push(key);
+            }
+        }
+        let event = [
+            (CE_SOURCE, format!("/{app}/{}", pipeline.name)),
+            (CE_TYPE, pipeline.source.to_string()),
+        ]
+        .map(|(name, text)| (name, value::text(&text.into())));
+        let (url, uri) = url(&spec.url)?;
+        Ok(Self {
+            url,
+            uri,
+            headers,
+            event,
+            cloudevents,
+            forward,
+            forward_prefixes,
+            trace_context: spec.trace_context,
+        })
+    }
+
+    /// Where the calls go.
+    pub(super) const fn url(&self) -> &Url {
+        &self.url
+    }
+
+    /// Whether the topology sets `Accept-Encoding`, and so wants results in the coding that the handler chooses.
+    pub(super) fn asks_for_coding(&self) -> bool {
+        self.headers.contains_key(ACCEPT_ENCODING)
+    }
+
+    /// The request of one execution. Shares the value's bytes.
+    pub(super) fn request(&self, delivery: &Delivery) -> Request {
+        let mut request = self.head(Method::POST, self.uri.clone(), delivery);
+        if !request.headers().contains_key(CONTENT_TYPE)
+            && let Some(content_type) = payload_headers::content_type(delivery)
+        {
+            request.headers_mut().insert(CONTENT_TYPE, content_type);
+        }
+        set_body(&mut request, delivery.body().cloned().unwrap_or_default());
+        request
+    }
+
+    /// The request of one verification: the headers of an execution, and no value.
+    pub(super) fn question(&self, method: VerifyMethod, url: Uri, delivery: &Delivery) -> Request {
+        let mut request = self.head(Method::GET, url, delivery);
+        // A 404 may be cached without saying so (RFC 9110, section 15.1).
+        request.headers_mut().append(
+            CACHE_CONTROL,
+            HeaderValue::from_static("no-cache, no-store"),
+        );
+        if method == VerifyMethod::Post {
+            *request.method_mut() = Method::POST;
+            // Or whatever makes POSTs idempotent would keep this answer, and give it again when it is no longer true.
+            request.headers_mut().remove(IDEMPOTENCY_KEY);
+            set_body(&mut request, Bytes::new());
+        }
+        request
+    }
+
+    fn head(&self, method: Method, url: Uri, delivery: &Delivery) -> Request {
+        let envelope = &delivery.envelope;
+        let mut request = Request::default();
+        (*request.method_mut(), *request.uri_mut()) = (method, url);
+        let headers = request.headers_mut();
+        headers.reserve(self.headers.len() + self.forward.len() + OF_EACH_CALL);
+        for (name, value) in &self.headers {
+            headers.append(name, value.clone());
+        }
+        let event_id = envelope.event_id();
+        let operation_id = envelope.identity.operation_id.as_ref().unwrap_or(&event_id);
+        headers.insert(IDEMPOTENCY_KEY, value::text(operation_id));
+        self.forward(&envelope.foreign, headers);
+        let own_event = (self.cloudevents == CloudEvents::Forward)
+            .then(|| payload_headers::cloud_event(delivery));
+        if let Some(attributes) = own_event.flatten() {
+            for (name, value) in attributes.into_iter().take(MAX_HEADERS) {
+                headers.insert(name, value);
+            }
+        } else {
+            headers.insert(CE_SPECVERSION, HeaderValue::from_static("1.0"));
+            headers.insert(CE_ID, value::text(&event_id));
+            headers.extend(self.event.clone());
+            headers.extend(value::rfc3339(envelope.origin_timestamp).map(|time| (CE_TIME, time)));
+        }
+        if let Some(key) = &envelope.key {
+            headers.insert(KEY, value::text(&Bytes::from(STANDARD.encode(key))));
+        }
+        if let Some(key) = delivery.json.as_ref().and_then(|json| json.key.as_ref()) {
+            headers.insert(KEY_JSON, value::text(key));
+        }
+        if let Some(id) = envelope.schema_id {
+            headers.insert(SCHEMA_ID, HeaderValue::from(id));
+        }
+        headers.insert(ATTEMPT, HeaderValue::from(delivery.attempt));
+        headers.insert(EXECUTION, HeaderValue::from(delivery.execution));
+        if let Some(due) = delivery.due {
+            headers.insert(DUE, HeaderValue::from(due.as_millis()));
+        }
+        if let Some(version) = envelope.version {
+            headers.insert(VERSION, HeaderValue::from(version.0));
+        }
+        if let Some(Ok(id)) = envelope
+            .life
+            .replay
+            .as_ref()
+            .map(|replay| HeaderValue::from_str(replay.id.as_str()))
+        {
+            headers.insert(REPLAY_ID, id);
+        }
+        if self.trace_context
+            && let Some(context) = TraceContext::of(&envelope.foreign)
+        {
+            for (name, value) in [
+                (TRACEPARENT, Some(context.traceparent())),
+                (TRACESTATE, context.state),
+            ] {
+                if let Some(Ok(value)) = value.map(HeaderValue::from_maybe_shared) {
+                    headers.insert(name, value);
+                }
+            }
+        }
+        headers
+            .entry(ACCEPT)
+            .or_insert(HeaderValue::from_static("*/*"));
+        // Without it, any content coding is acceptable (RFC 9110, section 12.5.3).
+        headers
+            .entry(ACCEPT_ENCODING)
+            .or_insert(HeaderValue::from_static("identity"));
+        headers.entry(USER_AGENT).or_insert(AGENT);
+        if envelope.value.is_none() {
+            headers.insert(TOMBSTONE, HeaderValue::from_static("true"));
+        }
+        request
+    }
+
+    /// Adds the record's headers that `forward-headers` selects. HTTP cannot carry nulls or control characters.
+    fn forward(&self, record: &[Header], headers: &mut HeaderMap) {
+        for Header { name, value } in record {
+            let named = self
+                .forward
+                .iter()
+                .find(|named| named.as_str().eq_ignore_ascii_case(name.as_str()));
+            if let Some(name) = named.cloned().or_else(|| self.by_pattern(name.as_str()))
+                && let Some(Ok(value)) = value.clone().map(HeaderValue::from_maybe_shared)
+                && headers.keys_len() < MAX_HEADERS
+            {
+                headers.append(name, value);
+            }
+        }
+    }
+
+    /// A pattern never selects a header that redrive or the topology sets, or one that changes how a body is read.
+    fn by_pattern(&self, name: &str) -> Option<HeaderName> {
+        let begins_with = |prefix: &String| {
+            name.get(..prefix.len())
+                .is_some_and(|start| start.eq_ignore_ascii_case(prefix))
+        };
+        let name = self
+            .forward_prefixes
+            .iter()
+            .any(begins_with)
+            .then(|| own_name(name))?
+            .ok()?;
+        let is_taken = self.headers.contains_key(&name)
+            || name.as_str().starts_with("content-")
+            || name == ACCEPT_ENCODING
+            || self.trace_context && [TRACEPARENT, TRACESTATE].contains(&name);
+        (!is_taken).then_some(name)
+    }
+}
+
+fn set_body(request: &mut Request, body: Bytes) {
+    if body.is_empty() {
+        // The client leaves it out, and some servers then answer 411 (RFC 9110, 8.6 asks for it).
+        request
+            .headers_mut()
+            .insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+    }
+    *request.body_mut() = body.into();
+}
+
+/// The name of a header that the topology adds, as HTTP spells it.
+fn own_name(name: &str) -> Result<HeaderName, BuildHandlerError> {
+    let key = HeaderName::from_str(name).map_err(|_| header(name, "HTTP allows no such name"))?;
+    if key.as_str().starts_with("redrive-") || IDENTITY_HEADERS.contains(&key.as_str()) {
+        return Err(header(name, "redrive sets it"));
+    }
+    if FRAMING_HEADERS.contains(&key.as_str()) {
+        return Err(header(name, "it frames the request"));
+    }
+    Ok(key)
+}
+
+fn header(name: &str, why: &'static str) -> BuildHandlerError {
+    BuildHandlerError::Header {
+        name: name.to_owned(),
+        why,
+    }
+}
+
+/// The URL in normal form and as the client takes it, if it can be called.
+pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
+    let refuse = |url: &str, why: &str, hint| {
+        Err(BuildHandlerError::Url {
+            url: url.to_owned(),
+            why: why.to_owned(),
+            hint,
+        })
+    };
+    let mut url = match Url::parse(text) {
+        Ok(url) => url,
+        Err(error) => {
+            return refuse(
+                text,
+                &error.to_string(),
+                "a whole one: http://orders:8080/confirm",
+            );
+        }
+    };
+    if !matches!(url.scheme(), "http" | "https") {
+        return refuse(text, "neither http nor https", "http://… or https://…");
+    }
+    if !url.username().is_empty() || url.password().is_some() {
+        let _ = url.set_username("");
+        let _ = url.set_password(None);
+        return refuse(
+            url.as_str(),
+            "it holds a user or a password",
+            "use `token` or `headers`",
+        );
+    }
+    match Uri::try_from(url.as_str()) {
+        Ok(uri) => Ok((url, uri)),
+        Err(error) => refuse(
+            text,
+            &error.to_string(),
+            "percent-encode what HTTP does not carry",
+        ),
+    }
+}

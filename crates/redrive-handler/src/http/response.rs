@@ -1,0 +1,128 @@
+//! Reads a response to its end, within the size limit, and removes its content coding.
+
+use std::io::{self, Read};
+
+use bytes::Bytes;
+use flate2::read::{MultiGzDecoder, ZlibDecoder};
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{CONTENT_ENCODING, HeaderMap};
+use hyper::{Response, StatusCode, Version};
+use tokio::time::timeout_at;
+use tower::BoxError;
+
+use crate::http::{Bounds, broken};
+use redrive_core::outcome::{Cause, Failure};
+
+/// A complete response.
+pub(super) struct Whole {
+    pub(super) status: StatusCode,
+    pub(super) headers: HeaderMap,
+    pub(super) body: Body,
+}
+
+/// The body of a response.
+pub(super) enum Body {
+    Whole(Bytes),
+    /// It exceeds this limit. The rest was not read, so the connection is closed.
+    Longer(usize),
+    /// Its content coding cannot be removed, for this reason.
+    Undecodable(String),
+}
+
+impl Whole {
+    /// If the body ends early the outcome is unknown, whatever the status said.
+    pub(super) async fn read(
+        response: Response<Incoming>,
+        bounds: Bounds,
+    ) -> Result<Self, Failure> {
+        let (head, incoming) = response.into_parts();
+        let body = timeout_at(
+            bounds.deadline,
+            body(incoming, head.version, bounds.max_response_size),
+        )
+        .await;
+        let body = body
+            .map_err(|_| bounds.timed_out())?
+            .map_err(|error| broken(Cause::Cut, &*error))?;
+        Ok(Self {
+            status: head.status,
+            headers: head.headers,
+            body,
+        })
+    }
+
+    /// The body; empty if it cannot be used.
+    pub(super) fn bytes(&self) -> &[u8] {
+        match &self.body {
+            Body::Whole(bytes) => bytes,
+            Body::Longer(_) | Body::Undecodable(_) => &[],
+        }
+    }
+
+    /// Removes content codings, the last one first (RFC 9110, section 8.4). `limit` applies to the result.
+    pub(super) fn decode(&mut self, limit: usize) {
+        if !self.headers.contains_key(CONTENT_ENCODING) {
+            return;
+        }
+        let lines = self
+            .headers
+            .get_all(CONTENT_ENCODING)
+            .into_iter()
+            .filter_map(|line| line.to_str().ok());
+        let codings: Vec<_> = lines
+            .flat_map(|line| line.split(','))
+            .map(|name| name.trim().to_ascii_lowercase())
+            .collect();
+        self.headers.remove(CONTENT_ENCODING);
+        for coding in codings.iter().rev() {
+            let coded = self.bytes();
+            let decoded = match coding.as_str() {
+                _ if coded.is_empty() => return,
+                "gzip" | "x-gzip" => inflate(MultiGzDecoder::new(coded), limit),
+                "deflate" => inflate(ZlibDecoder::new(coded), limit),
+                "br" | "zstd" | "compress" => {
+                    Err(io::Error::other("only gzip and deflate are supported"))
+                }
+                // Some servers put a character set or `none` here.
+                _ => continue,
+            };
+            self.body = decoded.unwrap_or_else(|error| {
+                Body::Undecodable(format!("`Content-Encoding: {coding}`: {error}"))
+            });
+        }
+    }
+}
+
+async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<Body, BoxError> {
+    let expected = usize::try_from(incoming.size_hint().lower()).unwrap_or(usize::MAX);
+    if expected > limit {
+        return Ok(Body::Longer(limit));
+    }
+    // Copied even if it comes in one piece, which would keep a connection's whole buffer until it is committed.
+    let mut all = Vec::with_capacity(expected);
+    while let Some(frame) = incoming.frame().await {
+        let piece = frame?.into_data().unwrap_or_default();
+        if all.len().saturating_add(piece.len()) > limit {
+            return Ok(Body::Longer(limit));
+        }
+        all.extend_from_slice(&piece);
+    }
+    // hyper treats a stream that is reset without an error as complete.
+    if version == Version::HTTP_2 && !incoming.is_end_stream() {
+        return Err("the stream was reset before the end of the answer".into());
+    }
+    Ok(Body::Whole(all.into()))
+}
+
+fn inflate(decoder: impl Read, limit: usize) -> io::Result<Body> {
+    let mut all = Vec::new();
+    decoder
+        .take(u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1))
+        .read_to_end(&mut all)?;
+    Ok(if all.len() > limit {
+        Body::Longer(limit)
+    } else {
+        Body::Whole(all.into())
+    })
+}

@@ -1,0 +1,94 @@
+//! The question whether the work of a record was done: where it goes, and how its answer is read.
+//!
+//! A 404 lets the work be done again. So a question goes to exactly the URL of its operation or nowhere, and no cache
+//! may answer it.
+
+use std::time::Duration;
+
+use hyper::Uri;
+use url::Url;
+
+use crate::BuildHandlerError;
+use crate::http::client::Client;
+use crate::http::{Http, client, request, value};
+use redrive_core::class::{Class, ReasonName};
+use redrive_core::event::Delivery;
+use redrive_core::outcome::{Cause, Failure, Finding};
+use redrive_topology::model::{HttpHandler, Said, Verify};
+
+/// The operation id cannot be put into the URL.
+const UNVERIFIABLE: ReasonName = ReasonName::from_static("unverifiable-id");
+
+/// Stands for the operation id while the URL is brought into its normal form, which leaves these characters alone.
+const MARK: &str = "~redrive~operation~id~";
+
+/// Asks an endpoint about operations.
+#[derive(Debug)]
+pub(super) struct Verifier {
+    spec: Verify,
+    /// Its own: scheme and time limit need not be those of executions.
+    client: Client,
+    /// In normal form, with [`MARK`].
+    template: Url,
+}
+
+impl Verifier {
+    pub(super) fn new(
+        handler: &HttpHandler,
+        spec: &Verify,
+        max_age: Option<Duration>,
+    ) -> Result<Self, BuildHandlerError> {
+        let (template, _) = request::url(&spec.url.replace(Verify::PLACEHOLDER, MARK))?;
+        if !template.path().contains(MARK)
+            && !template.query().is_some_and(|query| query.contains(MARK))
+        {
+            return Err(BuildHandlerError::Url {
+                url: spec.url.split('?').next().unwrap_or_default().to_owned(),
+                why: "it leads to the same place for every operation".to_owned(),
+                hint: "`{operation-id}` in its path or query, with no `..` behind it",
+            });
+        }
+        Ok(Self {
+            client: client::new(handler, &template, spec.timeout, max_age)?,
+            spec: spec.clone(),
+            template,
+        })
+    }
+
+    /// One question and its whole answer.
+    pub(super) async fn ask(&self, http: &Http, delivery: &Delivery) -> Result<Finding, Failure> {
+        let url = self.url(&delivery.envelope.operation_id()).ok_or_else(|| Failure {
+            cause: Cause::Named { class: Class::Unknown, reason: UNVERIFIABLE },
+            detail: "with this operation id the path of `verify.url` would lead elsewhere: put `{operation-id}` into its query".to_owned(),
+            retry_after: None,
+        })?;
+        let question = || http.form.question(self.spec.method, url.clone(), delivery);
+        let whole = http.send(&self.client, self.spec.timeout, question).await?;
+        let failure = http.reader.failure(&whole);
+        match self
+            .spec
+            .said(&http.reader.rules, &failure.cause)
+            .ok_or(failure)?
+        {
+            Said::Applied => Ok(Finding::Applied(
+                http.reader.result(whole, &delivery.envelope),
+            )),
+            Said::NotApplied => Ok(Finding::NotApplied),
+            Said::Pending => Ok(Finding::Pending),
+        }
+    }
+
+    /// `None` where the id cannot be spelled. Parsers resolve `.` and `..` even as `%2E`
+    /// (<https://url.spec.whatwg.org/#double-dot-path-segment>), and proxies such as nginx do so between `%2F`, too.
+    fn url(&self, id: &[u8]) -> Option<Uri> {
+        let has_dots = id
+            .split(|byte| matches!(byte, b'/' | b'\\'))
+            .any(|part| matches!(part, b"." | b".."));
+        if id.is_empty() || (has_dots && self.spec.has_id_in_path()) {
+            return None;
+        }
+        let text = self.template.as_str().replace(MARK, &value::in_url(id));
+        Url::parse(&text).ok().filter(|url| url.as_str() == text)?;
+        Uri::try_from(text).ok()
+    }
+}

@@ -1,0 +1,386 @@
+//! What the brokers know of the lanes of a pipeline: offsets, retention, the time of a record.
+//!
+//! Joins no group and writes nothing. What the offsets mean is not decided here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+use std::{panic, thread};
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::admin::drained::Drained;
+use crate::admin::group_info::PAUSE;
+use crate::admin::{AdminError, Refusals, unreachable};
+use crate::client::config;
+use crate::client::config::SettingsError;
+use crate::client::raw;
+use crate::client::rebootstrap::Moored;
+use crate::client::stopwatch::Stopwatch;
+use crate::consumer::reader::LaneId;
+use redrive_core::position::{CommitMark, Lane, Offset, Partition};
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{Kafka, Pipeline};
+
+mod peek;
+mod portions;
+mod retention;
+
+pub use peek::{Isolation, Peek, Peeked};
+pub use retention::Retention;
+
+/// One question to the brokers. The first one also connects.
+pub(crate) const WITHIN: Duration = Duration::from_secs(5);
+
+/// A retention that was raised in an incident shows within this.
+const RETENTION_EVERY: Duration = Duration::from_secs(60);
+
+/// The client searches its whole question for each partition of an answer: the cost grows with the square of this.
+const COMMITTED_AT_ONCE: usize = 1_000;
+
+type Client = Moored<BaseConsumer<Refusals>>;
+
+/// The log of one partition of a lane, and where the group stands in it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Offsets {
+    /// S.
+    pub start: Offset,
+    /// C, read before the others.
+    pub committed: Option<Offset>,
+    /// D, where a tier has anything that is not due.
+    pub first_waiting: Option<Offset>,
+    /// L.
+    pub stable: Offset,
+    /// H.
+    pub high: Offset,
+}
+
+/// One look at all lanes.
+#[derive(Clone, Debug, Default)]
+pub struct Reading {
+    /// The partitions of each lane whose topic is there.
+    pub partitions: BTreeMap<Lane, usize>,
+    /// Of those that have a leader.
+    pub offsets: BTreeMap<LaneId, Offsets>,
+    pub marks: BTreeMap<Partition, CommitMark>,
+    pub retention: BTreeMap<Lane, Retention>,
+}
+
+impl Reading {
+    /// One for each partition of the source.
+    pub fn tasks(&self) -> impl Iterator<Item = Partition> + use<> {
+        (0..)
+            .take(self.partitions.get(&Lane::Source).copied().unwrap_or(0))
+            .map(Partition)
+    }
+}
+
+/// The clients that look at one pipeline.
+pub struct Gauge {
+    kafka: Kafka,
+    pipeline: Pipeline,
+    stable: Client,
+    /// Waits for no open transaction.
+    impatient: Client,
+    /// As of the last reading.
+    leaders: BTreeMap<Lane, raw::Leaders>,
+    retention: BTreeMap<Lane, Retention>,
+    described: Option<Stopwatch>,
+    looks_for_tiers: bool,
+    /// Whether the last attempt has failed.
+    is_failing: bool,
+}
+
+impl Gauge {
+    /// Makes the clients; nothing is asked yet.
+    pub fn open(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, SettingsError> {
+        Ok(Self {
+            stable: client(kafka, pipeline, Isolation::Committed)?,
+            impatient: client(kafka, pipeline, Isolation::Uncommitted)?,
+            kafka: kafka.clone(),
+            pipeline: pipeline.clone(),
+            leaders: BTreeMap::new(),
+            retention: BTreeMap::new(),
+            described: None,
+            looks_for_tiers: true,
+            is_failing: false,
+        })
+    }
+
+    /// After the first reading it has the tiers that are only drained.
+    pub const fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    /// Has them looked for again within a minute. That asks for all topics of the cluster.
+    pub const fn look_for_tiers(&mut self) {
+        self.looks_for_tiers = true;
+    }
+
+    /// The group's offsets, then four `ListOffsets` requests to each leader, together. `now` is asked between the two.
+    pub fn read(&mut self, mut now: impl FnMut() -> Timestamp) -> Result<Reading, AdminError> {
+        let clock = Stopwatch::start();
+        loop {
+            polls().for_each(|()| {
+                drop([&self.stable, &self.impatient].map(|client| client.poll(Duration::ZERO)))
+            });
+            let read = self.attempt(&mut now);
+            self.is_failing = read.is_err();
+            match read {
+                Ok(reading) => return Ok(reading),
+                // A leader or the coordinator may just be moving.
+                Err(_) if clock.left_of(WITHIN).is_some() => {
+                    thread::sleep(clock.elapsed().clamp(PAUSE, WITHIN / 5))
+                }
+                Err(error) => return Err(unreachable(&self.impatient, &error)),
+            }
+        }
+    }
+
+    fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<Reading> {
+        if self.is_failing {
+            // While a description of topics waits for a broker the client connects without any pause; for this it keeps its pauses.
+            let source = Some(self.pipeline.source.as_str());
+            [&self.impatient, &self.stable]
+                .into_iter()
+                .try_for_each(|client| client.fetch_metadata(source, WITHIN).map(drop))?;
+        }
+        let describes = self
+            .described
+            .is_none_or(|since| since.elapsed() >= RETENTION_EVERY);
+        if describes && self.looks_for_tiers {
+            let all = self.impatient.fetch_metadata(None, WITHIN)?;
+            let names: BTreeSet<_> = all
+                .topics()
+                .iter()
+                .map(|topic| topic.name().to_owned())
+                .collect();
+            self.pipeline = self
+                .pipeline
+                .clone()
+                .draining(Drained::tiers_among(&self.pipeline, &names));
+            self.looks_for_tiers = false;
+        }
+        self.leaders = self.leaders()?;
+        let partitions: BTreeMap<_, _> = self
+            .leaders
+            .iter()
+            .map(|(lane, leaders)| (*lane, leaders.len()))
+            .collect();
+        if describes {
+            self.retention
+                .extend(retention::of(&self.kafka, &self.pipeline));
+            self.described = Some(Stopwatch::start());
+        }
+        let of_lane = |(&lane, &count)| {
+            (0..).take(count).map(move |number| LaneId {
+                partition: Partition(number),
+                lane,
+            })
+        };
+        let ids: Vec<LaneId> = partitions.iter().flat_map(of_lane).collect();
+        let mut reading = Reading {
+            partitions,
+            retention: self.retention.clone(),
+            ..Reading::default()
+        };
+        if ids.is_empty() {
+            return Ok(reading);
+        }
+        // A reading of nothing would look like no lag.
+        if self
+            .leaders
+            .values()
+            .flat_map(BTreeMap::values)
+            .all(Option::is_none)
+        {
+            return Err(KafkaError::MetadataFetch(
+                RDKafkaErrorCode::LeaderNotAvailable,
+            ));
+        }
+        let mut committed = BTreeMap::new();
+        for ids in ids.chunks(COMMITTED_AT_ONCE) {
+            committed.extend(self.committed(ids, &mut reading.marks)?);
+        }
+        let (this, now) = (&*self, now());
+        let all = |client, at| this.list_offsets(client, ids.iter().map(|id| (*id, at)));
+        let [start, stable, high, waiting] = thread::scope(|scope| {
+            [
+                scope.spawn(|| all(&this.impatient, ClientOffset::Beginning)),
+                scope.spawn(|| all(&this.stable, ClientOffset::End)),
+                scope.spawn(|| all(&this.impatient, ClientOffset::End)),
+                scope.spawn(|| this.by_due(&ids, now)),
+            ]
+            .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
+        });
+        let (start, stable, high, waiting) = (start?, stable?, high?, waiting?);
+        let offsets = |id| {
+            Some(Offsets {
+                start: *start.get(id)?,
+                committed: committed.get(id).copied(),
+                first_waiting: waiting.get(id).copied(),
+                stable: *stable.get(id)?,
+                high: *high.get(id)?,
+            })
+        };
+        reading.offsets = ids
+            .iter()
+            .filter_map(|id| Some((*id, offsets(id)?)))
+            .collect();
+        Ok(reading)
+    }
+
+    /// The first offset that is due at a time or later, of those lanes that are tiers and have one.
+    pub fn first_due_from(
+        &self,
+        ids: &[LaneId],
+        time: Timestamp,
+    ) -> Option<BTreeMap<LaneId, Offset>> {
+        self.by_due(ids, time).ok()
+    }
+
+    fn by_due(&self, ids: &[LaneId], time: Timestamp) -> KafkaResult<BTreeMap<LaneId, Offset>> {
+        let written = |id: &LaneId| {
+            Some(
+                time.minus(self.pipeline.policy.lane_delay(id.lane)?)
+                    .as_millis()
+                    .max(0),
+            )
+        };
+        self.list_offsets(
+            &self.impatient,
+            ids.iter()
+                .filter_map(|id| Some((*id, ClientOffset::Offset(written(id)?)))),
+        )
+    }
+
+    /// Both clients ask, and so both learn of new leaders and partitions.
+    fn leaders(&self) -> KafkaResult<BTreeMap<Lane, raw::Leaders>> {
+        let lanes = || self.pipeline.policy.lanes();
+        let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
+        let found = raw::leaders(&self.impatient, &names, WITHIN)?;
+        raw::topics(&self.stable, &names, WITHIN)?;
+        Ok(lanes()
+            .zip(found)
+            .filter_map(|(lane, leaders)| Some((lane, leaders?)))
+            .collect())
+    }
+
+    fn committed(
+        &self,
+        ids: &[LaneId],
+        marks: &mut BTreeMap<Partition, CommitMark>,
+    ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
+        let list = self.listed(ids.iter().map(|id| (*id, ClientOffset::Invalid)))?;
+        let list = self.impatient.committed_offsets(list, WITHIN)?;
+        for found in list.elements() {
+            found.error()?;
+            if found.topic() == self.pipeline.source.as_str()
+                && let Ok(mark) = found.metadata().parse()
+            {
+                marks.insert(Partition(found.partition()), mark);
+            }
+        }
+        Ok(self.found(&list))
+    }
+
+    fn list_offsets(
+        &self,
+        client: &Client,
+        at: impl Iterator<Item = (LaneId, ClientOffset)>,
+    ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
+        let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
+        // A question of which no partition has a leader is an error to the client.
+        let led = at.filter_map(|asked| Some((leader(asked.0)?, asked)));
+        let answers = together(portions::of(led), |portion| {
+            let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
+            // Where the client has tried again by itself, it succeeds with the errors of its first try.
+            let mut errors = list
+                .elements()
+                .into_iter()
+                .filter_map(|found| found.error().err());
+            match errors.find(|error| {
+                error.rdkafka_error_code() != Some(RDKafkaErrorCode::LeaderNotAvailable)
+            }) {
+                Some(error) => Err(error),
+                None => Ok(self.found(&list)),
+            }
+        });
+        Ok(answers
+            .into_iter()
+            .collect::<KafkaResult<Vec<_>>>()?
+            .into_iter()
+            .flatten()
+            .collect())
+    }
+
+    fn listed(
+        &self,
+        at: impl Iterator<Item = (LaneId, ClientOffset)>,
+    ) -> KafkaResult<TopicPartitionList> {
+        let mut list = TopicPartitionList::new();
+        for (id, offset) in at {
+            // `add_partition_offset` would search the list each time.
+            list.add_partition(self.pipeline.lane_topic(id.lane).as_str(), id.partition.0)
+                .set_offset(offset)?;
+        }
+        Ok(list)
+    }
+
+    fn found(&self, list: &TopicPartitionList) -> BTreeMap<LaneId, Offset> {
+        let lanes: BTreeMap<&str, Lane> = self
+            .pipeline
+            .policy
+            .lanes()
+            .map(|lane| (self.pipeline.lane_topic(lane).as_str(), lane))
+            .collect();
+        let answered = list.elements().into_iter().filter_map(|found| {
+            let (Ok(()), ClientOffset::Offset(offset)) = (found.error(), found.offset()) else {
+                return None;
+            };
+            Some((
+                LaneId {
+                    partition: Partition(found.partition()),
+                    lane: *lanes.get(found.topic())?,
+                },
+                Offset(offset),
+            ))
+        });
+        answered.collect()
+    }
+}
+
+/// Asks all questions at once, the last one on this thread.
+fn together<Q: Send, A: Send>(mut questions: Vec<Q>, ask: impl Fn(Q) -> A + Sync) -> Vec<A> {
+    let last = questions.pop();
+    thread::scope(|scope| {
+        let others: Vec<_> = questions
+            .into_iter()
+            .map(|question| scope.spawn(|| ask(question)))
+            .collect();
+        let last = last.map(&ask);
+        others
+            .into_iter()
+            .map(|asked| asked.join().unwrap_or_else(|bug| panic::resume_unwind(bug)))
+            .chain(last)
+            .collect()
+    })
+}
+
+fn client(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    isolation: Isolation,
+) -> Result<Client, SettingsError> {
+    config::create(
+        &config::gauge_consumer(kafka, pipeline, isolation),
+        Refusals::default(),
+        kafka,
+    )
+}
+
+/// A poll that does not wait serves one event, and does not say whether there was one: so many keep up with a client's logs.
+pub(crate) fn polls() -> impl Iterator<Item = ()> {
+    std::iter::repeat_n((), 64)
+}

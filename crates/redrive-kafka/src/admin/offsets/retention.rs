@@ -1,0 +1,63 @@
+//! For how long the topics of lanes keep their records.
+
+use std::time::Duration;
+
+use rdkafka::admin::{AdminClient, AdminOptions, ConfigResource, ResourceSpecifier};
+
+use super::WITHIN;
+use crate::admin::{Refusals, block_on};
+use crate::client::config;
+use crate::client::rebootstrap::Moored;
+use redrive_core::position::Lane;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// When retention deletes a record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Retention {
+    /// At this age, unless `retention.bytes` does before.
+    Age(Duration),
+    /// When the log is too large.
+    Size,
+    Never,
+}
+
+/// Of those lanes of which the brokers tell it.
+pub(super) fn of(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
+    // Not kept: an admin client has a thread that polls.
+    let made = config::create(
+        &config::admin(kafka, &pipeline.group),
+        Refusals::default(),
+        kafka,
+    );
+    let Ok::<Moored<AdminClient<_>>, _>(admin) = made else {
+        return Vec::new();
+    };
+    let topics: Vec<_> = pipeline
+        .policy
+        .lanes()
+        .map(|lane| ResourceSpecifier::Topic(pipeline.lane_topic(lane).as_str()))
+        .collect();
+    let described = block_on(
+        admin.describe_configs(&topics, &AdminOptions::new().request_timeout(Some(WITHIN))),
+    );
+    let lanes = pipeline.policy.lanes().zip(described.unwrap_or_default());
+    lanes
+        .filter_map(|(lane, topic)| Some((lane, read(&topic.ok()?)?)))
+        .collect()
+}
+
+fn read(topic: &ConfigResource) -> Option<Retention> {
+    let value = |name| topic.get(name)?.value.as_deref();
+    let deletes = value("cleanup.policy")?.contains("delete");
+    // -1 is no limit.
+    Some(
+        match (
+            value("retention.ms")?.parse(),
+            value("retention.bytes")?.parse::<u64>(),
+        ) {
+            (Ok(millis), _) if deletes => Retention::Age(Duration::from_millis(millis)),
+            (_, Ok(_)) if deletes => Retention::Size,
+            _ => Retention::Never,
+        },
+    )
+}

@@ -1,0 +1,269 @@
+//! What a topic of our own must be like, made new or found.
+
+use std::collections::BTreeMap;
+
+use crate::admin::plan::{Change, Found, MAX_MESSAGE_BYTES, New, Problem, Raise, hidden};
+use crate::admin::wanted::{BROKERS_OWN_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMALL_RECORD, Shape};
+use redrive_core::position::TopicName;
+use redrive_topology::model::{Cleanup, TopicSettings};
+
+/// What is to be done with one of our topics, given the source that its shape follows.
+pub(super) fn own(
+    shape: &Shape,
+    source: Option<(&TopicName, &Found)>,
+    cleanup: Cleanup,
+    settings: TopicSettings,
+    here: &Found,
+) -> Change {
+    let fleeting = *shape == Shape::Fleeting;
+    let needed = match source {
+        None => Needed {
+            partitions: 1,
+            cleanup,
+            fleeting,
+        },
+        Some((_, Found::Present { partitions, .. } | Found::ConfigHidden { partitions, .. })) => {
+            Needed {
+                partitions: *partitions,
+                cleanup,
+                fleeting,
+            }
+        }
+        Some((source, Found::Missing | Found::Hidden { .. })) => {
+            return Change::Refuse(vec![Problem {
+                text: format!(
+                    "has as many partitions as its source `{source}`, which is not there"
+                ),
+                hint: None,
+            }]);
+        }
+    };
+    match here {
+        Found::Missing => match required_bytes(shape, source) {
+            Ok(bytes) => Change::Create(needed.new_topic(bytes, settings)),
+            Err(problem) => Change::Refuse(vec![problem]),
+        },
+        Found::ConfigHidden { detail, .. } => Change::Refuse(vec![Problem {
+            text: format!("cannot read its settings without the ACL DESCRIBE_CONFIGS: {detail}"),
+            hint: Some("grant DESCRIBE_CONFIGS on the topic".to_owned()),
+        }]),
+        Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),
+        Found::Present {
+            partitions, config, ..
+        } => {
+            let mut problems = needed.problems(config);
+            if let Some((source, _)) = source.filter(|_| *partitions > needed.partitions) {
+                problems.push(Problem {
+                    text: format!(
+                        "has `{partitions}` partitions, its source `{source}` has `{}`",
+                        needed.partitions
+                    ),
+                    hint: Some(format!(
+                        "records there would wait for ever; grow `{source}` to `{partitions}`"
+                    )),
+                });
+            }
+            match (problems.is_empty(), *partitions < needed.partitions) {
+                (false, _) => Change::Refuse(problems),
+                (true, true) => Change::Grow {
+                    from: *partitions,
+                    to: needed.partitions,
+                },
+                (true, false) => Change::Keep {
+                    partitions: *partitions,
+                },
+            }
+        }
+    }
+}
+
+/// The change of `max.message.bytes` that an existing topic needs, if any.
+pub(super) fn raise(
+    topic: &TopicName,
+    shape: &Shape,
+    source: Option<(&TopicName, &Found)>,
+    here: &Found,
+) -> Option<Raise> {
+    let (from, to) = (
+        here.max_message_bytes()?,
+        required_bytes(shape, source).ok()?,
+    );
+    (from < to).then(|| Raise {
+        topic: topic.to_string(),
+        from,
+        to,
+    })
+}
+
+/// The lowest `max.message.bytes` with which every record fits.
+fn required_bytes(shape: &Shape, source: Option<(&TopicName, &Found)>) -> Result<usize, Problem> {
+    match source.filter(|_| matches!(shape, Shape::AsSource(_))) {
+        None => Ok(SMALL_RECORD),
+        Some((source, Found::ConfigHidden { detail, .. })) => Err(Problem {
+            text: format!(
+                "its size limit follows the source `{source}`, whose settings cannot be read without the ACL \
+                 DESCRIBE_CONFIGS: {detail}"
+            ),
+            hint: Some(format!("grant DESCRIBE_CONFIGS on `{source}`")),
+        }),
+        Some((_, source)) => {
+            let bytes = source
+                .max_message_bytes()
+                .unwrap_or(BROKERS_OWN_MAX_MESSAGE_BYTES);
+            Ok(bytes
+                .saturating_add(ROOM_FOR_HEADERS)
+                .min(HIGHEST_MAX_MESSAGE_BYTES))
+        }
+    }
+}
+
+/// The setting is a 32-bit integer.
+const HIGHEST_MAX_MESSAGE_BYTES: usize = (1 << 31) - 1;
+
+/// A segment of the state topic is closed, and so can be compacted, at this size or after an hour.
+const SEGMENT_BYTES: i128 = 64 << 20;
+const HOUR_MS: i128 = 60 * 60 * 1000;
+
+/// The settings of a state topic made by somebody else that let history pile up, each in words.
+pub(super) fn slow_compaction(config: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
+    let bounds = [
+        ("segment.bytes", SEGMENT_BYTES),
+        ("segment.ms", HOUR_MS),
+        ("min.compaction.lag.ms", HOUR_MS),
+    ];
+    bounds.into_iter().filter_map(|(name, most)| {
+        let found = number(config, name).filter(|found| *found > most)?;
+        Some(format!("`{name}` is `{found}`: every take-over reads what is not compacted yet; set it to `{most}` or less"))
+    })
+}
+
+struct Needed {
+    partitions: usize,
+    cleanup: Cleanup,
+    fleeting: bool,
+}
+
+impl Needed {
+    /// Its `message.timestamp.type`, and why.
+    const fn stamps(&self) -> (&'static str, &'static str) {
+        if self.fleeting {
+            (
+                "LogAppendTime",
+                "workers compare their clocks with the broker's by it",
+            )
+        } else {
+            (
+                "CreateTime",
+                "the wait in a tier counts from the writer's time",
+            )
+        }
+    }
+
+    fn new_topic(&self, bytes: usize, settings: TopicSettings) -> New {
+        let mut config = BTreeMap::from([
+            (MAX_MESSAGE_BYTES, bytes.to_string()),
+            ("message.timestamp.type", self.stamps().0.to_owned()),
+        ]);
+        config.extend(self.fleeting.then(|| ("segment.ms", HOUR_MS.to_string())));
+        match self.cleanup {
+            Cleanup::Delete(retention) => {
+                config.insert("cleanup.policy", "delete".to_owned());
+                config.insert("retention.ms", retention.as_millis().to_string());
+                config.insert("retention.bytes", "-1".to_owned());
+            }
+            Cleanup::Compact => {
+                config.insert("cleanup.policy", "compact".to_owned());
+                // It is read whole at every take-over, and only closed segments are compacted: what a take-over reads stays in
+                // proportion to the keys, not to what was written since Kafka's own day of 1 GiB and a week.
+                config.insert("segment.bytes", SEGMENT_BYTES.to_string());
+                config.insert("segment.ms", HOUR_MS.to_string());
+                config.insert("min.cleanable.dirty.ratio", "0.2".to_owned());
+            }
+            Cleanup::CompactDelete(retention) => {
+                config.insert("cleanup.policy", "compact,delete".to_owned());
+                config.insert("retention.ms", retention.as_millis().to_string());
+                config.insert("retention.bytes", "-1".to_owned());
+            }
+        }
+        if let Some(min_isr) = settings.min_isr {
+            config.insert("min.insync.replicas", min_isr.to_string());
+        }
+        let config = config
+            .into_iter()
+            .map(|(name, value)| (name.to_owned(), value))
+            .collect();
+        New {
+            partitions: self.partitions,
+            replication: settings.replication,
+            config,
+        }
+    }
+
+    fn problems(&self, config: &BTreeMap<String, String>) -> Vec<Problem> {
+        let mut problems = Vec::new();
+        let mut must = |name: &str, needed: &str, why: &str| {
+            let found = config.get(name).map_or("unknown", String::as_str);
+            problems.push(Problem {
+                text: format!("`{name}` is `{found}` and must be {needed}: {why}"),
+                hint: Some(format!("change `{name}` of the topic")),
+            });
+        };
+        let is = |name: &str, wanted: &str| config.get(name).is_some_and(|found| found == wanted);
+        match self.cleanup {
+            Cleanup::Delete(_) if !is("cleanup.policy", "delete") => {
+                must(
+                    "cleanup.policy",
+                    "`delete`",
+                    "compaction would remove records that wait for their time",
+                );
+            }
+            Cleanup::Compact if !is("cleanup.policy", "compact") => {
+                must(
+                    "cleanup.policy",
+                    "`compact`",
+                    "deletion would forget what is still valid",
+                );
+            }
+            Cleanup::CompactDelete(_)
+                if !is("cleanup.policy", "compact,delete")
+                    && !is("cleanup.policy", "delete,compact") =>
+            {
+                must(
+                    "cleanup.policy",
+                    "`compact,delete`",
+                    "what is old goes, and of each key the newest stays",
+                );
+            }
+            Cleanup::Delete(_) | Cleanup::Compact | Cleanup::CompactDelete(_) => {}
+        }
+        match self.cleanup {
+            Cleanup::Delete(retention) | Cleanup::CompactDelete(retention) => {
+                let needed = i128::try_from(retention.as_millis()).unwrap_or(i128::MAX);
+                if number(config, "retention.ms").is_none_or(|found| found >= 0 && found < needed) {
+                    must(
+                        "retention.ms",
+                        &format!("at least `{needed}`"),
+                        "records would be deleted too early",
+                    );
+                }
+                if number(config, "retention.bytes").is_none_or(|found| found >= 0) {
+                    must(
+                        "retention.bytes",
+                        "`-1`",
+                        "records would be deleted by size, whatever their age",
+                    );
+                }
+            }
+            Cleanup::Compact => {}
+        }
+        let (stamps, why) = self.stamps();
+        if !is("message.timestamp.type", stamps) {
+            must("message.timestamp.type", &format!("`{stamps}`"), why);
+        }
+        problems
+    }
+}
+
+fn number(config: &BTreeMap<String, String>, name: &str) -> Option<i128> {
+    config.get(name)?.parse().ok()
+}

@@ -1,0 +1,99 @@
+//! The client of a growth: its transactions on the state topic.
+
+use std::thread;
+use std::time::Duration;
+
+use crate::admin::AdminError;
+use crate::admin::group_info::{PAUSE, WITHIN};
+use crate::client::config;
+use crate::fail_point;
+use crate::transaction::producer::{InitError, Producer, SendError, Trouble};
+use redrive_core::event::Target;
+use redrive_core::event::Write;
+use redrive_core::repartition::Put;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// For one transaction: a key moves whole, with all that is held behind it. A third of what brokers allow by default.
+const MOVES_WITHIN: Duration = Duration::from_secs(300);
+/// Every state topic takes batches of this size: it is its room for headers.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// Writes the state topic while no task has an owner.
+pub struct Mover<'a> {
+    topic: &'a str,
+    producer: Producer,
+}
+
+impl<'a> Mover<'a> {
+    /// Fences every other growth of the pipeline, and ends the transaction that one has left open.
+    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
+        let id = format!("{}.grow", pipeline.group);
+        let mut patient = pipeline.clone();
+        patient.policy.flow.transaction_timeout =
+            MOVES_WITHIN.max(pipeline.policy.flow.transaction_timeout);
+        let config = config::transactional_producer(kafka, &patient, &id, BATCH_BYTES);
+        let mover = Self {
+            topic: pipeline.state.name.as_str(),
+            producer: Producer::make(&config, kafka)?,
+        };
+        mover
+            .producer
+            .initialise(WITHIN)
+            .map_err(|error| match error {
+                InitError::Authentication(detail) => AdminError::Authentication { detail },
+                InitError::Unanswered(detail) | InitError::Again(detail) => {
+                    AdminError::Unreachable { detail }
+                }
+                InitError::Never(detail) => {
+                    mover.refused(format!("transactional id `{id}`: {detail}"))
+                }
+            })?;
+        Ok(mover)
+    }
+
+    /// Writes all or none. After an error the mover is of no more use.
+    pub fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), AdminError> {
+        let trouble = |trouble: Trouble| self.refused(trouble.into_detail());
+        self.producer.begin().map_err(trouble)?;
+        fail_point!(AfterBegin);
+        for (
+            index,
+            Put {
+                partition,
+                key,
+                value,
+                headers,
+            },
+        ) in puts.into_iter().enumerate()
+        {
+            let write = Write {
+                target: Target::State,
+                partition,
+                timestamp: None,
+                key: Some(key),
+                value,
+                headers: headers.into(),
+            };
+            while let Err(error) = self
+                .producer
+                .send(self.topic, Some(partition), index, &write)
+            {
+                match error {
+                    SendError::QueueFull => thread::sleep(PAUSE),
+                    SendError::Failed(code) => return Err(self.refused(code.to_string())),
+                }
+            }
+        }
+        // The commit tells what was not delivered.
+        let _ = self.producer.wait_for_deliveries(MOVES_WITHIN);
+        fail_point!(BeforeCommit);
+        self.producer.commit(WITHIN).map_err(trouble)
+    }
+
+    fn refused(&self, detail: String) -> AdminError {
+        AdminError::Refused {
+            topic: self.topic.to_owned(),
+            detail,
+        }
+    }
+}

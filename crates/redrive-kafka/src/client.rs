@@ -1,0 +1,12 @@
+//! Configuration, callbacks and errors that all Kafka clients share.
+
+pub(crate) mod background;
+pub mod build;
+pub(crate) mod config;
+pub(crate) mod context;
+pub(crate) mod convert;
+pub mod error;
+pub(crate) mod raw;
+pub(crate) mod rebootstrap;
+pub(crate) mod statistics;
+pub(crate) mod stopwatch;

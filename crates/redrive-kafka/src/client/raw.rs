@@ -1,0 +1,382 @@
+//! What the client's C interface tells and its safe one does not: header names as bytes, membership of the group, positions of
+//! some partitions, ids and leaders of topics, whether it has brokers, the moment at which nothing is in flight, and properties per topic.
+//!
+//! The safe interface panics at a header name that is not UTF-8, which any producer can write; it does not show whether a
+//! snapshot of the group's metadata names a member at all; it tells positions of all partitions or none; and it does not know
+//! that topics have ids.
+#![expect(
+    unsafe_code,
+    reason = "the safe interface panics on foreign header names and hides the rest"
+)]
+
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString, c_char, c_int, c_void};
+use std::time::Duration;
+use std::{ptr, slice};
+
+use rdkafka::TopicPartitionList;
+use rdkafka::bindings;
+use rdkafka::client::{Client, ClientContext};
+use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::message::BorrowedMessage;
+use rdkafka::types::RDKafkaRespErr;
+
+use redrive_core::event::Generation;
+use redrive_core::position::{Partition, TopicId, TopicName};
+
+pub(crate) mod configs;
+
+/// One header as the client holds it.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct RawHeader<'record> {
+    /// The bytes of the name, up to the first NUL: the client holds names as C strings.
+    pub(crate) name: &'record [u8],
+    /// The value; `None` is Kafka's null.
+    pub(crate) value: Option<&'record [u8]>,
+}
+
+/// The headers of a record, in order.
+pub(crate) fn headers<'record>(
+    record: &'record BorrowedMessage<'_>,
+) -> impl Iterator<Item = RawHeader<'record>> + Clone + use<'record> {
+    let mut list = ptr::null_mut();
+    // SAFETY: the pointer of a borrowed message is valid as long as the message; the list is owned by it.
+    let found = unsafe { bindings::rd_kafka_message_headers(record.ptr(), &raw mut list) };
+    let present = found == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
+    (0..).map_while(move |index| {
+        if present {
+            header(record, list, index)
+        } else {
+            None
+        }
+    })
+}
+
+fn header<'record>(
+    _owner: &'record BorrowedMessage<'_>,
+    list: *const bindings::rd_kafka_headers_t,
+    index: usize,
+) -> Option<RawHeader<'record>> {
+    let (mut name, mut value, mut length): (*const c_char, *const c_void, usize) =
+        (ptr::null(), ptr::null(), 0);
+    // SAFETY: `list` belongs to `_owner`, which is borrowed; an index behind the last is answered with an error.
+    let found = unsafe {
+        bindings::rd_kafka_header_get_all(
+            list,
+            index,
+            &raw mut name,
+            &raw mut value,
+            &raw mut length,
+        )
+    };
+    if found != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR || name.is_null() {
+        return None;
+    }
+    // SAFETY: the client ends each name with a NUL and keeps it as long as the list.
+    let name = unsafe { CStr::from_ptr(name) }.to_bytes();
+    // SAFETY: a value that is not null has `length` bytes and lives as long as the list.
+    let value =
+        (!value.is_null()).then(|| unsafe { slice::from_raw_parts(value.cast::<u8>(), length) });
+    Some(RawHeader { name, value })
+}
+
+/// Whether a consumer is a member of its group at this moment.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Membership {
+    /// It has a member id and this generation.
+    Member(Generation),
+    /// It has none, or none any more.
+    Outside,
+}
+
+/// Asks the client whether it is a member of its group now.
+pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Membership {
+    // SAFETY: the client lives as long as the consumer; the snapshot is destroyed below and used only before.
+    unsafe {
+        let snapshot = bindings::rd_kafka_consumer_group_metadata(consumer.client().native_ptr());
+        if snapshot.is_null() {
+            return Membership::Outside;
+        }
+        let member = bindings::rd_kafka_consumer_group_metadata_member_id(snapshot);
+        let named = !member.is_null() && !CStr::from_ptr(member).is_empty();
+        let generation = bindings::rd_kafka_consumer_group_metadata_generation_id(snapshot);
+        bindings::rd_kafka_consumer_group_metadata_destroy(snapshot);
+        // The first of a classic group is 1; a client that has an id of its own but has not joined with it yet has 0
+        // (KIP-848).
+        if named && generation > 0 {
+            Membership::Member(Generation(generation))
+        } else {
+            Membership::Outside
+        }
+    }
+}
+
+/// Fills in where the client stands in the partitions of a list: behind the last record, or end of a transaction, that was
+/// taken from its queue.
+pub(crate) fn position<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    list: &mut TopicPartitionList,
+) -> KafkaResult<()> {
+    // SAFETY: client and list live as long as their owners, which are borrowed; the call writes into the list's elements.
+    let answer = unsafe { bindings::rd_kafka_position(consumer.client().native_ptr(), list.ptr()) };
+    if answer == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
+        Ok(())
+    } else {
+        Err(KafkaError::MetadataFetch(answer.into()))
+    }
+}
+
+/// Sends what lingers, and waits until the report of every record has been served by another thread. Says whether that was
+/// in time. The safe interface looks only every 100 ms, and lets records linger in between.
+pub(crate) fn flush<C: ClientContext>(producer: &Client<C>, within: Duration) -> bool {
+    let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
+    // SAFETY: the client lives as long as the producer, which is borrowed.
+    let answer = unsafe { bindings::rd_kafka_flush(producer.native_ptr(), millis) };
+    answer == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR
+}
+
+/// Overrides a property of the producer for one topic. Has no effect once the producer has used the topic.
+pub(crate) fn configure_topic<C: ClientContext>(
+    producer: &Client<C>,
+    topic: &str,
+    (name, value): (&CStr, &CStr),
+) {
+    let Ok(topic) = CString::new(topic) else {
+        return;
+    };
+    // SAFETY: the client is borrowed and copies the strings. `rd_kafka_topic_new` takes the configuration, also if it fails.
+    // The client keeps the topic until it is destroyed itself, so the handle is released at once.
+    unsafe {
+        let config = bindings::rd_kafka_default_topic_conf_dup(producer.native_ptr());
+        bindings::rd_kafka_topic_conf_set(
+            config,
+            name.as_ptr(),
+            value.as_ptr(),
+            ptr::null_mut(),
+            0,
+        );
+        let handle = bindings::rd_kafka_topic_new(producer.native_ptr(), topic.as_ptr(), config);
+        if !handle.is_null() {
+            bindings::rd_kafka_topic_destroy(handle);
+        }
+    }
+}
+
+/// What a client knows of its cluster. Neither call waits for the network.
+pub(crate) trait Cluster {
+    /// Whether the last metadata that it got, if any, have named a controller.
+    fn has_controller(&self) -> bool;
+    /// Tells it of servers to bootstrap from, with commas between them.
+    fn add_brokers(&self, servers: &CStr);
+}
+
+impl<C: ClientContext> Cluster for Client<C> {
+    fn has_controller(&self) -> bool {
+        // SAFETY: the client is borrowed.
+        unsafe { bindings::rd_kafka_controllerid(self.native_ptr(), 0) != -1 }
+    }
+
+    fn add_brokers(&self, servers: &CStr) {
+        // SAFETY: the client is borrowed, and copies the text.
+        unsafe { bindings::rd_kafka_brokers_add(self.native_ptr(), servers.as_ptr()) };
+    }
+}
+
+/// What the brokers say of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Topic {
+    /// It is there.
+    There {
+        /// Where the broker tells one.
+        id: Option<TopicId>,
+        /// Its partitions.
+        partitions: usize,
+    },
+    /// There is no topic of this name.
+    Missing,
+}
+
+impl Topic {
+    /// Its id, where it is there and the broker tells one.
+    pub(crate) const fn id(self) -> Option<TopicId> {
+        match self {
+            Self::There { id, .. } => id,
+            Self::Missing => None,
+        }
+    }
+
+    /// How many partitions it has, where it is there and this one is not among them.
+    pub(crate) fn too_few_for(self, partition: Partition) -> Option<usize> {
+        match self {
+            Self::There { partitions, .. } => usize::try_from(partition.0)
+                .is_ok_and(|place| place >= partitions)
+                .then_some(partitions),
+            Self::Missing => None,
+        }
+    }
+}
+
+/// Asks what topics there are, with their ids and how many partitions they have. In the order of `names`.
+pub(crate) fn topics<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    names: &[&TopicName],
+    within: Duration,
+) -> KafkaResult<Vec<Topic>> {
+    let found = describe(consumer, names, within, Description::topic)?;
+    Ok(found
+        .into_iter()
+        .map(|topic| topic.unwrap_or(Topic::Missing))
+        .collect())
+}
+
+/// All partitions of a topic, each with the id of the broker that leads it, if any does.
+pub(crate) type Leaders = BTreeMap<Partition, Option<i32>>;
+
+/// Asks who leads the partitions of topics. In the order of `names`; `None` for a topic that is not there.
+pub(crate) fn leaders<C: ConsumerContext>(
+    consumer: &BaseConsumer<C>,
+    names: &[&TopicName],
+    within: Duration,
+) -> KafkaResult<Vec<Option<Leaders>>> {
+    describe(consumer, names, within, Description::leaders)
+}
+
+/// What is `read` of each topic that is there.
+fn describe<C: ConsumerContext, T>(
+    consumer: &BaseConsumer<C>,
+    names: &[&TopicName],
+    within: Duration,
+    read: fn(&Description) -> T,
+) -> KafkaResult<Vec<Option<T>>> {
+    let texts: Vec<CString> = names
+        .iter()
+        .filter_map(|name| CString::new(name.as_str()).ok())
+        .collect();
+    let mut pointers: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
+    let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
+    let client = consumer.client().native_ptr();
+    // SAFETY: every object that is made here is destroyed here, once, after its last use; the names live until the
+    // collection has copied them; results are read while their event lives.
+    unsafe {
+        let queue = bindings::rd_kafka_queue_new(client);
+        let wanted = bindings::rd_kafka_TopicCollection_of_topic_names(
+            pointers.as_mut_ptr(),
+            pointers.len(),
+        );
+        let options = bindings::rd_kafka_AdminOptions_new(
+            client,
+            bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS,
+        );
+        // A time that is out of bounds leaves the client's own.
+        let _ = bindings::rd_kafka_AdminOptions_set_request_timeout(
+            options,
+            millis,
+            ptr::null_mut(),
+            0,
+        );
+        bindings::rd_kafka_DescribeTopics(client, wanted, options, queue);
+        let event = bindings::rd_kafka_queue_poll(queue, millis.saturating_add(500));
+        let found = if event.is_null() {
+            Err(no_answer())
+        } else {
+            described(event, read)
+        };
+        bindings::rd_kafka_event_destroy(event);
+        bindings::rd_kafka_AdminOptions_destroy(options);
+        bindings::rd_kafka_TopicCollection_destroy(wanted);
+        bindings::rd_kafka_queue_destroy(queue);
+        found
+    }
+}
+
+const fn no_answer() -> KafkaError {
+    KafkaError::MetadataFetch(rdkafka::error::RDKafkaErrorCode::OperationTimedOut)
+}
+
+/// # Safety
+///
+/// The event must live, and be the answer to a description of topics or an error.
+unsafe fn described<T>(
+    event: *mut bindings::rd_kafka_event_t,
+    read: fn(&Description) -> T,
+) -> KafkaResult<Vec<Option<T>>> {
+    // SAFETY: by the caller; everything that is read belongs to the event.
+    unsafe {
+        let error = bindings::rd_kafka_event_error(event);
+        if error != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
+            return Err(KafkaError::MetadataFetch(error.into()));
+        }
+        let result = bindings::rd_kafka_event_DescribeTopics_result(event);
+        if result.is_null() {
+            return Err(no_answer());
+        }
+        let mut count = 0;
+        let list = bindings::rd_kafka_DescribeTopics_result_topics(result, &raw mut count);
+        let list = if list.is_null() {
+            &[]
+        } else {
+            slice::from_raw_parts(list, count)
+        };
+        let one = |topic: &*const _| {
+            let error =
+                bindings::rd_kafka_error_code(bindings::rd_kafka_TopicDescription_error(*topic));
+            if error == RDKafkaRespErr::RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART {
+                return Ok(None);
+            }
+            if error != RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
+                return Err(KafkaError::MetadataFetch(error.into()));
+            }
+            Ok(Some(read(&Description(*topic))))
+        };
+        list.iter().map(one).collect()
+    }
+}
+
+/// Of a topic that is there. Only lent, and only while its event lives.
+struct Description(*const bindings::rd_kafka_TopicDescription_t);
+
+impl Description {
+    fn topic(&self) -> Topic {
+        // SAFETY: the description lives, and the id belongs to it.
+        let (high, low) = unsafe {
+            let id = bindings::rd_kafka_TopicDescription_topic_id(self.0);
+            (
+                bindings::rd_kafka_Uuid_most_significant_bits(id),
+                bindings::rd_kafka_Uuid_least_significant_bits(id),
+            )
+        };
+        let bits = (u128::from(high.cast_unsigned()) << 64) | u128::from(low.cast_unsigned());
+        // A broker that knows no ids says zero.
+        Topic::There {
+            id: (bits != 0).then(|| TopicId(bits.to_be_bytes())),
+            partitions: self.partitions().len(),
+        }
+    }
+
+    fn leaders(&self) -> Leaders {
+        // SAFETY: partitions and their nodes belong to the description; one without a leader has no node.
+        let led = |partition: &*const _| unsafe {
+            let node = bindings::rd_kafka_TopicPartitionInfo_leader(*partition);
+            let leader = (!node.is_null()).then(|| bindings::rd_kafka_Node_id(node));
+            (
+                Partition(bindings::rd_kafka_TopicPartitionInfo_partition(*partition)),
+                leader,
+            )
+        };
+        self.partitions().iter().map(led).collect()
+    }
+
+    fn partitions(&self) -> &[*const bindings::rd_kafka_TopicPartitionInfo_t] {
+        let mut count = 0;
+        // SAFETY: the description lives, and the list of `count` partitions belongs to it.
+        unsafe {
+            let list = bindings::rd_kafka_TopicDescription_partitions(self.0, &raw mut count);
+            if list.is_null() {
+                &[]
+            } else {
+                slice::from_raw_parts(list, count)
+            }
+        }
+    }
+}

@@ -1,0 +1,160 @@
+//! Reads and changes the configuration of a topic, broker or group.
+//!
+//! rdkafka 0.39 drops the error of each resource, so a denied `DescribeConfigs` looks like an empty configuration. It also
+//! lacks `IncrementalAlterConfigs`, and `AlterConfigs` resets every setting that the request does not name.
+
+use std::collections::BTreeMap;
+use std::ffi::{CStr, CString, c_char, c_int};
+use std::time::Duration;
+use std::{ptr, slice};
+
+use rdkafka::bindings as c;
+use rdkafka::client::{Client, ClientContext};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
+
+/// What has a configuration.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Resource<'a> {
+    Topic(&'a str),
+    Group(&'a str),
+    Broker(i32),
+}
+
+/// A request about one resource.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Request<'a> {
+    Describe,
+    /// Changes one setting, or with `validate_only` checks that it can be changed.
+    Set {
+        name: &'a str,
+        value: &'a str,
+        validate_only: bool,
+    },
+}
+
+/// The settings of a resource, or the broker's error for it. The response to [`Request::Set`] has no settings.
+pub(crate) type Response = Result<BTreeMap<String, String>, RDKafkaErrorCode>;
+
+/// Sends a request and waits for the response. The outer error means that no broker responded.
+pub(crate) fn request<C: ClientContext>(
+    client: &Client<C>,
+    resource: Resource<'_>,
+    request: Request<'_>,
+    within: Duration,
+) -> KafkaResult<Response> {
+    let (kind, name) = match resource {
+        Resource::Topic(name) => (
+            c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_TOPIC,
+            CString::new(name)?,
+        ),
+        Resource::Group(name) => (
+            c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_GROUP,
+            CString::new(name)?,
+        ),
+        Resource::Broker(id) => (
+            c::rd_kafka_ResourceType_t::RD_KAFKA_RESOURCE_BROKER,
+            CString::new(id.to_string())?,
+        ),
+    };
+    let change = match request {
+        Request::Describe => None,
+        Request::Set {
+            name,
+            value,
+            validate_only,
+        } => Some((
+            CString::new(name)?,
+            CString::new(value)?,
+            c_int::from(validate_only),
+        )),
+    };
+    let (client, millis) = (
+        client.native_ptr(),
+        c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX),
+    );
+    // SAFETY: the client is borrowed and copies the strings. Every object that is created here is destroyed here, once, after
+    // its last use. The response is read while its event lives.
+    unsafe {
+        let mut resource = c::rd_kafka_ConfigResource_new(kind, name.as_ptr());
+        if resource.is_null() {
+            return Err(KafkaError::AdminOp(RDKafkaErrorCode::InvalidArgument));
+        }
+        let queue = c::rd_kafka_queue_new(client);
+        let options =
+            c::rd_kafka_AdminOptions_new(client, c::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_ANY);
+        // A timeout that is out of range leaves the client's default.
+        let _ = c::rd_kafka_AdminOptions_set_request_timeout(options, millis, ptr::null_mut(), 0);
+        if let Some((name, value, validate_only)) = &change {
+            let set = c::rd_kafka_AlterConfigOpType_t::RD_KAFKA_ALTER_CONFIG_OP_TYPE_SET;
+            // Fails only for a null name or value, and then the broker rejects the request.
+            let error = c::rd_kafka_ConfigResource_add_incremental_config(
+                resource,
+                name.as_ptr(),
+                set,
+                value.as_ptr(),
+            );
+            c::rd_kafka_error_destroy(error);
+            let _ = c::rd_kafka_AdminOptions_set_validate_only(
+                options,
+                *validate_only,
+                ptr::null_mut(),
+                0,
+            );
+            c::rd_kafka_IncrementalAlterConfigs(client, &raw mut resource, 1, options, queue);
+        } else {
+            c::rd_kafka_DescribeConfigs(client, &raw mut resource, 1, options, queue);
+        }
+        let event = c::rd_kafka_queue_poll(queue, millis.saturating_add(500));
+        let response = response(event);
+        c::rd_kafka_event_destroy(event);
+        c::rd_kafka_AdminOptions_destroy(options);
+        c::rd_kafka_queue_destroy(queue);
+        c::rd_kafka_ConfigResource_destroy(resource);
+        response.map_err(KafkaError::AdminOp)
+    }
+}
+
+/// # Safety
+///
+/// The event must be null, or the live result of a [`Request`].
+unsafe fn response(event: *mut c::rd_kafka_event_t) -> Result<Response, RDKafkaErrorCode> {
+    if event.is_null() {
+        return Err(RDKafkaErrorCode::OperationTimedOut);
+    }
+    // SAFETY: by the caller; everything that is read belongs to the event.
+    unsafe {
+        let error = c::rd_kafka_event_error(event);
+        if error != NO_ERROR {
+            return Err(error.into());
+        }
+        let (described, mut count) = (c::rd_kafka_event_DescribeConfigs_result(event), 0);
+        let resources = if described.is_null() {
+            let altered = c::rd_kafka_event_IncrementalAlterConfigs_result(event);
+            c::rd_kafka_IncrementalAlterConfigs_result_resources(altered, &raw mut count)
+        } else {
+            c::rd_kafka_DescribeConfigs_result_resources(described, &raw mut count)
+        };
+        if count == 0 {
+            return Err(RDKafkaErrorCode::BadMessage);
+        }
+        let error = c::rd_kafka_ConfigResource_error(*resources);
+        if error != NO_ERROR {
+            return Ok(Err(error.into()));
+        }
+        let entries = c::rd_kafka_ConfigResource_configs(*resources, &raw mut count);
+        let entries = if entries.is_null() {
+            &[]
+        } else {
+            slice::from_raw_parts(entries, count)
+        };
+        let text = |text: *const c_char| {
+            (!text.is_null()).then(|| CStr::from_ptr(text).to_string_lossy().into_owned())
+        };
+        let setting = |entry: &*const _| {
+            text(c::rd_kafka_ConfigEntry_name(*entry))
+                .zip(text(c::rd_kafka_ConfigEntry_value(*entry)))
+        };
+        Ok(Ok(entries.iter().filter_map(setting).collect()))
+    }
+}

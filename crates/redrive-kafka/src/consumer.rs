@@ -1,0 +1,7 @@
+//! The consumers that read the source topic and the other lanes.
+
+pub mod epochs;
+pub(crate) mod group;
+pub mod lanes;
+pub mod reader;
+pub mod source;

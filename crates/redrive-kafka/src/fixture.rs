@@ -1,0 +1,155 @@
+//! A pipeline for tests.
+#![allow(clippy::expect_used, reason = "only tests use it")]
+
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+use redrive_core::policy::{
+    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Twins, UnknownOutcome,
+};
+use redrive_core::position::TopicName;
+use redrive_topology::environment::Process;
+use redrive_topology::model::{
+    AdminListen, Cleanup, Format, HandlerSpec, Http, Kafka, Membership, OwnTopic, Passthrough,
+    Pipeline, Protocol, Start, Tier, TopicSettings, Topology, Workers,
+};
+
+/// Only the compiler can build a [`Topology`], so [`topology`] compiles this text and replaces the fields.
+const TEMPLATE: &str = r#"
+app = "t"
+kafka.bootstrap = ["127.0.0.1:1"]
+
+[pipeline.template]
+source = "template"
+start = "latest"
+handler.http.url = "http://localhost:8080/"
+retry.tiers = ["5s"]
+"#;
+
+pub fn kafka(bootstrap: &str) -> Kafka {
+    Kafka {
+        bootstrap: vec![bootstrap.to_owned()],
+        protocol: Protocol::Classic,
+        properties: BTreeMap::new(),
+    }
+}
+
+/// A topology of that pipeline alone.
+pub fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
+    let listen = SocketAddr::from(([127, 0, 0, 1], 0));
+    let mut topology = Topology::compile(TEMPLATE, "fixture", &Process).expect("a valid topology");
+    let own = |suffix: &str, cleanup| OwnTopic {
+        name: TopicName::new(&format!("t.{}.{suffix}", pipeline.name)),
+        cleanup,
+    };
+    topology.kafka = kafka(bootstrap);
+    topology.http = Http {
+        listen,
+        compat: false,
+        admin_listen: AdminListen::Off,
+        tokens_file: None,
+    };
+    topology.jobs = own("jobs", Cleanup::Compact);
+    topology.bulletins = own("bulletins", Cleanup::Delete(Duration::from_secs(3600)));
+    topology.audit = own(
+        "audit",
+        Cleanup::Delete(Duration::from_secs(90 * 24 * 3600)),
+    );
+    topology.pipelines = vec![pipeline];
+    topology
+}
+
+/// Pipeline `<name>` of app `t`: reads `<name>.in`, writes `<name>.out`, with tiers of 5 s and 1 min.
+pub fn pipeline(name: &str) -> Pipeline {
+    let delays = [
+        ("5s", Duration::from_secs(5)),
+        ("1m", Duration::from_secs(60)),
+    ];
+    let own = |suffix: &str, cleanup| OwnTopic {
+        name: TopicName::new(&format!("t.{name}.{suffix}")),
+        cleanup,
+    };
+    let week = Duration::from_secs(7 * 24 * 3600);
+    let source = TopicName::new(&format!("{name}.in"));
+    Pipeline {
+        name: name.to_owned(),
+        group: format!("t.{name}"),
+        source: source.clone(),
+        start: Start::Earliest,
+        output: Some(TopicName::new(&format!("{name}.out"))),
+        outputs: BTreeMap::new(),
+        decode: Format::Bytes,
+        payload: Default::default(),
+        handler: HandlerSpec::Passthrough(Passthrough::default()),
+        policy: Policy {
+            name: name.to_owned(),
+            source,
+            control: TopicName::new(&format!("t.{name}.control")),
+            replay: TopicName::new(&format!("t.{name}.replay")),
+            dead_letters: Default::default(),
+            draining: Vec::new(),
+            tiers: delays
+                .map(|(label, _)| TopicName::new(&format!("t.{name}.retry.{label}")))
+                .to_vec(),
+            outputs: Outputs {
+                main: Some(TopicName::new(&format!("{name}.out"))),
+                named: Vec::new(),
+            },
+            identity: IdentityPolicy::default(),
+            order: OrderPolicy::default(),
+            in_place: InPlace {
+                executions: 1,
+                base: Duration::from_millis(100),
+                cap: Duration::from_secs(2),
+                budget: Duration::from_secs(10),
+            },
+            ladder: Ladder {
+                delays: delays.map(|(_, delay)| delay).to_vec(),
+                last_tier_repeats: 1,
+            },
+            deadline: Duration::from_secs(3600),
+            unknown: UnknownOutcome::DeadLetter,
+            handler_timeout: Duration::ZERO,
+            flow: Flow {
+                window: 256,
+                batch: 5_000,
+                commit_interval: Duration::from_millis(50),
+                drain: Duration::from_secs(20),
+                revoke: Duration::from_secs(5),
+                transaction_timeout: Duration::from_secs(10),
+                recommit: Duration::from_secs(3600),
+                twins: Twins::Fences,
+            },
+            concurrency: None,
+            failure: Default::default(),
+            limits: Default::default(),
+            due: None,
+        },
+        tiers: delays
+            .iter()
+            .map(|(label, delay)| Tier {
+                label: format!("retry.{label}"),
+                delay: *delay,
+                topic: own(&format!("retry.{label}"), Cleanup::Delete(week)),
+            })
+            .collect(),
+        rule_lines: Vec::new(),
+        retired: Vec::new(),
+        drained: Vec::new(),
+        dead_letter: own("dlq", Cleanup::Delete(week * 2)),
+        state: own("state", Cleanup::Compact),
+        control: own("control", Cleanup::Delete(week)),
+        replay: own("replay", Cleanup::Delete(week)),
+        cases: own("cases", Cleanup::CompactDelete(week * 6)),
+        topics: TopicSettings {
+            replication: None,
+            min_isr: None,
+        },
+        workers: Workers {
+            threads: 1,
+            session_timeout: Duration::from_secs(15),
+            membership: Membership::Dynamic,
+        },
+    }
+}

@@ -1,0 +1,7 @@
+//! The Kafka clients of the operator tools.
+
+pub mod control_client;
+pub mod heartbeat;
+pub mod producer;
+pub mod range_reader;
+pub mod state_log;

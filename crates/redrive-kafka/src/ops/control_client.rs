@@ -1,0 +1,402 @@
+//! The desk where operators ask: requests are written to the control lane, their answers read from the cases.
+//!
+//! Needs nothing but Kafka: no worker on this machine, no place in the group. What is asked and what an answer means is not
+//! decided here.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::hash::{BuildHasher, RandomState};
+use std::time::Duration;
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, RDKafkaErrorCode};
+use rdkafka::message::Message;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::admin::AdminError;
+use crate::client::config;
+use crate::client::context::Context;
+use crate::client::rebootstrap::Moored;
+use crate::client::stopwatch::Stopwatch;
+use crate::restore::start;
+use crate::transaction::producer::{Producer, SendError, TopicState};
+use redrive_core::control::{Answer, BadAnswer, Command, Request, RequestId};
+use redrive_core::event::{Target, Write};
+use redrive_core::headers::Packed;
+use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// One question to the brokers. The first one also connects.
+const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+/// A request is in Kafka within this, or given up.
+pub(crate) const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
+/// How long a delivery report may come after that.
+pub(crate) const REPORT: Duration = Duration::from_secs(5);
+/// The clocks of whoever asks and of the worker that answers differ by less.
+const SKEW_MILLIS: i64 = 86_400_000;
+
+/// What became of the requests that were asked for.
+pub type Answers = BTreeMap<RequestId, Result<Answer, BadAnswer>>;
+
+/// Nothing could be asked, or no answer read.
+#[derive(Debug, thiserror::Error)]
+pub enum DeskError {
+    /// The brokers could not be asked.
+    #[error(transparent)]
+    Admin(#[from] AdminError),
+    /// A topic is not there, or not for us.
+    #[error("topic `{topic}`: {detail}\nhint: `redrive topics plan` shows what is missing")]
+    Topic {
+        /// The topic.
+        topic: TopicName,
+        /// The brokers' words.
+        detail: String,
+    },
+    /// It is not certain that a request was written.
+    #[error(
+        "`{id}` may not have been written to `{topic}`: {detail}\nhint: `redrive answer {id}` shows whether it was"
+    )]
+    NotWritten {
+        /// The request.
+        id: RequestId,
+        /// The control lane.
+        topic: TopicName,
+        /// The client's words.
+        detail: String,
+    },
+    /// A transaction may not have been committed.
+    #[error("transactional id `{id}`: {detail}")]
+    Transaction {
+        /// Whose.
+        id: String,
+        /// The client's words.
+        detail: String,
+    },
+    /// Another process writes under this id now, or the broker has given up a transaction that took too long.
+    #[error(
+        "transactional id `{id}` is fenced: another process has taken over, or this one stood still for too long"
+    )]
+    Fenced {
+        /// Which.
+        id: String,
+    },
+    /// The client says of itself that it cannot go on.
+    #[error("the client cannot go on: {code}: {detail}")]
+    Fatal {
+        /// The kind of error.
+        code: RDKafkaErrorCode,
+        /// The client's words.
+        detail: String,
+    },
+}
+
+/// A worker that runs answers well within this.
+pub const PATIENCE: Duration = Duration::from_secs(10);
+
+/// Who does something, and for which ticket: as any worker takes it, and as the audit has it.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Actor {
+    pub by: String,
+    pub ticket: Option<String>,
+}
+
+/// A number that nobody else draws: seeded by the system, and counted up within a process.
+pub fn random() -> u64 {
+    RandomState::new().hash_one(std::process::id())
+}
+
+/// How many tasks a pipeline has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Tasks {
+    /// As many as its source has partitions.
+    pub all: usize,
+    /// The first so many can be asked; the others wait for redrive's own topics to follow a source that has grown.
+    pub(crate) reachable: usize,
+}
+
+impl Tasks {
+    /// Those that can be asked.
+    pub fn reachable(self) -> impl Iterator<Item = Partition> {
+        (0..).take(self.reachable).map(Partition)
+    }
+
+    /// Those that cannot.
+    pub fn unreachable(self) -> impl Iterator<Item = Partition> {
+        (0..).take(self.all).skip(self.reachable).map(Partition)
+    }
+}
+
+/// A connection for requests to one pipeline.
+pub struct Desk<'a> {
+    pipeline: &'a Pipeline,
+    producer: Producer,
+    reader: Moored<BaseConsumer<Context>>,
+}
+
+impl fmt::Debug for Desk<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Desk")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
+    }
+}
+
+impl<'a> Desk<'a> {
+    /// Makes the clients; nothing is asked of the brokers yet.
+    pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, DeskError> {
+        let config = config::request_producer(kafka, pipeline);
+        let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
+        let mut config = config::lane_consumer(kafka, pipeline);
+        config.set("enable.partition.eof", "true");
+        let reader =
+            config::create(&config, Context::new("answers"), kafka).map_err(AdminError::from)?;
+        Ok(Self {
+            pipeline,
+            producer,
+            reader,
+        })
+    }
+
+    /// The tasks that there are now.
+    pub fn tasks(&self) -> Result<Tasks, DeskError> {
+        let count = |topic: &TopicName| match self.state(topic)? {
+            TopicState::Known(partitions) => Ok(partitions.len()),
+            TopicState::Refused(detail) => Err(DeskError::Topic {
+                topic: topic.clone(),
+                detail,
+            }),
+        };
+        let own = count(&self.pipeline.control.name)?.min(count(&self.pipeline.cases.name)?);
+        let all = match self.state(&self.pipeline.source)? {
+            TopicState::Known(partitions) => partitions.len(),
+            // Whoever operates a pipeline need not be allowed to see its source.
+            TopicState::Refused(_) => own,
+        };
+        Ok(Tasks {
+            all,
+            reachable: own.min(all),
+        })
+    }
+
+    /// Writes requests, each to the control lane of its task, and waits up to `patience` for their answers. Gives their ids in
+    /// their order; those that are missing among the answers have none yet.
+    pub fn ask(
+        &self,
+        Actor { by, ticket }: &Actor,
+        at: Timestamp,
+        commands: impl IntoIterator<Item = (Partition, Command)>,
+        patience: Duration,
+    ) -> Result<(Vec<RequestId>, Answers), DeskError> {
+        let request = |(partition, command)| {
+            let id = draw(partition, at);
+            (
+                partition,
+                Request {
+                    id,
+                    by: by.clone(),
+                    at,
+                    ticket: ticket.clone(),
+                    command,
+                },
+            )
+        };
+        let requests: &[(Partition, Request)] =
+            &commands.into_iter().map(request).collect::<Vec<_>>();
+        for topic in [&self.pipeline.control, &self.pipeline.cases] {
+            self.look(
+                &topic.name,
+                requests.iter().map(|(partition, _)| *partition),
+            )?;
+        }
+        // No answer lies before what is there now.
+        let mut starts = BTreeMap::new();
+        for partition in requests
+            .iter()
+            .map(|(partition, _)| *partition)
+            .collect::<BTreeSet<_>>()
+        {
+            starts.insert(partition, self.watermarks(partition)?.1);
+        }
+        self.write(requests)?;
+        let ids: Vec<RequestId> = requests
+            .iter()
+            .map(|(_, request)| request.id.clone())
+            .collect();
+        let answers = self.read(&starts, ids.iter(), patience)?;
+        Ok((ids, answers))
+    }
+
+    /// Waits up to `patience` for the answers to requests that were written before.
+    pub fn ask_again(&self, ids: &[RequestId], patience: Duration) -> Result<Answers, DeskError> {
+        let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
+        for (partition, at) in ids.iter().filter_map(RequestId::asked) {
+            self.look(&self.pipeline.cases.name, [partition])?;
+            let start = self.first_since(partition, at)?;
+            starts
+                .entry(partition)
+                .and_modify(|known| *known = start.min(*known))
+                .or_insert(start);
+        }
+        self.read(&starts, ids.iter(), patience)
+    }
+
+    fn write(&self, requests: &[(Partition, Request)]) -> Result<(), DeskError> {
+        let topic = &self.pipeline.control.name;
+        let not_written = |id: &RequestId, detail: String| DeskError::NotWritten {
+            id: id.clone(),
+            topic: topic.clone(),
+            detail,
+        };
+        for (index, (partition, request)) in requests.iter().enumerate() {
+            let write = Write {
+                // The target is the core's word; this topic is none of its.
+                target: Target::Cases,
+                partition: *partition,
+                timestamp: Some(request.at),
+                key: Some(request.key()),
+                value: Some(request.value()),
+                headers: Packed::default(),
+            };
+            let sent = self
+                .producer
+                .send(topic.as_str(), Some(*partition), index, &write);
+            sent.map_err(|error| match error {
+                SendError::QueueFull => {
+                    not_written(&request.id, "the client's queue is full".to_owned())
+                }
+                SendError::Failed(code) => not_written(&request.id, code.to_string()),
+            })?;
+        }
+        let delivered = self
+            .producer
+            .wait_for_deliveries(WRITTEN_WITHIN.saturating_add(REPORT));
+        let failure = self.producer.delivery_failure();
+        let failed = failure
+            .and_then(|failure| Some((requests.get(failure.index)?, failure.code.to_string())));
+        match (failed, delivered, requests.first()) {
+            (Some(((_, request), detail)), ..) => Err(not_written(&request.id, detail)),
+            (None, Err(left), Some((_, request))) => Err(not_written(
+                &request.id,
+                format!("`{}` without a delivery report", left.0),
+            )),
+            (None, Ok(()), _) | (None, Err(_), None) => Ok(()),
+        }
+    }
+
+    /// Reads the cases from these offsets on until every request has its answer, or the time is over.
+    fn read<'i>(
+        &self,
+        starts: &BTreeMap<Partition, i64>,
+        ids: impl Iterator<Item = &'i RequestId>,
+        patience: Duration,
+    ) -> Result<Answers, DeskError> {
+        let topic = &self.pipeline.cases.name;
+        let mut open: Vec<&RequestId> = ids.collect();
+        let mut list = TopicPartitionList::with_capacity(starts.len());
+        for (partition, start) in starts {
+            let added = list.add_partition_offset(
+                topic.as_str(),
+                partition.0,
+                ClientOffset::Offset(*start),
+            );
+            added.map_err(|error| self.unreachable(&error))?;
+        }
+        self.reader
+            .assign(&list)
+            .map_err(|error| self.unreachable(&error))?;
+        drop(list);
+        let (clock, mut answers) = (Stopwatch::start(), Answers::new());
+        while let Some(left) = clock.left_of(patience).filter(|_| !open.is_empty()) {
+            match self.reader.poll(left.min(Duration::from_millis(200))) {
+                Some(Ok(found)) => {
+                    let read = found
+                        .key()
+                        .and_then(|key| Answer::read(key, found.payload()));
+                    if let Some((id, answer)) = read.filter(|(id, _)| open.contains(&id)) {
+                        open.retain(|asked| **asked != id);
+                        answers.insert(id, answer);
+                    }
+                }
+                Some(Err(error)) => tracing::debug!(%error, "no answer yet"),
+                None => {}
+            }
+            if let Some((code, detail)) = self.reader.client().fatal_error() {
+                return Err(DeskError::Fatal { code, detail });
+            }
+        }
+        Ok(answers)
+    }
+
+    fn state(&self, topic: &TopicName) -> Result<TopicState, DeskError> {
+        self.producer
+            .topic_state(topic.as_str(), ANSWER_WITHIN)
+            .map_err(|error| self.unreachable(&error))
+    }
+
+    /// Checks that partitions can be written and read.
+    fn look(
+        &self,
+        topic: &TopicName,
+        partitions: impl IntoIterator<Item = Partition>,
+    ) -> Result<(), DeskError> {
+        let state = self.state(topic)?;
+        match partitions
+            .into_iter()
+            .find_map(|partition| state.obstacle(Some(partition)))
+        {
+            None => Ok(()),
+            Some(detail) => Err(DeskError::Topic {
+                topic: topic.clone(),
+                detail,
+            }),
+        }
+    }
+
+    fn watermarks(&self, partition: Partition) -> Result<(i64, i64), DeskError> {
+        let topic = self.pipeline.cases.name.as_str();
+        let found = self
+            .reader
+            .fetch_watermarks(topic, partition.0, ANSWER_WITHIN);
+        found.map_err(|error| self.unreachable(&error))
+    }
+
+    /// Where answers to what was asked at this time can begin.
+    fn first_since(&self, partition: Partition, at: Timestamp) -> Result<i64, DeskError> {
+        let since = Timestamp::from_millis(at.as_millis().saturating_sub(SKEW_MILLIS).max(0));
+        let topic = &self.pipeline.cases.name;
+        let found = start::first_since(&self.reader, topic, partition, since, ANSWER_WITHIN);
+        match found.map_err(|error| self.unreachable(&error))? {
+            Some(Offset(offset)) => Ok(offset),
+            // Nothing is that young.
+            None => self.watermarks(partition).map(|(_, end)| end),
+        }
+    }
+
+    fn unreachable(&self, error: &KafkaError) -> DeskError {
+        match self.producer.authentication_failure() {
+            Some(detail) => AdminError::Authentication { detail },
+            None => AdminError::Unreachable {
+                detail: error.to_string(),
+            },
+        }
+        .into()
+    }
+}
+
+fn draw(partition: Partition, at: Timestamp) -> RequestId {
+    RequestId::draw(partition, at, random())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_id_says_which_task_was_asked_and_when_and_no_two_are_alike() {
+        let at = Timestamp::from_millis(1_700_000_000_000);
+        let (one, two) = (draw(Partition(7), at), draw(Partition(7), at));
+        assert_ne!(one, two);
+        assert_eq!(one.asked(), Some((Partition(7), at)));
+    }
+}

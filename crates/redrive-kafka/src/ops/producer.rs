@@ -1,0 +1,204 @@
+//! What an operator's process writes: copies for the replay lane, the state of its job, lines of the audit.
+
+use std::{fmt, thread};
+
+use rdkafka::error::RDKafkaErrorCode;
+
+use crate::admin::AdminError;
+use crate::admin::group_info::{PAUSE, WITHIN};
+use crate::client::config;
+use crate::ops::control_client::{DeskError, REPORT, WRITTEN_WITHIN};
+use crate::transaction::producer::{InitError, Producer, SendError, Trouble, flaw_of};
+use redrive_core::event::{Target, Write};
+use redrive_core::position::{Partition, TopicName};
+use redrive_core::record::Record;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// Every replay topic takes batches of this size: it is its room for headers.
+const BATCH_BYTES: usize = 64 * 1024;
+
+/// What the client reports for the records of a transaction that meets a gap in the sequence numbers.
+const SEQUENCE_GAP: [RDKafkaErrorCode; 3] = [
+    RDKafkaErrorCode::OutOfOrderSequenceNumber,
+    RDKafkaErrorCode::PurgeQueue,
+    RDKafkaErrorCode::PurgeInflight,
+];
+
+/// One record to write, and where; its offset does not count.
+pub type Line<'a> = (&'a TopicName, Partition, Record);
+
+/// Why records were not written.
+#[derive(Debug)]
+pub enum WriteError {
+    /// A topic refuses one of the records as too large or invalid. Nothing was committed, and the scribe is still usable.
+    Refused { topic: TopicName, detail: String },
+    /// The outcome is unknown, and the scribe is unusable.
+    Failed(DeskError),
+}
+
+impl From<WriteError> for DeskError {
+    fn from(error: WriteError) -> Self {
+        match error {
+            WriteError::Refused { topic, detail } => Self::Topic { topic, detail },
+            WriteError::Failed(error) => error,
+        }
+    }
+}
+
+/// A producer.
+pub struct Scribe {
+    producer: Producer,
+    /// Its transactional id, where it has one.
+    id: Option<String>,
+}
+
+impl Scribe {
+    /// For single records, which are there at once.
+    pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, DeskError> {
+        let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)
+            .map_err(AdminError::from)?;
+        Ok(Self { producer, id: None })
+    }
+
+    /// For transactions. Fences every other scribe of this id, and ends the transaction that one has left open.
+    pub fn transactional(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        id: String,
+    ) -> Result<Self, DeskError> {
+        let config = config::transactional_producer(kafka, pipeline, &id, BATCH_BYTES);
+        let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
+        producer.initialise(WITHIN).map_err(|error| match error {
+            InitError::Authentication(detail) => AdminError::Authentication { detail }.into(),
+            InitError::Unanswered(detail) | InitError::Again(detail) => {
+                AdminError::Unreachable { detail }.into()
+            }
+            InitError::Never(detail) => DeskError::Transaction {
+                id: id.clone(),
+                detail,
+            },
+        })?;
+        Ok(Self {
+            producer: producer.with_topic_compression(kafka, pipeline),
+            id: Some(id),
+        })
+    }
+
+    /// Writes records; in a transaction, all or none. After an error nobody knows which, and the scribe is of no more use.
+    pub fn write(&self, lines: Vec<Line<'_>>) -> Result<(), DeskError> {
+        Ok(self.try_write(&lines)?)
+    }
+
+    /// As [`Self::write`], for a caller that continues without a refused record.
+    pub fn try_write(&self, lines: &[Line<'_>]) -> Result<(), WriteError> {
+        let Some(id) = &self.id else {
+            return self.send(lines).map_err(Undelivered::into_error);
+        };
+        let failed = |trouble| {
+            WriteError::Failed(match trouble {
+                Trouble::Fenced(_) => DeskError::Fenced { id: id.clone() },
+                Trouble::Again(detail)
+                | Trouble::Abort { detail, .. }
+                | Trouble::Broken(detail) => DeskError::Transaction {
+                    id: id.clone(),
+                    detail,
+                },
+            })
+        };
+        let mut is_retry = false;
+        loop {
+            self.producer.begin().map_err(failed)?;
+            let Err(undelivered) = self.send(lines) else {
+                return self.producer.commit(WITHIN).map_err(failed);
+            };
+            // A refused batch leaves a gap in the sequence numbers of its partition, which fails the next transaction
+            // there. The client starts new sequences when that transaction is aborted.
+            let has_gap =
+                matches!(undelivered, Undelivered::Record(_, code) if SEQUENCE_GAP.contains(&code));
+            let bound = if matches!(undelivered, Undelivered::Record(..)) {
+                WITHIN
+            } else {
+                REPORT
+            };
+            // What is open would hold back the workers until the broker gives it up.
+            match self.producer.abort(bound) {
+                Ok(()) if has_gap && !is_retry => is_retry = true,
+                Ok(()) => return Err(undelivered.into_error()),
+                Err(fenced @ Trouble::Fenced(_)) => return Err(failed(fenced)),
+                Err(_) => return Err(WriteError::Failed(undelivered.into_error().into())),
+            }
+        }
+    }
+
+    fn send<'a>(&self, lines: &[Line<'a>]) -> Result<(), Undelivered<'a>> {
+        for (index, (topic, partition, record)) in lines.iter().enumerate() {
+            let Record {
+                timestamp,
+                key,
+                value,
+                headers,
+                ..
+            } = record.clone();
+            // The target is the core's word for what a worker writes; the topic is named here.
+            let write = Write {
+                target: Target::Replay,
+                partition: *partition,
+                timestamp: Some(timestamp),
+                key,
+                value,
+                headers: headers.into(),
+            };
+            while let Err(error) =
+                self.producer
+                    .send(topic.as_str(), Some(*partition), index, &write)
+            {
+                match error {
+                    SendError::QueueFull => thread::sleep(PAUSE),
+                    SendError::Failed(code) => return Err(Undelivered::Record(topic, code)),
+                }
+            }
+        }
+        let delivered = self.producer.wait_for_deliveries(WRITTEN_WITHIN + REPORT);
+        let failure = self.producer.delivery_failure();
+        if let Some((failure, (topic, ..))) =
+            failure.and_then(|failure| Some((failure, lines.get(failure.index)?)))
+        {
+            return Err(Undelivered::Record(topic, failure.code));
+        }
+        delivered.map_err(|left| Undelivered::NoReport(left.0))
+    }
+}
+
+/// Why not all records were delivered.
+enum Undelivered<'a> {
+    Record(&'a TopicName, RDKafkaErrorCode),
+    /// So many have no delivery report.
+    NoReport(i32),
+}
+
+impl Undelivered<'_> {
+    fn into_error(self) -> WriteError {
+        match self {
+            Self::Record(topic, code) if flaw_of(code).is_some() => WriteError::Refused {
+                topic: topic.clone(),
+                detail: code.to_string(),
+            },
+            Self::Record(topic, code) => WriteError::Failed(DeskError::Topic {
+                topic: topic.clone(),
+                detail: code.to_string(),
+            }),
+            Self::NoReport(count) => {
+                let detail = format!("`{count}` records without a delivery report");
+                WriteError::Failed(AdminError::Unreachable { detail }.into())
+            }
+        }
+    }
+}
+
+impl fmt::Debug for Scribe {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Scribe")
+            .field("id", &self.id)
+            .finish_non_exhaustive()
+    }
+}

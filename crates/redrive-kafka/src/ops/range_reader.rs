@@ -1,0 +1,535 @@
+//! Ranges of any topic, read by whoever wants to know.
+//!
+//! Owns one consumer, which joins no group and commits nothing, and reads one set of ranges at a time.
+
+use std::cell::{OnceCell, RefCell};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use std::{fmt, thread};
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
+use rdkafka::message::Message;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::admin::group_info::found;
+use crate::admin::offsets::{Isolation, WITHIN};
+use crate::admin::{AdminError, Refusals, unreachable};
+use crate::client::background::Ending;
+use crate::client::config;
+use crate::client::convert::Converter;
+use crate::client::error::read_failure;
+use crate::client::raw;
+use crate::client::raw::Topic;
+use crate::client::rebootstrap::Moored;
+use crate::client::stopwatch::Stopwatch;
+use crate::ops::control_client::DeskError;
+use crate::ops::state_log::is_refusal;
+use crate::restore::restorer::ends_reading;
+use redrive_core::position::{CommitMark, Offset, OffsetRange, Partition, TopicName};
+use redrive_core::record::Record;
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// Between two records, or the last one and the end.
+const RECORD_WITHIN: Duration = Duration::from_secs(30);
+
+/// Longer than a transaction of a killed writer stays open by default.
+const SETTLED_WITHIN: Duration = Duration::from_secs(60);
+
+/// Longer than a transaction of a running worker stays open. One that outlasts this is reported.
+const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
+
+/// Between two looks at what is waited for.
+const PAUSE: Duration = Duration::from_millis(20);
+
+type Client = Moored<BaseConsumer<Refusals>>;
+
+/// A reader for the topics of a pipeline, and any other of its cluster.
+pub struct Logs {
+    consumer: Client,
+    /// Asks for ends behind open transactions; made when it is first needed.
+    impatient: OnceCell<Client>,
+    /// The offsets that open transactions have kept from being read.
+    hidden: RefCell<BTreeMap<(TopicName, Partition), OffsetRange>>,
+    kafka: Kafka,
+    pipeline: Pipeline,
+    /// For one question to the brokers. The first one also connects.
+    patience: Duration,
+    ending: Ending,
+}
+
+impl Logs {
+    /// Makes the client; nothing is asked of the brokers yet.
+    pub fn open(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        isolation: Isolation,
+    ) -> Result<Self, DeskError> {
+        let (consumer, patience) = (client(kafka, pipeline, isolation)?, WITHIN * 3);
+        let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
+        Ok(Self {
+            consumer,
+            impatient: OnceCell::new(),
+            hidden: RefCell::default(),
+            kafka,
+            pipeline,
+            patience,
+            ending: Ending::default(),
+        })
+    }
+
+    /// No call waits longer than `patience` once `ending` has begun.
+    pub(crate) fn until(self, ending: Ending, patience: Duration) -> Self {
+        Self {
+            ending,
+            patience,
+            ..self
+        }
+    }
+
+    /// How many partitions a topic has; `None` where there is no such topic.
+    pub fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, DeskError> {
+        let found = raw::topics(&self.consumer, &[topic], self.patience)
+            .map_err(|error| self.failed(topic, &error))?;
+        Ok(match found.first() {
+            Some(Topic::There { partitions, .. }) => Some(*partitions),
+            Some(Topic::Missing) | None => None,
+        })
+    }
+
+    /// What can be read of each partition of a topic, in their order. Waits briefly for open transactions, and adds the offsets
+    /// behind those that stay open to [`Self::hidden`].
+    pub fn ranges(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
+        self.committed_ranges(topic, &self.all_partitions(topic)?)
+    }
+
+    /// The log start offset and last stable offset of each partition, without waiting and without adding to [`Self::hidden`].
+    pub fn bounds(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
+        self.ranges_of(topic, &self.all_partitions(topic)?)
+    }
+
+    /// The offsets that were left out of results because of open transactions, since the last [`Self::clear_hidden`].
+    pub fn hidden(&self) -> Vec<OffsetRange> {
+        self.hidden.borrow().values().cloned().collect()
+    }
+
+    pub fn is_hidden(&self, topic: &TopicName, partition: Partition) -> bool {
+        self.hidden
+            .borrow()
+            .contains_key(&(topic.clone(), partition))
+    }
+
+    pub fn clear_hidden(&self) {
+        self.hidden.take();
+    }
+
+    /// What can be read of these partitions once all that is written to them now is committed or aborted.
+    pub fn settled(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<Vec<OffsetRange>, DeskError> {
+        let (ranges, hidden) = self.await_transactions(topic, partitions, SETTLED_WITHIN)?;
+        let Some(open) = hidden.first() else {
+            return Ok(ranges);
+        };
+        let detail = format!(
+            "a transaction that writes partition `{}` stays open",
+            open.partition
+        );
+        Err(DeskError::Topic {
+            topic: topic.clone(),
+            detail,
+        })
+    }
+
+    /// These ranges of one topic from their first record on that is of `time` or later.
+    pub fn since(
+        &self,
+        mut ranges: Vec<OffsetRange>,
+        time: impl Fn(Partition) -> Timestamp,
+    ) -> Result<Vec<OffsetRange>, DeskError> {
+        let Some(topic) = ranges.first().map(|range| range.topic.clone()) else {
+            return Ok(ranges);
+        };
+        let filled = ranges.iter().filter(|range| range.from < range.to);
+        let times = filled.map(|range| {
+            (
+                range.partition,
+                ClientOffset::Offset(time(range.partition).as_millis().max(0)),
+            )
+        });
+        let found = self.offsets(&self.consumer, &topic, times)?;
+        for range in &mut ranges {
+            range.from = found
+                .get(&range.partition)
+                .map_or(range.to, |first| (*first).max(range.from).min(range.to));
+        }
+        Ok(ranges)
+    }
+
+    /// Where the pipeline's group stands in these partitions of a topic, with the marks that it has there.
+    pub fn committed(
+        &self,
+        topic: &TopicName,
+        partitions: impl Iterator<Item = Partition>,
+    ) -> Result<BTreeMap<Partition, (Offset, Option<CommitMark>)>, DeskError> {
+        let ask = |client: &Client| {
+            let list = client.committed_offsets(
+                listed(
+                    topic,
+                    partitions.map(|partition| (partition, ClientOffset::Invalid)),
+                )?,
+                self.patience,
+            )?;
+            let marks: BTreeMap<_, _> = list
+                .elements()
+                .iter()
+                .map(|found| (found.partition(), found.metadata().parse().ok()))
+                .collect();
+            let marked = |(partition, offset): (Partition, Offset)| {
+                (
+                    partition,
+                    (offset, marks.get(&partition.0).copied().flatten()),
+                )
+            };
+            Ok(found(&list)?.into_iter().map(marked).collect())
+        };
+        ask(self.impatient()?).map_err(|error| self.failed(topic, &error))
+    }
+
+    /// Hands over the records of these ranges of one topic, each partition in its order, until `each` has had enough.
+    pub fn read(
+        &self,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(Partition, Record) -> ControlFlow<()>,
+    ) -> Result<(), DeskError> {
+        let mut open: BTreeMap<Partition, &OffsetRange> = ranges
+            .iter()
+            .filter(|range| range.from < range.to)
+            .map(|range| (range.partition, range))
+            .collect();
+        let Some(topic) = open.values().next().map(|range| &range.topic) else {
+            return Ok(());
+        };
+        self.follow(
+            topic,
+            open.values().map(|range| (range.partition, range.from)),
+        )?;
+        let (mut converter, mut silent) = (Converter::passing(), None);
+        let result = loop {
+            let ended = match self.next(topic, &mut converter, PAUSE * 5) {
+                Ok(Polled::Record(partition, record)) => {
+                    silent = None;
+                    let Some(range) = open.get(&partition) else {
+                        continue;
+                    };
+                    let is_last = record.offset.next() >= range.to;
+                    if (range.from..range.to).contains(&record.offset)
+                        && each(partition, record).is_break()
+                    {
+                        break Ok(());
+                    }
+                    is_last.then_some(partition)
+                }
+                Ok(Polled::End(partition)) => Some(partition),
+                Ok(Polled::Nothing) => {
+                    silent.get_or_insert_with(Stopwatch::start);
+                    None
+                }
+                Err(error) => break Err(error),
+            };
+            if let Some(partition) = ended.filter(|partition| open.remove(partition).is_some()) {
+                if open.is_empty() {
+                    break Ok(());
+                }
+                // Or all that stands behind its range would be fetched.
+                let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
+                    .map(|list| self.consumer.incremental_unassign(&list));
+            }
+            if self.ending.has_begun()
+                || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_WITHIN).is_none())
+            {
+                break Err(self.failed(
+                    topic,
+                    &KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut),
+                ));
+            }
+        };
+        self.leave();
+        result
+    }
+
+    /// The record at one place, where there is one.
+    pub fn record(
+        &self,
+        topic: &TopicName,
+        partition: Partition,
+        offset: Offset,
+    ) -> Result<Option<Record>, DeskError> {
+        let mut ranges = self.ranges_of(topic, &[partition])?;
+        if ranges.iter().any(|range| range.to <= offset) {
+            ranges = self.committed_ranges(topic, &[partition])?;
+        }
+        ranges.iter_mut().for_each(|range| {
+            (range.from, range.to) = (range.from.max(offset), range.to.min(offset.next()))
+        });
+        let mut found = None;
+        self.read(&ranges, |_, record| {
+            found = Some(record);
+            ControlFlow::Break(())
+        })?;
+        Ok(found)
+    }
+
+    /// Begins to read partitions of a topic from these offsets on, without an end; see [`Self::hear`].
+    pub fn follow(
+        &self,
+        topic: &TopicName,
+        from: impl Iterator<Item = (Partition, Offset)>,
+    ) -> Result<(), DeskError> {
+        let list = listed(
+            topic,
+            from.map(|(partition, offset)| (partition, ClientOffset::Offset(offset.0))),
+        );
+        list.and_then(|list| self.consumer.incremental_assign(&list))
+            .map_err(|error| self.failed(topic, &error))
+    }
+
+    /// Hands over what has come of the topic that is followed; waits up to `wait` for the first.
+    pub fn hear(
+        &self,
+        topic: &TopicName,
+        mut wait: Duration,
+        mut each: impl FnMut(Record),
+    ) -> Result<(), DeskError> {
+        let (mut converter, clock) = (Converter::default(), Stopwatch::start());
+        // Whoever follows has other things to do, however much comes.
+        while clock.left_of(wait + PAUSE * 5).is_some() {
+            match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
+                Polled::Record(_, record) => each(record),
+                Polled::End(_) => {}
+                Polled::Nothing => break,
+            }
+        }
+        Ok(())
+    }
+
+    /// Reads no further. What was fetched is outdated by that, ends of partitions included, and is never handed over.
+    pub fn leave(&self) {
+        let _ = self.consumer.unassign();
+        while self.consumer.poll(Duration::ZERO).is_some() {}
+    }
+
+    fn next(
+        &self,
+        topic: &TopicName,
+        converter: &mut Converter,
+        wait: Duration,
+    ) -> Result<Polled, DeskError> {
+        match self.consumer.poll(wait) {
+            Some(Ok(found)) if found.topic() == topic.as_str() => {
+                return Ok(Polled::Record(
+                    Partition(found.partition()),
+                    converter.record(&found),
+                ));
+            }
+            Some(Err(KafkaError::PartitionEOF(partition))) => {
+                return Ok(Polled::End(Partition(partition)));
+            }
+            Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
+                let detail = read_failure(&self.consumer, &error);
+                return Err(DeskError::Topic {
+                    topic: topic.clone(),
+                    detail,
+                });
+            }
+            Some(Err(error)) => tracing::debug!(%topic, %error, "it is read on"),
+            Some(Ok(_)) | None => {}
+        }
+        self.consumer
+            .client()
+            .fatal_error()
+            .map_or(Ok(Polled::Nothing), |(code, detail)| {
+                Err(DeskError::Fatal { code, detail })
+            })
+    }
+
+    fn all_partitions(&self, topic: &TopicName) -> Result<Vec<Partition>, DeskError> {
+        let missing = || DeskError::Topic {
+            topic: topic.clone(),
+            detail: "it is not there".to_owned(),
+        };
+        Ok((0..)
+            .take(self.partitions(topic)?.ok_or_else(missing)?)
+            .map(Partition)
+            .collect())
+    }
+
+    fn committed_ranges(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<Vec<OffsetRange>, DeskError> {
+        let is_known = partitions
+            .iter()
+            .any(|partition| self.is_hidden(topic, *partition));
+        let wait = if is_known {
+            Duration::ZERO
+        } else {
+            COMMITTED_WITHIN
+        };
+        let (ranges, hidden) = self.await_transactions(topic, partitions, wait)?;
+        let keyed = hidden
+            .into_iter()
+            .map(|range| ((range.topic.clone(), range.partition), range));
+        self.hidden.borrow_mut().extend(keyed);
+        Ok(ranges)
+    }
+
+    /// Waits for the transactions that are open now. Returns the readable ranges, and those that are still hidden after `wait`.
+    fn await_transactions(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+        wait: Duration,
+    ) -> Result<(Vec<OffsetRange>, Vec<OffsetRange>), DeskError> {
+        let ends = partitions
+            .iter()
+            .map(|partition| (*partition, ClientOffset::End));
+        let (ends, clock) = (
+            self.offsets(self.impatient()?, topic, ends)?,
+            Stopwatch::start(),
+        );
+        let behind = |range: &OffsetRange| {
+            let end = ends.get(&range.partition).filter(|end| **end > range.to)?;
+            Some(OffsetRange {
+                from: range.to,
+                to: *end,
+                ..range.clone()
+            })
+        };
+        loop {
+            let ranges = self.ranges_of(topic, partitions)?;
+            let hidden: Vec<OffsetRange> = ranges.iter().filter_map(behind).collect();
+            if hidden.is_empty() || self.is_over(clock, wait) {
+                return Ok((ranges, hidden));
+            }
+            thread::sleep(clock.elapsed().clamp(PAUSE, PAUSE * 10));
+        }
+    }
+
+    fn ranges_of(
+        &self,
+        topic: &TopicName,
+        partitions: &[Partition],
+    ) -> Result<Vec<OffsetRange>, DeskError> {
+        let all = |at| {
+            self.offsets(
+                &self.consumer,
+                topic,
+                partitions.iter().map(move |partition| (*partition, at)),
+            )
+        };
+        let (starts, ends) = (all(ClientOffset::Beginning)?, all(ClientOffset::End)?);
+        let range = |partition: &Partition| {
+            let (from, to) = starts
+                .get(partition)
+                .zip(ends.get(partition))
+                .ok_or_else(|| DeskError::Topic {
+                    topic: topic.clone(),
+                    detail: format!("partition `{partition}` tells no offsets"),
+                })?;
+            Ok(OffsetRange {
+                topic: topic.clone(),
+                partition: *partition,
+                from: *from,
+                to: *to,
+            })
+        };
+        partitions.iter().map(range).collect()
+    }
+
+    /// One `ListOffsets` to each leader; asked again while one is just moving.
+    fn offsets(
+        &self,
+        client: &Client,
+        topic: &TopicName,
+        at: impl Iterator<Item = (Partition, ClientOffset)>,
+    ) -> Result<BTreeMap<Partition, Offset>, DeskError> {
+        let (at, clock): (Vec<_>, _) = (at.collect(), Stopwatch::start());
+        while !at.is_empty() {
+            match listed(topic, at.iter().copied())
+                .and_then(|list| found(&client.offsets_for_times(list, self.patience)?))
+            {
+                Ok(offsets) => return Ok(offsets),
+                Err(error) if is_refusal(&error) || self.is_over(clock, self.patience) => {
+                    return Err(self.failed(topic, &error));
+                }
+                Err(_) => thread::sleep(PAUSE * 5),
+            }
+        }
+        Ok(BTreeMap::new())
+    }
+
+    fn impatient(&self) -> Result<&Client, DeskError> {
+        if let Some(client) = self.impatient.get() {
+            // Serves its logs.
+            let _ = client.poll(Duration::ZERO);
+            return Ok(client);
+        }
+        let made = client(&self.kafka, &self.pipeline, Isolation::Uncommitted)?;
+        Ok(self.impatient.get_or_init(|| made))
+    }
+
+    fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
+        self.ending.has_begun() || since.left_of(bound).is_none()
+    }
+
+    fn failed(&self, topic: &TopicName, error: &KafkaError) -> DeskError {
+        if is_refusal(error) {
+            return DeskError::Topic {
+                topic: topic.clone(),
+                detail: error.to_string(),
+            };
+        }
+        unreachable(&self.consumer, error).into()
+    }
+}
+
+impl fmt::Debug for Logs {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Logs")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
+    }
+}
+
+enum Polled {
+    Record(Partition, Record),
+    /// Behind everything that can be read now.
+    End(Partition),
+    Nothing,
+}
+
+fn client(kafka: &Kafka, pipeline: &Pipeline, isolation: Isolation) -> Result<Client, AdminError> {
+    Ok(config::create(
+        &config::browsing_consumer(kafka, pipeline, isolation),
+        Refusals::default(),
+        kafka,
+    )?)
+}
+
+fn listed(
+    topic: &TopicName,
+    at: impl Iterator<Item = (Partition, ClientOffset)>,
+) -> KafkaResult<TopicPartitionList> {
+    let mut list = TopicPartitionList::new();
+    for (partition, offset) in at {
+        list.add_partition(topic.as_str(), partition.0)
+            .set_offset(offset)?;
+    }
+    Ok(list)
+}

@@ -1,0 +1,7 @@
+//! Background readers that restore offsets, state, cases and held records.
+
+pub mod case_loader;
+pub mod expiry_scanner;
+pub mod held_reader;
+pub mod restorer;
+pub(crate) mod start;

@@ -1,0 +1,181 @@
+//! What a worker reads beside its lanes: the cases of the tasks that it takes over, and single records that wait in tiers.
+//!
+//! Owns a thread, so that neither a take-over nor a record waits for this, and clients for as long as there is something to read.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+
+use crate::admin::offsets::Isolation;
+use crate::client::background::{Ending, SideThread};
+use crate::client::error::ClientError;
+use crate::client::stopwatch::Stopwatch;
+use crate::consumer::epochs::Epochs;
+use crate::ops::control_client::DeskError;
+use crate::ops::range_reader::Logs;
+use crate::restore::restorer::{Found, LONG, TRY};
+use redrive_core::case::{Docket, Step};
+use redrive_core::envelope::DeliveryId;
+use redrive_core::event::Event;
+use redrive_core::position::{Epoch, Partition};
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// Clients that have had nothing to read for so long are ended: tasks, and requests, come in bursts.
+const IDLE: Duration = Duration::from_secs(1);
+
+/// The thread that reads.
+#[derive(Debug)]
+pub struct Archivist(SideThread<Wanted>);
+
+/// What is to be read, for as long as the epoch is current.
+#[derive(Clone, Copy, Debug)]
+pub enum Wanted {
+    /// Answered by [`Event::Cases`].
+    Cases(Partition, Epoch),
+    /// Answered by [`Event::Sought`].
+    Record(DeliveryId),
+}
+
+struct Work {
+    kafka: Kafka,
+    pipeline: Arc<Pipeline>,
+    epochs: Arc<Epochs>,
+    ending: Ending,
+    logs: Option<Logs>,
+    cases: BTreeMap<Partition, Epoch>,
+    records: Vec<DeliveryId>,
+}
+
+impl Archivist {
+    /// Starts the thread; `answer` is called from it.
+    pub fn start(
+        kafka: &Kafka,
+        pipeline: &Arc<Pipeline>,
+        epochs: Arc<Epochs>,
+        answer: impl Fn(Found) + Send + 'static,
+    ) -> Result<Self, ClientError> {
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let started =
+            SideThread::start(format!("{}-cases", pipeline.name), move |inbox, ending| {
+                let work = Work {
+                    kafka,
+                    pipeline,
+                    epochs,
+                    ending,
+                    logs: None,
+                    cases: BTreeMap::new(),
+                    records: Vec::new(),
+                };
+                work.run(&inbox, &answer);
+            });
+        started.map(Self).map_err(|source| ClientError::Thread {
+            client: "cases",
+            source,
+        })
+    }
+
+    /// Has something read.
+    pub fn read(&self, wanted: Wanted) {
+        self.0.order(wanted);
+    }
+}
+
+impl Work {
+    fn run(mut self, inbox: &Receiver<Wanted>, answer: &impl Fn(Found)) {
+        let mut failing: Option<Stopwatch> = None;
+        loop {
+            let first = match inbox.recv_timeout(if failing.is_some() { TRY } else { IDLE }) {
+                Err(RecvTimeoutError::Disconnected) => return,
+                heard => heard.ok(),
+            };
+            for wanted in first.into_iter().chain(inbox.try_iter()) {
+                match wanted {
+                    Wanted::Cases(partition, epoch) => drop(self.cases.insert(partition, epoch)),
+                    Wanted::Record(at) => self.records.push(at),
+                }
+            }
+            self.cases
+                .retain(|partition, epoch| self.epochs.is_current(*partition, *epoch));
+            self.records
+                .retain(|at| self.epochs.is_current(at.partition, at.epoch));
+            if self.cases.is_empty() && self.records.is_empty() {
+                (self.logs, failing) = (None, None);
+                continue;
+            }
+            let Err(error) = self.attempt(answer) else {
+                failing = None;
+                continue;
+            };
+            tracing::debug!(%error, "not read yet, trying again");
+            if failing.get_or_insert_with(Stopwatch::start).elapsed() >= LONG {
+                failing = Some(Stopwatch::start());
+                let waiting = self
+                    .cases
+                    .keys()
+                    .copied()
+                    .chain(self.records.iter().map(|at| at.partition))
+                    .next();
+                let detail = format!("dead letters, replays and requests about them wait: {error}");
+                waiting.into_iter().for_each(|partition| {
+                    answer(Found::Waits {
+                        partition,
+                        detail: detail.clone(),
+                    })
+                });
+            }
+        }
+    }
+
+    fn attempt(&mut self, answer: &impl Fn(Found)) -> Result<(), DeskError> {
+        let logs = match &mut self.logs {
+            Some(logs) => logs,
+            none => none.insert(
+                Logs::open(&self.kafka, &self.pipeline, Isolation::Committed)?
+                    .until(self.ending.clone(), TRY * 4),
+            ),
+        };
+        while let Some(at) = self.records.last().copied() {
+            let topic = self.pipeline.lane_topic(at.lane);
+            let record = if logs.partitions(topic)?.is_some() {
+                logs.record(topic, at.partition, at.offset)?
+            } else {
+                None
+            };
+            answer(Found::Read(Event::Sought {
+                at,
+                record: record.map(Box::new),
+            }));
+            self.records.pop();
+        }
+        let topic = &self.pipeline.cases.name;
+        let mut dockets: BTreeMap<Partition, Box<Docket>> = BTreeMap::new();
+        // A topic that is gone has no cases when it is back.
+        if !self.cases.is_empty() && logs.partitions(topic)?.is_some() {
+            // The group's offsets were fetched stable before: whatever an earlier owner has committed is below these ends.
+            let ranges = logs.settled(topic, &self.cases.keys().copied().collect::<Vec<_>>())?;
+            logs.read(&ranges, |partition, record| {
+                if let Some(step) = record
+                    .key
+                    .and_then(|key| Step::read(&key, record.value.as_ref()))
+                {
+                    dockets
+                        .entry(partition)
+                        .or_default()
+                        .set(&step.id, &step.case);
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        for (partition, epoch) in std::mem::take(&mut self.cases) {
+            answer(Found::Read(Event::Cases {
+                partition,
+                epoch,
+                docket: dockets.remove(&partition).unwrap_or_default(),
+            }));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,171 @@
+//! Reads the state topic for keys to forget.
+//!
+//! Owns a thread, so that neither a take-over nor a release waits for a sweep, and consumers for the length of one pass. What is old
+//! is decided by the [`Sieve`].
+
+use std::ops::ControlFlow;
+use std::sync::Arc;
+use std::time::Duration;
+
+use rdkafka::consumer::Consumer;
+use rdkafka::error::{KafkaError, KafkaResult};
+use rdkafka::message::{BorrowedMessage, Message};
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::client::background::SideThread;
+use crate::client::config;
+use crate::client::error::ClientError;
+use crate::client::stopwatch::Stopwatch;
+use crate::consumer::epochs::Epochs;
+use crate::restore::restorer::{Client, Found, TRY, ends_reading};
+use redrive_core::expiry::{Sieve, Sweep, Swept};
+use redrive_core::position::{Offset, TopicName};
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// The old keys of one pass: some 150,000 of the length of a UUID.
+const ROOM: usize = 16 << 20;
+/// One question to the brokers; the end of the worker may wait for it.
+const ANSWER_WITHIN: Duration = Duration::from_secs(5);
+/// A pass that is given nothing for so long is given up: longer than transactions usually stay open.
+const SILENT: Duration = Duration::from_secs(90);
+
+/// The thread that sweeps.
+#[derive(Debug)]
+pub struct Sweeper(SideThread<Sweep>);
+
+impl Sweeper {
+    /// Starts the thread; `answer` is called from it.
+    pub fn start(
+        kafka: &Kafka,
+        pipeline: &Arc<Pipeline>,
+        epochs: Arc<Epochs>,
+        answer: impl Fn(Found) + Send + 'static,
+    ) -> Result<Self, ClientError> {
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let started =
+            SideThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
+                for sweep in inbox {
+                    let Sweep {
+                        partition, epoch, ..
+                    } = sweep;
+                    let wanted = || !ending.has_begun() && epochs.is_current(partition, epoch);
+                    let found = wanted().then(|| Pass::run(&kafka, &pipeline, &sweep, &wanted));
+                    if let Some(found) = found.filter(|_| wanted()) {
+                        answer(Found::Swept {
+                            partition,
+                            epoch,
+                            found,
+                        });
+                    }
+                }
+            });
+        started.map(Self).map_err(|source| ClientError::Thread {
+            client: "sweep",
+            source,
+        })
+    }
+
+    /// Has one pass made, for as long as its epoch is current. Answered by [`Found::Swept`].
+    pub fn sweep(&self, sweep: Sweep) {
+        self.0.order(sweep);
+    }
+}
+
+struct Pass<'a> {
+    reader: Client,
+    /// Knows the true ends: the last stable offset may still stand before a transaction whose commit was answered.
+    asker: Client,
+    partition: i32,
+    wanted: &'a dyn Fn() -> bool,
+}
+
+impl<'a> Pass<'a> {
+    fn run(
+        kafka: &Kafka,
+        pipeline: &Pipeline,
+        sweep: &Sweep,
+        wanted: &'a dyn Fn() -> bool,
+    ) -> Result<Swept, String> {
+        let client = |config| Client::new(&config, kafka).map_err(|error| error.to_string());
+        let (reader, partition) = (
+            client(config::state_consumer(kafka, pipeline))?,
+            sweep.partition.0,
+        );
+        let pass = Self {
+            reader,
+            asker: client(config::impatient_consumer(kafka, pipeline))?,
+            partition,
+            wanted,
+        };
+        let failed =
+            |topic: &TopicName, error| format!("`{topic}/{partition}` cannot be read: {error}");
+        let mut backlog = Vec::new();
+        for (lane, from) in &sweep.lanes {
+            let topic = pipeline.policy.topic(*lane);
+            let read = pass.read(topic, *from, |first| {
+                backlog.extend(first.timestamp().to_millis().map(Timestamp::from_millis));
+                ControlFlow::Break(())
+            });
+            read.map_err(|error| failed(topic, error))?;
+        }
+        let (mut sieve, topic) = (Sieve::new(sweep, &backlog, ROOM), &pipeline.state.name);
+        let read = pass.read(topic, sweep.from, |entry| {
+            sieve.take(Offset(entry.offset()), entry.key(), entry.payload());
+            ControlFlow::Continue(())
+        });
+        read.map(|()| sieve.end())
+            .map_err(|error| failed(topic, error))
+    }
+
+    /// Hands over the committed records from an offset on, at least to the end that the partition has now.
+    fn read(
+        &self,
+        topic: &TopicName,
+        from: Offset,
+        mut each: impl FnMut(&BorrowedMessage<'_>) -> ControlFlow<()>,
+    ) -> KafkaResult<()> {
+        let Client(reader) = &self.reader;
+        let (start, end) =
+            self.asker
+                .0
+                .fetch_watermarks(topic.as_str(), self.partition, ANSWER_WITHIN)?;
+        let from = from.0.max(start);
+        if from >= end {
+            return Ok(());
+        }
+        let mut list = TopicPartitionList::with_capacity(1);
+        list.add_partition_offset(topic.as_str(), self.partition, ClientOffset::Offset(from))?;
+        reader.assign(&list)?;
+        let mut silent = None;
+        while (self.wanted)() {
+            let error = match reader.poll(TRY) {
+                Some(Ok(found)) => {
+                    if each(&found).is_break() || found.offset().saturating_add(1) >= end {
+                        return Ok(());
+                    }
+                    silent = None;
+                    continue;
+                }
+                Some(Err(error)) => error,
+                None => KafkaError::NoMessageReceived,
+            };
+            // The end may be a marker, or lie in aborted records.
+            if reader
+                .position()?
+                .elements()
+                .first()
+                .and_then(|of| of.offset().to_raw())
+                >= Some(end)
+            {
+                return Ok(());
+            }
+            if ends_reading(&error)
+                || silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT
+            {
+                return Err(error);
+            }
+        }
+        Err(KafkaError::Canceled)
+    }
+}

@@ -1,0 +1,267 @@
+//! Entries of the state topic that are read again by their offsets: held records that memory had no room for.
+//!
+//! Owns a thread, so that a release waits for no take-over, and a consumer for as long as there is something to read.
+
+use std::collections::VecDeque;
+use std::sync::Arc;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, RecvTimeoutError};
+use rdkafka::consumer::Consumer;
+use rdkafka::error::KafkaError;
+use rdkafka::message::Message;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::client::background::SideThread;
+use crate::client::config;
+use crate::client::convert::Converter;
+use crate::client::error::{ClientError, is_corrupt};
+use crate::client::stopwatch::Stopwatch;
+use crate::consumer::epochs::Epochs;
+use crate::restore::restorer::{Client, Found, LONG, TRY, ends_reading};
+use redrive_core::position::{Epoch, Offset, Partition};
+use redrive_core::record::Record;
+use redrive_topology::model::{Kafka, Pipeline};
+
+/// A consumer that has had nothing to read for so long is ended.
+const IDLE: Duration = Duration::from_secs(60);
+/// A partition that gives nothing for so long lets the others have their turn.
+const SILENT: Duration = Duration::from_secs(5);
+/// Beyond so many offsets to the next entry it is cheaper to begin anew there than to read on: a few fetches of small entries.
+const FAR: i64 = 20_000;
+/// The same in bytes that were passed over, where entries are large.
+const FAR_BYTES: usize = 1 << 20;
+
+/// The thread that reads.
+#[derive(Debug)]
+pub struct Recaller(SideThread<Job>);
+
+#[derive(Debug)]
+struct Job {
+    partition: Partition,
+    epoch: Epoch,
+    left: VecDeque<Offset>,
+    entries: Vec<Record>,
+    /// Since when it is open, until people are told that it takes long.
+    untold: Option<Stopwatch>,
+}
+
+impl Recaller {
+    /// Starts the thread; `answer` is called from it.
+    pub fn start(
+        kafka: &Kafka,
+        pipeline: &Arc<Pipeline>,
+        epochs: Arc<Epochs>,
+        answer: impl Fn(Found) + Send + 'static,
+    ) -> Result<Self, ClientError> {
+        let (kafka, pipeline) = (kafka.clone(), Arc::clone(pipeline));
+        let started = SideThread::start(format!("{}-recall", pipeline.name), move |inbox, _| {
+            let mut work = Work {
+                kafka,
+                pipeline,
+                epochs,
+                inbox,
+                jobs: VecDeque::new(),
+            };
+            work.run(&answer)
+                .unwrap_or_else(|error| answer(Found::Failed(error)));
+        });
+        started.map(Self).map_err(|source| ClientError::Thread {
+            client: "recall",
+            source,
+        })
+    }
+
+    /// Has the entries at these rising offsets read, for as long as the epoch is current. Answered by [`Found::Entries`].
+    pub fn recall(&self, partition: Partition, epoch: Epoch, offsets: Vec<Offset>) {
+        let job = Job {
+            partition,
+            epoch,
+            left: offsets.into(),
+            entries: Vec::new(),
+            untold: Some(Stopwatch::start()),
+        };
+        self.0.order(job);
+    }
+}
+
+struct Work {
+    kafka: Kafka,
+    pipeline: Arc<Pipeline>,
+    epochs: Arc<Epochs>,
+    inbox: Receiver<Job>,
+    jobs: VecDeque<Job>,
+}
+
+impl Work {
+    fn run(&mut self, answer: &impl Fn(Found)) -> Result<(), ClientError> {
+        let mut kept = None;
+        let mut pause = Duration::ZERO;
+        while self.hears(if self.jobs.is_empty() {
+            IDLE
+        } else {
+            std::mem::take(&mut pause)
+        }) {
+            self.jobs
+                .retain(|job| self.epochs.is_current(job.partition, job.epoch));
+            let (Some(mut job), client) = (self.jobs.pop_front(), kept.take()) else {
+                continue;
+            };
+            let make = || {
+                Client::new(
+                    &config::recall_consumer(&self.kafka, &self.pipeline),
+                    &self.kafka,
+                )
+            };
+            let client = client.map_or_else(make, Ok)?;
+            let partition = job.partition;
+            match self
+                .read(&client, &mut job)
+                .and_then(|()| client.0.unassign())
+            {
+                Ok(()) => kept = Some(client),
+                Err(error) => {
+                    pause = TRY;
+                    if job
+                        .untold
+                        .take_if(|since| since.elapsed() >= LONG)
+                        .is_some()
+                    {
+                        let topic = &self.pipeline.state.name;
+                        let detail = format!(
+                            "held records cannot be read from `{topic}/{partition}`: {error}"
+                        );
+                        answer(Found::Waits { partition, detail });
+                    }
+                }
+            }
+            if job.left.is_empty() {
+                answer(Found::Entries {
+                    partition,
+                    epoch: job.epoch,
+                    entries: job.entries,
+                });
+            } else {
+                self.jobs.push_back(job);
+            }
+        }
+        Ok(())
+    }
+
+    /// Takes in a job that comes within this time; whether the worker is still there.
+    fn hears(&mut self, within: Duration) -> bool {
+        let heard = self
+            .inbox
+            .recv_timeout(within)
+            .map(|job| self.jobs.push_back(job));
+        heard != Err(RecvTimeoutError::Disconnected)
+    }
+
+    /// Reads the next entries of a job that stand near each other, for one try. The job ends at one that is not there.
+    fn read(&mut self, Client(consumer): &Client, job: &mut Job) -> Result<(), KafkaError> {
+        let pipeline = Arc::clone(&self.pipeline);
+        let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
+        let Some(Offset(mut at)) = job.left.front().copied() else {
+            return Ok(());
+        };
+        let mut list = TopicPartitionList::with_capacity(1);
+        list.add_partition_offset(topic, partition, ClientOffset::Offset(at))?;
+        consumer.assign(&list)?;
+        let (mut converter, mut silent) = (Converter::default(), None);
+        let (turn, mut passed) = (Stopwatch::start(), 0_usize);
+        while let Some(Offset(next)) = job
+            .left
+            .front()
+            .copied()
+            .filter(|next| next.0.saturating_sub(at) < FAR)
+        {
+            let error = match consumer.poll(TRY) {
+                Some(Ok(found)) => {
+                    (at, silent) = (found.offset(), None);
+                    if at == next {
+                        job.left.pop_front();
+                        job.entries.push(converter.record(&found));
+                        passed = 0;
+                    } else if at > next {
+                        job.left.clear();
+                    } else {
+                        passed = passed.saturating_add(found.payload_len());
+                    }
+                    if passed > FAR_BYTES || turn.elapsed() > TRY {
+                        return Ok(());
+                    }
+                    continue;
+                }
+                Some(Err(error)) if is_corrupt(&error) => return Err(error),
+                Some(Err(error)) => error,
+                None => KafkaError::NoMessageReceived,
+            };
+            if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
+                // Either may be left over from the last reading: the broker and the position say whether it is true.
+                let (start, end) = consumer.fetch_watermarks(topic, partition, SILENT)?;
+                let position = consumer
+                    .position()?
+                    .elements()
+                    .first()
+                    .and_then(|of| of.offset().to_raw());
+                if !(start..end).contains(&next) || position > Some(next) {
+                    job.left.clear();
+                    return Ok(());
+                }
+            }
+            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT
+                || !self.hears(Duration::ZERO)
+            {
+                return Err(error);
+            }
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+#[cfg(feature = "broker-tests")]
+mod tests {
+    use super::*;
+    use crate::fixture;
+    use redrive_testkit::kafka as broker;
+
+    #[test]
+    fn entries_are_read_near_and_far_up_to_the_first_that_is_not_there() {
+        let kafka = broker::Kafka::shared();
+        let topology =
+            fixture::topology(kafka.bootstrap(), fixture::pipeline(&kafka.name("recall")));
+        let pipeline = Arc::new(topology.pipelines[0].clone());
+        kafka.create(pipeline.state.name.as_str(), 1, &[]);
+        let last = FAR + 100;
+        kafka.produce(
+            pipeline.state.name.as_str(),
+            None,
+            &(0..=last).map(|_| (None, None)).collect::<Vec<_>>(),
+        );
+        let (epochs, (answers, inbox)) =
+            (Arc::new(Epochs::default()), crossbeam_channel::unbounded());
+        epochs.set(Partition(0), Epoch(1));
+        let recaller = Recaller::start(&topology.kafka, &pipeline, epochs, move |found| {
+            answers.send(found).unwrap()
+        })
+        .unwrap();
+        for (offsets, there) in [
+            ([3, 7, last], 3),
+            ([1, last, last + 1], 2),
+            ([0, 3 * FAR, 4 * FAR], 1),
+            ([0, 1, 2], 3),
+        ] {
+            let (offsets, clock) = (offsets.map(Offset), Stopwatch::start());
+            recaller.recall(Partition(0), Epoch(1), offsets.to_vec());
+            let Ok(Found::Entries { entries, .. }) = inbox.recv_timeout(broker::PATIENCE) else {
+                panic!("{offsets:?}")
+            };
+            println!("{offsets:?} in {:?}", clock.elapsed());
+            assert_eq!(
+                entries.iter().map(|entry| entry.offset).collect::<Vec<_>>(),
+                offsets[..there]
+            );
+        }
+    }
+}

@@ -1,0 +1,210 @@
+//! Where a lane begins that the group has no offset for, resolved once to a number.
+
+use std::time::Duration;
+
+use rdkafka::consumer::{BaseConsumer, Consumer};
+use rdkafka::error::KafkaResult;
+use rdkafka::{Offset as ClientOffset, TopicPartitionList};
+
+use crate::client::config;
+use crate::client::context::Context;
+use crate::client::error::ClientError;
+use crate::client::rebootstrap::Moored;
+use redrive_core::position::{CommitMark, Founding, Offset, Partition, TopicName};
+use redrive_core::time::Timestamp;
+use redrive_topology::model::{Kafka, Pipeline, Start};
+
+/// Where the log of a partition begins and ends for a reader of committed records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct LogRange {
+    /// The offset of the oldest record.
+    pub(crate) start: Offset,
+    /// Behind the newest record that is not part of an open transaction.
+    pub(crate) end: Offset,
+}
+
+/// Resolves `start` for one source partition.
+pub(crate) struct Resolver<'a> {
+    pub(crate) consumer: &'a BaseConsumer<Context>,
+    pub(crate) kafka: &'a Kafka,
+    pub(crate) pipeline: &'a Pipeline,
+    pub(crate) founding: Founding,
+    pub(crate) patience: Duration,
+}
+
+impl Resolver<'_> {
+    /// The offset to start at; may lie outside of `log` where another group's offset does.
+    pub(crate) fn resolve(
+        &self,
+        partition: Partition,
+        log: LogRange,
+    ) -> Result<Offset, ClientError> {
+        // It has appeared since the pipeline first started: everything in it is new.
+        if self.founding != Founding::default() && !self.founding.includes(partition) {
+            return Ok(log.start);
+        }
+        match &self.pipeline.start {
+            Start::Earliest => Ok(log.start),
+            Start::Latest if self.founding.includes(partition) => Ok(log.end),
+            // A tool has given the group its offsets, and none for this one.
+            Start::Latest => Ok(log.start),
+            Start::At(time) => self.at(partition, *time, log),
+            Start::Group(group) => self.of_group(group, partition, log),
+        }
+    }
+
+    fn at(
+        &self,
+        partition: Partition,
+        time: Timestamp,
+        log: LogRange,
+    ) -> Result<Offset, ClientError> {
+        let topic = &self.pipeline.source;
+        let found = first_since(self.consumer, topic, partition, time, self.patience);
+        // No record is that young.
+        found
+            .map(|offset| offset.unwrap_or(log.end))
+            .map_err(|source| refused("find an offset by time", source))
+    }
+
+    fn of_group(
+        &self,
+        group: &str,
+        partition: Partition,
+        log: LogRange,
+    ) -> Result<Offset, ClientError> {
+        let mut config = config::lane_consumer(self.kafka, self.pipeline);
+        config.set("group.id", group);
+        let other: Moored<BaseConsumer<Context>> =
+            config::create(&config, Context::new("lookup"), self.kafka)?;
+        let mut list = TopicPartitionList::with_capacity(1);
+        list.add_partition(self.pipeline.source.as_str(), partition.0);
+        let found = other
+            .committed_offsets(list, self.patience)
+            .and_then(|found| first(&found));
+        match found.map_err(|source| refused("tell another group's offset", source))? {
+            ClientOffset::Offset(offset) => Ok(Offset(offset)),
+            // That group never stood in this partition: everything in it is new.
+            ClientOffset::Beginning
+            | ClientOffset::End
+            | ClientOffset::Stored
+            | ClientOffset::Invalid
+            | ClientOffset::OffsetTail(_) => Ok(log.start),
+        }
+    }
+}
+
+/// What the group was founded on: what its marks say, and where it has committed nothing yet, what there is now. Offsets
+/// without a mark, as a tool writes them, found it on nothing: what has no offset is new.
+pub(crate) fn founding(
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    patience: Duration,
+) -> Result<Founding, ClientError> {
+    let config = config::impatient_consumer(kafka, pipeline);
+    let consumer: Moored<BaseConsumer<Context>> =
+        config::create(&config, Context::new("lookup"), kafka)?;
+    let found = group_offsets(&consumer, pipeline, patience);
+    found
+        .map(|found| found.founding)
+        .map_err(|source| refused("tell the group's offsets", source))
+}
+
+/// Whether the group has an offset for every partition that it was founded on. Until then a crash resolves `start` again, and
+/// skips what was produced in between. The consumer must not wait for open transactions.
+pub(crate) fn is_committed(
+    consumer: &BaseConsumer<Context>,
+    pipeline: &Pipeline,
+    patience: Duration,
+) -> KafkaResult<bool> {
+    let GroupOffsets { founding, missing } = group_offsets(consumer, pipeline, patience)?;
+    Ok(!missing
+        .into_iter()
+        .any(|partition| founding.includes(partition)))
+}
+
+struct GroupOffsets {
+    founding: Founding,
+    /// The source partitions without a committed offset.
+    missing: Vec<Partition>,
+}
+
+fn group_offsets(
+    consumer: &BaseConsumer<Context>,
+    pipeline: &Pipeline,
+    patience: Duration,
+) -> KafkaResult<GroupOffsets> {
+    let topic = pipeline.source.as_str();
+    let metadata = consumer.fetch_metadata(Some(topic), patience)?;
+    let partitions: usize = metadata
+        .topics()
+        .iter()
+        .map(|topic| topic.partitions().len())
+        .sum();
+    let mut list = TopicPartitionList::with_capacity(partitions);
+    for partition in (0..).take(partitions) {
+        list.add_partition(topic, partition);
+    }
+    let committed = consumer.committed_offsets(list, patience)?;
+    let (mut missing, mut founded) = (Vec::new(), None);
+    for element in committed.elements() {
+        element.error()?;
+        if let ClientOffset::Offset(_) = element.offset() {
+            let mark = element.metadata().parse::<CommitMark>().ok();
+            founded = founded
+                .into_iter()
+                .chain(mark.map(|mark| mark.founding))
+                .min();
+        } else {
+            missing.push(Partition(element.partition()));
+        }
+    }
+    let founding = if missing.len() == partitions {
+        Founding(u32::try_from(partitions).unwrap_or(u32::MAX))
+    } else {
+        founded.unwrap_or_default()
+    };
+    Ok(GroupOffsets { founding, missing })
+}
+
+/// The first offset of a partition whose record carries this time or a later one; `None` where no record is that young.
+pub(crate) fn first_since(
+    consumer: &BaseConsumer<Context>,
+    topic: &TopicName,
+    partition: Partition,
+    time: Timestamp,
+    patience: Duration,
+) -> KafkaResult<Option<Offset>> {
+    let mut list = TopicPartitionList::with_capacity(1);
+    list.add_partition_offset(
+        topic.as_str(),
+        partition.0,
+        ClientOffset::Offset(time.as_millis()),
+    )?;
+    let found = consumer.offsets_for_times(list, patience)?;
+    Ok(match first(&found)? {
+        ClientOffset::Offset(offset) => Some(Offset(offset)),
+        ClientOffset::Beginning
+        | ClientOffset::End
+        | ClientOffset::Stored
+        | ClientOffset::Invalid
+        | ClientOffset::OffsetTail(_) => None,
+    })
+}
+
+fn first(list: &TopicPartitionList) -> KafkaResult<ClientOffset> {
+    let elements = list.elements();
+    let Some(element) = elements.first() else {
+        return Ok(ClientOffset::Invalid);
+    };
+    element.error()?;
+    Ok(element.offset())
+}
+
+fn refused(call: &'static str, source: rdkafka::error::KafkaError) -> ClientError {
+    ClientError::Call {
+        client: "lookup",
+        call,
+        source,
+    }
+}

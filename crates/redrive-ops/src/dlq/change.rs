@@ -1,0 +1,308 @@
+//! Claiming, releasing, closing and reopening cases: requests to the owners of their tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::dlq::audit::Action;
+use crate::dlq::digest::Digest;
+use crate::dlq::filter::Terms;
+use crate::dlq::select::Shelf;
+use crate::dlq::versions::Versions;
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::{Case, CaseId, Change, State};
+use redrive_core::control::{Command, Compliance};
+use redrive_core::policy::{First, Guard};
+use redrive_core::position::Partition;
+use redrive_kafka::ops::control_client::{Actor, Desk, PATIENCE};
+
+/// So many requests are written before their answers are waited for.
+const AT_ONCE: usize = 500;
+/// The result of a request that has no answer yet.
+pub const QUEUED: &str = "queued";
+
+/// What becomes of the key of a closed case where versions are counted: its later versions wait for it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Followers {
+    /// Nobody has said.
+    #[default]
+    Unsaid,
+    /// Its version counts as applied.
+    Released,
+    /// They go on waiting.
+    Blocked,
+}
+
+/// One request that is ready to be made.
+#[derive(Clone, Debug)]
+pub struct Wish {
+    /// The case, or the waiting record.
+    pub subject: String,
+    /// Why its owner is going to refuse it, as far as that shows from here.
+    pub obstacle: Option<String>,
+    pub(super) task: Partition,
+    pub(super) command: Command,
+    /// Asked once that is obeyed.
+    pub(super) then: Option<Command>,
+}
+
+/// Covers each case, its claim version and whether it has an obstacle, in any order of `wishes`.
+pub(crate) fn digest(wishes: &[Wish]) -> Digest {
+    let version = |wish: &Wish| {
+        if let Command::Case { seen, .. } = wish.command {
+            Some(seen)
+        } else {
+            None
+        }
+    };
+    let cases: BTreeSet<_> = wishes
+        .iter()
+        .map(|wish| (&wish.subject, version(wish), wish.obstacle.is_some()))
+        .collect();
+    Digest::of(&cases)
+}
+
+/// What became of one request.
+#[derive(Clone, Debug, Serialize)]
+pub struct Response {
+    pub subject: String,
+    /// `obeyed`, `refused`, `queued`, `unreadable`; or `not-skipped`, of the version of a case whose close is queued.
+    pub result: &'static str,
+    pub words: String,
+    /// For `redrive answer`.
+    pub request: String,
+}
+
+impl Office {
+    /// The requests that change the cases of a filter. Each names the claim-version that is `seen`, else the one found now.
+    pub fn wishes(
+        &self,
+        terms: &Terms,
+        change: &Change,
+        (seen, followers): (Option<u32>, Followers),
+        actor: &Actor,
+    ) -> Result<Vec<Wish>, DlqError> {
+        let usual: &[State] = match change {
+            Change::Claim(_) => &[State::Open],
+            Change::Release => &[State::Claimed],
+            Change::Close(..) => &[State::Open, State::Claimed, State::EvidenceLost],
+            Change::Reopen => &[State::Compensated, State::WontFix, State::Cancelled],
+        };
+        let (now, policy) = (self.now(), &self.pipeline.policy);
+        let filter = terms.read(usual, now)?;
+        let wish = |task, id: &CaseId, case: &Case| Wish {
+            subject: id.to_string(),
+            obstacle: change.of(case, &actor.by, policy.deadline, now).err(),
+            task,
+            command: Command::Case {
+                id: id.clone(),
+                seen: seen.unwrap_or(case.version),
+                opened: case.opened,
+                change: change.clone(),
+            },
+            then: None,
+        };
+        let first = if let Guard::Contiguous(rules) = &policy.order.guard {
+            Some(rules.first)
+        } else {
+            None
+        };
+        let counts = matches!(change, Change::Close(..)) && first.is_some();
+        let mut versions = if counts {
+            self.versions()?
+        } else {
+            self.no_versions()
+        };
+        let mut wishes = Vec::new();
+        self.scan(&Shelf::Own, &filter, |letter| {
+            let task = letter.place.partition;
+            let missing =
+                counts
+                    .then(|| versions.key_of(&letter))
+                    .flatten()
+                    .and_then(|(key, version)| {
+                        let to = version.filter(|version| {
+                            versions
+                                .applied(&key, task)
+                                .is_none_or(|(_, applied)| applied.version < *version)
+                        })?;
+                        Some(Command::SkipVersions { key, to })
+                    });
+            wishes.push(Wish {
+                then: missing,
+                ..wish(task, &letter.id, &letter.case)
+            });
+            ControlFlow::Continue(())
+        })?;
+        versions.were_read()?;
+        if filter.states.contains(&State::EvidenceLost)
+            && (filter.cases.is_empty() || wishes.len() < filter.cases.len())
+        {
+            let found: BTreeSet<String> = wishes.iter().map(|wish| wish.subject.clone()).collect();
+            let lost = self
+                .without_evidence(&filter)?
+                .into_iter()
+                .map(|(task, id, case)| wish(task, &id, &case));
+            wishes.extend(lost.filter(|wish| !found.contains(&wish.subject)));
+        }
+        let blocking = wishes.iter().filter(|wish| wish.then.is_some()).count();
+        match followers {
+            Followers::Unsaid if blocking > 0 => Err(DlqError::Input(format!(
+                "later versions of their keys wait for `{blocking}` of these cases\n\
+                 hint: --skip-version lets them go on without, --keep-blocked leaves them waiting"
+            ))),
+            Followers::Unsaid | Followers::Blocked => Ok(wishes
+                .into_iter()
+                .map(|wish| Wish { then: None, ..wish })
+                .collect()),
+            Followers::Released => skips_no_other(&wishes, &versions, first).map(|()| wishes),
+        }
+    }
+
+    /// Makes requests, and waits for their answers as long as any come. Where there are none to make, that is refused.
+    pub fn ask(&self, action: &Action<'_>, wishes: &[Wish]) -> Result<Vec<Response>, DlqError> {
+        if wishes.is_empty() {
+            return Err(self.refuse(
+                action,
+                "nothing matches, among those to which that can be done",
+            ));
+        }
+        let desk = Desk::open(&self.topology.kafka, &self.pipeline)?;
+        let mut responses = self.ask_at(&desk, action.actor, wishes)?;
+        let obeyed = wishes
+            .iter()
+            .zip(&responses)
+            .filter(|(_, response)| response.is_obeyed());
+        let mut next: Vec<Wish> = obeyed
+            .filter_map(|(wish, _)| {
+                Some(Wish {
+                    command: wish.then.clone()?,
+                    ..wish.clone()
+                })
+            })
+            .collect();
+        // Versions are skipped in their order, wherever their dead letters stand.
+        next.sort_by_key(|wish| {
+            if let Command::SkipVersions { to, .. } = wish.command {
+                Some(to)
+            } else {
+                None
+            }
+        });
+        let queued = wishes
+            .iter()
+            .zip(&responses)
+            .filter(|(wish, response)| wish.skips() && response.result == QUEUED);
+        let owed = |(wish, _): (&Wish, _)| Response {
+            subject: wish.subject.clone(),
+            result: "not-skipped",
+            words: "later versions go on waiting; once the case is closed, \
+                    `redrive versions skip KEY --to N` lets them go"
+                .to_owned(),
+            request: String::new(),
+        };
+        let owed: Vec<Response> = queued.map(owed).collect();
+        responses.extend(
+            self.ask_at(&desk, action.actor, &next)?
+                .into_iter()
+                .chain(owed),
+        );
+        // Owners note each request, and know nothing of a filter.
+        if action.filter.is_empty() || action.filter.iter().any(|word| word.starts_with("--")) {
+            self.audit(
+                action,
+                "by a filter; each request has a line of its own",
+                json!(tally(&responses)),
+            )?;
+        }
+        Ok(responses)
+    }
+
+    fn ask_at(
+        &self,
+        desk: &Desk<'_>,
+        actor: &Actor,
+        wishes: &[Wish],
+    ) -> Result<Vec<Response>, DlqError> {
+        let (mut responses, mut patience) = (Vec::with_capacity(wishes.len()), PATIENCE);
+        for wishes in wishes.chunks(AT_ONCE) {
+            let (ids, mut answers) = desk.ask(
+                actor,
+                self.now(),
+                wishes.iter().map(|wish| (wish.task, wish.command.clone())),
+                patience,
+            )?;
+            if answers.is_empty() {
+                patience = Duration::ZERO;
+            }
+            responses.extend(wishes.iter().zip(ids).map(|(wish, id)| {
+                let (result, words) = match answers.remove(&id) {
+                    Some(Ok(answer)) => (answer.compliance.as_str(), answer.words),
+                    Some(Err(bad)) => ("unreadable", bad.to_string()),
+                    None => (QUEUED, "no worker is running".to_owned()),
+                };
+                Response {
+                    subject: wish.subject.clone(),
+                    result,
+                    words,
+                    request: id.to_string(),
+                }
+            }));
+        }
+        Ok(responses)
+    }
+}
+
+/// How many have each result.
+pub fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
+    let mut results = BTreeMap::new();
+    responses
+        .iter()
+        .for_each(|response| *results.entry(response.result).or_default() += 1);
+    results
+}
+
+/// A skip is of all versions up to one: those between must be closed with it, or they would turn stale unseen.
+fn skips_no_other(
+    wishes: &[Wish],
+    versions: &Versions<'_>,
+    first: Option<First>,
+) -> Result<(), DlqError> {
+    let mut closed = BTreeMap::new();
+    for wish in wishes.iter().filter(|wish| wish.obstacle.is_none()) {
+        if let Some(Command::SkipVersions { key, to }) = &wish.then {
+            closed.insert((wish.task, key, to.0), &wish.subject);
+        }
+    }
+    for ((task, key, version), case) in &closed {
+        let before = version.saturating_sub(1);
+        let follows = match (versions.applied(key, *task), first) {
+            (Some((_, applied)), _) => applied.version.0 == before,
+            (None, Some(First::At(first))) => first.0 >= *version,
+            (None, Some(First::Any) | None) => true,
+        };
+        if !follows && !closed.contains_key(&(*task, *key, before)) {
+            return Err(DlqError::Input(format!(
+                "--skip-version would also skip the version before that of case `{case}`, which is not applied\n\
+                 hint: close it with --keep-blocked; `redrive versions KEY` shows what is missing"
+            )));
+        }
+    }
+    Ok(())
+}
+
+impl Wish {
+    /// Whether the version of its case is to count as applied.
+    pub const fn skips(&self) -> bool {
+        self.then.is_some()
+    }
+}
+
+impl Response {
+    pub fn is_obeyed(&self) -> bool {
+        self.result == Compliance::Obeyed.as_str()
+    }
+}

@@ -1,0 +1,273 @@
+//! One dead letter with its case, read from whatever bytes stand in its topic.
+
+use std::str::FromStr;
+
+use bytes::Bytes;
+
+use crate::dlq::foreign::System;
+use redrive_core::case::{Case, CaseId, State};
+use redrive_core::class::Reason;
+use redrive_core::headers::{self, name};
+use redrive_core::history::History;
+use redrive_core::mask::Mask;
+use redrive_core::position::{Offset, Origin, Partition, TopicName};
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::time::Timestamp;
+
+/// A record with redrive's headers, as far as it has them.
+#[derive(Clone, Debug)]
+pub struct Letter {
+    /// Where it stands; in the dead letter topic the partition is its task.
+    pub(crate) place: Origin,
+    pub(crate) record: Record,
+    pub id: CaseId,
+    pub(crate) case: Case,
+    /// Its case awaits a person, and the source record that it refers to is deleted.
+    pub(crate) is_lost: bool,
+    /// Its case appears to await a person, but the cases topic has lost its history: it may have been recovered or closed.
+    pub(crate) is_history_lost: bool,
+}
+
+impl Letter {
+    /// With an open case. One that names no origin is its own.
+    pub(super) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
+        let place = Origin {
+            topic: topic.clone(),
+            partition,
+            offset: record.offset,
+        };
+        let origin = || {
+            let topic = TopicName::new(text(&record, &name::ORIGIN_TOPIC)?);
+            let (partition, offset) = (
+                parsed(&record, &name::ORIGIN_PARTITION)?,
+                parsed(&record, &name::ORIGIN_OFFSET)?,
+            );
+            Some(Origin {
+                topic,
+                partition: Partition(partition),
+                offset: Offset(offset),
+            })
+        };
+        let id = parsed(&record, &name::CASE).unwrap_or_else(|| CaseId {
+            origin: origin().unwrap_or_else(|| place.clone()),
+            number: 1,
+        });
+        let born = parsed(&record, &name::ORIGIN_TIMESTAMP)
+            .map_or(record.timestamp, Timestamp::from_millis);
+        Self {
+            place,
+            id,
+            case: Case::open(record.timestamp, born),
+            record,
+            is_lost: false,
+            is_history_lost: false,
+        }
+    }
+
+    /// A record of a topic that is not redrive's: what it says in `redrive-*` headers is not believed.
+    pub(super) fn outside(topic: &TopicName, partition: Partition, record: Record) -> Self {
+        Self::new(
+            topic,
+            partition,
+            Record {
+                headers: headers::foreign(record.headers),
+                ..record
+            },
+        )
+    }
+
+    /// The dead letter of another system, with the headers that redrive would have written; of the one whose headers it has, and
+    /// of `system` where it has those of several, or none.
+    pub(super) fn foreign(
+        topic: &TopicName,
+        partition: Partition,
+        record: Record,
+        system: Option<System>,
+    ) -> Self {
+        let Some(system) = system
+            .filter(|named| named.has_signed(&record))
+            .or_else(|| System::of(&record))
+            .or(system)
+        else {
+            return Self::outside(topic, partition, record);
+        };
+        let account = system.read(&record);
+        let here = || Origin {
+            topic: topic.clone(),
+            partition,
+            offset: record.offset,
+        };
+        let id = CaseId {
+            origin: account.origin.unwrap_or_else(here),
+            number: 1,
+        };
+        let mut all = headers::foreign(account.headers);
+        all.extend(origin_headers(
+            &id.origin,
+            account.origin_timestamp.unwrap_or(record.timestamp),
+        ));
+        all.extend([
+            header(name::CLASS, account.class),
+            header(name::REASON, account.reason),
+            header(name::DETAIL, account.detail),
+        ]);
+        all.extend(
+            account
+                .attempts
+                .map(|attempts| header(name::ATTEMPT, attempts)),
+        );
+        all.extend((!account.has_payload).then(|| header(name::PAYLOAD_REF, &id.origin)));
+        all.push(header(name::CASE, id));
+        Self::new(
+            topic,
+            partition,
+            Record {
+                headers: all,
+                ..record
+            },
+        )
+    }
+
+    /// The state of its case, as people are told it.
+    pub(crate) fn state_at(&self, now: Timestamp) -> State {
+        if self.is_lost {
+            State::EvidenceLost
+        } else {
+            self.case.state_at(now)
+        }
+    }
+
+    /// The value of one of its headers, where that is text.
+    pub(crate) fn text(&self, name: &HeaderName) -> Option<&str> {
+        text(&self.record, name)
+    }
+
+    pub(super) fn parsed<T: FromStr>(&self, name: &HeaderName) -> Option<T> {
+        parsed(&self.record, name)
+    }
+
+    /// `?` where it has none.
+    pub(crate) fn class(&self) -> &str {
+        self.text(&name::CLASS).unwrap_or("?")
+    }
+
+    /// `?` where it has none.
+    pub(crate) fn reason(&self) -> &str {
+        self.text(&name::REASON).unwrap_or("?")
+    }
+
+    /// The reason of the last attempt of a record that ran out of retries or reached its deadline.
+    pub(super) fn last_failure(&self) -> Option<String> {
+        let reason = self
+            .parsed(&name::REASON)
+            .filter(|it| matches!(it, Reason::Exhausted | Reason::Deadline))?;
+        // A full history ends with a count like `+7`, and the last failure may be among those.
+        let complete = self.text(&name::HISTORY).filter(|text| !text.contains('+'));
+        let history: History = complete
+            .and_then(|text| text.parse().ok())
+            .unwrap_or_default();
+        match history.entries().iter().max_by_key(|entry| entry.last) {
+            Some(last) => (last.verdict.reason != reason).then(|| last.verdict.reason.to_string()),
+            None => http_status(self.text(&name::DETAIL)?).map(|status| format!("http-{status}")),
+        }
+    }
+
+    /// Whether a worker wrote it, and therefore opened its case in the same transaction.
+    pub(super) fn is_from_worker(&self) -> bool {
+        [name::CASE, name::ORIGIN_TIMESTAMP]
+            .iter()
+            .all(|name| self.text(name).is_some())
+    }
+
+    /// Without what is masked: it may have been written before the mask was, or imported.
+    pub(super) fn detail(&self, mask: &Mask) -> String {
+        let detail = self.text(&name::DETAIL).unwrap_or_default().to_owned();
+        mask.secrets(self.record.value.as_deref(), &self.record.headers)
+            .scrub_cut(detail)
+    }
+
+    /// How often its record was replayed.
+    pub(super) fn replays(&self) -> u32 {
+        self.parsed(&name::REPLAYS).unwrap_or(0)
+    }
+
+    /// By its header, else by the wire format of a schema registry: a zero, then the id.
+    pub(super) fn schema_id(&self) -> Option<u32> {
+        let framed = || {
+            Some(u32::from_be_bytes(
+                *self
+                    .record
+                    .value
+                    .as_ref()?
+                    .strip_prefix(&[0])?
+                    .first_chunk()?,
+            ))
+        };
+        self.parsed(&name::SCHEMA_ID).or_else(framed)
+    }
+}
+
+/// The status code at the start of a detail like `503 Service Unavailable: try later`.
+pub(super) fn http_status(detail: &str) -> Option<&str> {
+    let (status, rest) = detail.split_at_checked(3)?;
+    let is_status = matches!(status.parse::<u16>(), Ok(100..=599));
+    (is_status
+        && matches!(
+            rest.as_bytes(),
+            [] | [b':', b' ', ..] | [b' ', b'A'..=b'Z' | b'<', ..]
+        ))
+    .then_some(status)
+}
+
+/// A header of text.
+pub(super) fn header(name: HeaderName, value: impl ToString) -> Header {
+    Header {
+        name,
+        value: Some(Bytes::from(value.to_string())),
+    }
+}
+
+/// The headers that name a source record.
+pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
+    [
+        header(name::ORIGIN_TOPIC, &origin.topic),
+        header(name::ORIGIN_PARTITION, origin.partition),
+        header(name::ORIGIN_OFFSET, origin.offset),
+        header(name::ORIGIN_TIMESTAMP, born),
+    ]
+}
+
+/// A record that is still to be written.
+pub(super) const fn record(
+    at: Timestamp,
+    key: Option<Bytes>,
+    value: Option<Bytes>,
+    headers: Vec<Header>,
+) -> Record {
+    Record {
+        offset: Offset(0),
+        timestamp: at,
+        key,
+        value,
+        headers,
+        unnamed_headers: 0,
+        decoded: None,
+    }
+}
+
+fn text<'a>(record: &'a Record, name: &HeaderName) -> Option<&'a str> {
+    str::from_utf8(
+        record
+            .headers
+            .iter()
+            .rev()
+            .find(|header| header.name == *name)?
+            .value
+            .as_ref()?,
+    )
+    .ok()
+}
+
+fn parsed<T: FromStr>(record: &Record, name: &HeaderName) -> Option<T> {
+    text(record, name)?.parse().ok()
+}

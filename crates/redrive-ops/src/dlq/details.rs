@@ -1,0 +1,196 @@
+//! One case with the whole way of its record.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+
+use serde::Serialize;
+
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::filter::Terms;
+use crate::dlq::select::Shelf;
+use crate::dlq::view::{Line, Sight};
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::{State, Step, Story};
+use redrive_core::class::Reason;
+use redrive_core::headers::name;
+use redrive_core::history::{Entry, History};
+
+/// Everything that is known of a case.
+#[derive(Debug, Serialize)]
+pub struct Dossier {
+    pub case: String,
+    /// In words, with whoever has it; `evidence-lost` where it awaits a person and its dead letter, or what that refers to, is gone.
+    pub state: String,
+    pub claim_version: u32,
+    /// `None` where retention has deleted it.
+    pub letter: Option<Line>,
+    /// The version of its key that is applied now, under a guard.
+    pub applied_version: Option<i64>,
+    /// `dead-letter.owner`.
+    pub team: Option<String>,
+    pub runbook: Option<String>,
+    /// The oldest first; with the other cases of its origin.
+    pub timeline: Vec<Moment>,
+}
+
+/// Something that has happened to a record.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+pub struct Moment {
+    /// Milliseconds since 1970.
+    pub at: i64,
+    /// A lane, a topic, or a case.
+    pub place: String,
+    pub what: String,
+}
+
+impl Office {
+    /// The dossier of a case.
+    pub fn dossier(&self, shelf: &Shelf, id: &str, sight: Sight) -> Result<Dossier, DlqError> {
+        let terms = Terms {
+            cases: vec![id.to_owned()],
+            ..Terms::default()
+        };
+        let filter = self
+            .with_case_numbers(shelf, &terms)?
+            .read(&[], self.now())?;
+        let steps = self.history_of_named(shelf, &filter)?;
+        let mut letter = None;
+        self.scan_in(
+            shelf,
+            self.shelved_by(shelf, &filter, &steps)?,
+            &filter,
+            |found| {
+                letter = Some(found);
+                ControlFlow::Break(())
+            },
+        )?;
+        let last = steps
+            .iter()
+            .rev()
+            .find(|(_, step)| filter.cases.contains(&step.id))
+            .map(|(_, step)| (&step.id, &step.case));
+        let Some((id, case)) = letter
+            .as_ref()
+            .map(|letter| (&letter.id, &letter.case))
+            .or(last)
+        else {
+            return Err(DlqError::NotFound(format!(
+                "there is no case `{id}`\nhint: redrive dlq ls --state any"
+            )));
+        };
+        let is_lost =
+            letter.as_ref().is_none_or(|letter| letter.is_lost) && case.state.awaits_person();
+        let mut timeline = vec![Moment {
+            at: case.born.as_millis(),
+            place: id.origin.to_string(),
+            what: "written to the source".to_owned(),
+        }];
+        timeline.extend(letter.iter().flat_map(failures));
+        timeline.extend(self.moments(steps.iter().map(|(_, step)| step))?);
+        // The source's own time may be anything.
+        timeline
+            .get_mut(1..)
+            .into_iter()
+            .for_each(|later| later.sort_by_key(|moment| moment.at));
+        let mut versions = if letter.is_some() {
+            self.versions()?
+        } else {
+            self.no_versions()
+        };
+        let line = letter.as_ref().map(|letter| self.line(letter, sight));
+        let applied = letter.as_ref().and_then(|letter| {
+            versions
+                .key_of(letter)
+                .and_then(|(key, _)| versions.applied(&key, letter.place.partition))
+        });
+        let policy = &self.pipeline.policy.dead_letters;
+        Ok(Dossier {
+            case: id.to_string(),
+            state: if is_lost {
+                State::EvidenceLost.to_string()
+            } else {
+                case.in_words(self.now())
+            },
+            claim_version: case.version,
+            // Where its own version is masked, so is that of its key.
+            applied_version: applied
+                .filter(|_| line.as_ref().is_some_and(|line| line.version.is_some()))
+                .map(|(_, entry)| entry.version.0),
+            letter: line,
+            team: policy.owner.clone(),
+            runbook: policy.runbook.clone(),
+            timeline,
+        })
+    }
+
+    /// Steps of cases in words; those of a replay with who has begun it.
+    pub(super) fn moments<'a>(
+        &self,
+        steps: impl Iterator<Item = &'a Step> + Clone,
+    ) -> Result<Vec<Moment>, DlqError> {
+        let is_replayed = steps.clone().any(|step| step.case.replay().is_some());
+        let jobs = if is_replayed {
+            self.jobs()?
+        } else {
+            Vec::new()
+        };
+        let jobs: BTreeMap<&str, _> = jobs.iter().map(|job| (job.id.as_str(), job)).collect();
+        let moment = |step: &Step| {
+            let (
+                Story {
+                    what,
+                    by,
+                    ticket,
+                    note,
+                },
+                case,
+            ) = (step.story(), &step.case);
+            let job = case.replay().and_then(|id| jobs.get(id));
+            let by = by
+                .or(job.map(|job| job.by.clone()))
+                .map(|by| format!(" by {by}"))
+                .unwrap_or_default();
+            let ticket = ticket
+                .or(job.and_then(|job| job.ticket.clone()))
+                .map(|ticket| format!(" ({ticket})"))
+                .unwrap_or_default();
+            let replay = case.replay().map(|id| format!(" {id}")).unwrap_or_default();
+            let note = note.map(|note| format!(": {note}")).unwrap_or_default();
+            let what = format!("{what}{replay}{by}{ticket} → {}{note}", case.state);
+            Moment {
+                at: case.changed.as_millis(),
+                place: format!("case #{}", step.id.number),
+                what,
+            }
+        };
+        Ok(steps.map(moment).collect())
+    }
+}
+
+/// The failures of its last life, as its history has them.
+fn failures(letter: &Letter) -> Vec<Moment> {
+    let history: History = letter.parsed(&name::HISTORY).unwrap_or_default();
+    let moment = |Entry {
+                      lane,
+                      verdict,
+                      count,
+                      first,
+                      last,
+                  }: &Entry| {
+        let times = if *count > 1 {
+            format!(" {count} times, until {}", last.to_rfc3339())
+        } else {
+            String::new()
+        };
+        Moment {
+            at: first.as_millis(),
+            place: lane.clone(),
+            what: if verdict.reason == Reason::Cancelled {
+                "cancelled while it waited".to_owned()
+            } else {
+                format!("failed{times}: {} {}", verdict.class, verdict.reason)
+            },
+        }
+    };
+    history.entries().iter().map(moment).collect()
+}

@@ -1,0 +1,519 @@
+//! Which dead letters are meant: the same terms on the command line, over HTTP, and in a job.
+
+use std::collections::BTreeSet;
+use std::ops::{Range, RangeInclusive};
+use std::str::FromStr;
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use regex_lite::Regex;
+use serde::{Deserialize, Serialize};
+
+use crate::dlq::DlqError;
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::group::{GroupId, Kind};
+use redrive_core::case::{Case, CaseId, State};
+use redrive_core::class::{Class, UnknownWord};
+use redrive_core::headers::name;
+use redrive_core::mask::Mask;
+use redrive_core::position::{Offset, OffsetRange, Origin, Partition};
+use redrive_core::record::HeaderName;
+use redrive_core::time::Timestamp;
+use redrive_core::unique_id;
+use redrive_topology::timestamp;
+
+/// A filter as it is typed. All that is given must hold.
+#[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[command(next_help_heading = "Filter")]
+pub struct Terms {
+    /// These cases in any state, like 'orders/3/17#1', or orders/3/17 if that record has one case. A pipeline name selects the pipeline
+    #[arg(value_name = "CASE")]
+    pub cases: Vec<String>,
+    /// The id of a group, as `dlq groups` prints it. Repeat the filter that `dlq groups` was given
+    #[arg(long, value_name = "ID")]
+    // The release rejects a stored job with an unknown field.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub group: Vec<String>,
+    /// With commas: permanent, transient, throttled, unknown, poison
+    #[arg(long)]
+    pub class: Option<String>,
+    /// Like exhausted or http-422. Also matches the last failure of a record that ran out of retries
+    #[arg(long)]
+    pub reason: Option<String>,
+    /// The key of the record, decoded if `decode-key` has a schema; a binary one as base64:AP8B
+    #[arg(long)]
+    pub key: Option<String>,
+    /// The event id
+    #[arg(long, value_name = "ID")]
+    pub event_id: Option<String>,
+    /// The operation id
+    #[arg(long, value_name = "ID")]
+    pub operation_id: Option<String>,
+    /// The source record: TOPIC, TOPIC/PARTITION, TOPIC/PARTITION/OFFSET, or TOPIC/PARTITION/FROM-TO without TO itself
+    #[arg(long)]
+    pub origin: Option<String>,
+    /// Written then or later: so long ago, like 2h, or a time like '2026-05-01 03:00' (UTC unless it has an offset)
+    #[arg(long, value_name = "TIME")]
+    pub since: Option<String>,
+    /// Written before then
+    #[arg(long, value_name = "TIME")]
+    pub until: Option<String>,
+    /// So many attempts: N, or FROM-TO with both; either may be left out
+    #[arg(long, value_name = "N", allow_hyphen_values = true)]
+    pub attempts: Option<String>,
+    /// A header with this value; may be repeated
+    #[arg(long, value_name = "NAME=VALUE")]
+    pub header: Vec<String>,
+    /// The detail holds this regular expression
+    #[arg(long, value_name = "REGEX")]
+    pub detail_matches: Option<String>,
+    /// The version of the record
+    #[arg(long, value_name = "N", allow_hyphen_values = true)]
+    pub version: Option<i64>,
+    /// The id of the schema of the value
+    #[arg(long, value_name = "N")]
+    pub schema_id: Option<u32>,
+    /// States, with commas: open, claimed, replaying, recovered, failed, compensated, duplicate, stale, wont-fix, cancelled,
+    /// evidence-lost; or awaiting, closed, any
+    #[arg(long)]
+    pub state: Option<String>,
+    /// Claimed by this person
+    #[arg(long, value_name = "WHO")]
+    pub owner: Option<String>,
+    /// Taken by this replay, in whatever state
+    #[arg(long, value_name = "ID")]
+    pub replayed_by: Option<String>,
+}
+
+/// The states of cases that await a person.
+pub const AWAITING: &[State] = &[
+    State::Open,
+    State::Claimed,
+    State::Replaying,
+    State::EvidenceLost,
+];
+
+/// Terms that are understood.
+#[derive(Clone, Debug)]
+pub struct Filter {
+    pub(super) cases: BTreeSet<CaseId>,
+    pub(super) states: Vec<State>,
+    pub(super) since: Option<Timestamp>,
+    pub(super) until: Option<Timestamp>,
+    pub(super) origin: Option<Origins>,
+    /// Whether `reason` is compared only with the reason header, and in the same letter case.
+    pub(super) exact_reason: bool,
+    groups: Vec<GroupId>,
+    classes: Option<Vec<Class>>,
+    key: Option<Vec<u8>>,
+    attempts: Option<RangeInclusive<u32>>,
+    headers: Vec<(String, String)>,
+    detail: Option<Regex>,
+    terms: Terms,
+    pub(super) now: Timestamp,
+}
+
+/// Records of one source topic.
+#[derive(Clone, Debug)]
+pub(super) struct Origins {
+    pub(super) topic: String,
+    pub(super) partition: Option<Partition>,
+    pub(super) offsets: Option<Range<Offset>>,
+}
+
+impl Terms {
+    /// Whether nothing is given.
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+
+    /// As the words of a command line, unquoted.
+    pub fn words(&self) -> Vec<String> {
+        let (all, mut words) = (
+            serde_json::to_value(self).unwrap_or_default(),
+            self.cases.clone(),
+        );
+        for (name, value) in all
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(name, _)| *name != "cases")
+        {
+            let values = value
+                .as_array()
+                .map_or(std::slice::from_ref(value), Vec::as_slice);
+            let text = |value: &serde_json::Value| {
+                value
+                    .as_str()
+                    .map_or_else(|| value.to_string(), str::to_owned)
+            };
+            words.extend(
+                values
+                    .iter()
+                    .filter(|value| !value.is_null())
+                    .map(|value| format!("--{name}={}", text(value))),
+            );
+        }
+        words
+    }
+
+    /// Reads them as of `now`; where they say nothing of states, those are meant that are `usual`.
+    pub fn read(&self, usual: &[State], now: Timestamp) -> Result<Filter, DlqError> {
+        let bad = |flag: &str, text: &str, wanted: &str| {
+            DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
+        };
+        let time = |flag, text: &Option<String>| {
+            text.as_deref()
+                .map(|text| time_of(flag, text, now))
+                .transpose()
+        };
+        let classes = self
+            .class
+            .as_deref()
+            .map(|words| list(words).map(|word| Class::from_str(&word)).collect());
+        let classes: Option<Vec<Class>> = classes.transpose().map_err(|error: UnknownWord| {
+            DlqError::Input(format!(
+                "{error}\nhint: permanent, transient, throttled, unknown or poison"
+            ))
+        })?;
+        let group = |text: &String| {
+            GroupId::parse(text)
+                .ok_or_else(|| bad("group", text, "a group id\nhint: redrive dlq groups"))
+        };
+        let groups: Vec<GroupId> = self.group.iter().map(group).collect::<Result<_, _>>()?;
+        let states = match &self.state {
+            Some(words) => list(words)
+                .map(|word| states(&word))
+                .collect::<Result<Vec<_>, _>>()?
+                .concat(),
+            None if self.owner.is_some() => vec![State::Claimed],
+            None if !self.cases.is_empty() || self.replayed_by.is_some() => State::ALL.to_vec(),
+            None if groups.iter().any(|group| group.kind == Kind::State) => State::ALL.to_vec(),
+            None => usual.to_vec(),
+        };
+        let key = |text: &String| match text.strip_prefix("base64:") {
+            Some(coded) => STANDARD
+                .decode(coded)
+                .map_err(|_| bad("key", text, "base64")),
+            None => Ok(text.clone().into_bytes()),
+        };
+        let header = |text: &String| {
+            let (name, value) = text
+                .split_once('=')
+                .ok_or_else(|| bad("header", text, "NAME=VALUE"))?;
+            Ok::<_, DlqError>((name.to_owned(), value.to_owned()))
+        };
+        let origin = |text: &String| {
+            origins(text).ok_or_else(|| bad("origin", text, "TOPIC[/PARTITION[/OFFSET[-TO]]]"))
+        };
+        let attempts =
+            |text: &String| attempts(text).ok_or_else(|| bad("attempts", text, "N or FROM-TO"));
+        let detail = |text: &String| {
+            Regex::new(text).map_err(|error| {
+                bad(
+                    "detail-matches",
+                    text,
+                    &format!("a regular expression: {error}"),
+                )
+            })
+        };
+        Ok(Filter {
+            cases: self
+                .cases
+                .iter()
+                .map(|id| id.parse())
+                .collect::<Result<_, _>>()
+                .map_err(|error| DlqError::Input(format!("{error}")))?,
+            states,
+            exact_reason: false,
+            groups,
+            classes,
+            since: time("since", &self.since)?,
+            until: time("until", &self.until)?,
+            origin: self.origin.as_ref().map(origin).transpose()?,
+            key: self.key.as_ref().map(key).transpose()?,
+            attempts: self.attempts.as_ref().map(attempts).transpose()?,
+            headers: self.header.iter().map(header).collect::<Result<_, _>>()?,
+            detail: self.detail_matches.as_ref().map(detail).transpose()?,
+            terms: self.clone(),
+            now,
+        })
+    }
+}
+
+impl Filter {
+    /// Whether a dead letter is meant, but for its case. Its detail is matched as it is shown: or a pattern could spell out
+    /// what is masked. `is_decoded_key` is asked about a key that differs from the record's bytes.
+    pub(super) fn takes_evidence(
+        &self,
+        letter: &Letter,
+        mask: &Mask,
+        is_decoded_key: impl FnOnce(&[u8]) -> bool,
+    ) -> bool {
+        let (
+            Terms {
+                reason,
+                event_id,
+                operation_id,
+                version,
+                schema_id,
+                ..
+            },
+            record,
+        ) = (&self.terms, &letter.record);
+        let is = |wanted: &Option<String>, name: &HeaderName| {
+            wanted
+                .as_deref()
+                .is_none_or(|wanted| letter.text(name) == Some(wanted))
+        };
+        let has = |(name, value): &(String, String)| {
+            record.headers.iter().any(|header| {
+                header.name.as_str() == name && header.value.as_deref() == Some(value.as_bytes())
+            })
+        };
+        let has_reason = |wanted: &str| {
+            letter
+                .text(&name::REASON)
+                .is_some_and(|reason| reason.eq_ignore_ascii_case(wanted))
+                || letter
+                    .last_failure()
+                    .is_some_and(|last| last.eq_ignore_ascii_case(wanted))
+        };
+        self.takes_place(&letter.id, record.timestamp)
+            && self
+                .classes
+                .as_ref()
+                .is_none_or(|all| all.iter().any(|class| class.as_str() == letter.class()))
+            && if self.exact_reason {
+                is(reason, &name::REASON)
+            } else {
+                reason.as_deref().is_none_or(has_reason)
+            }
+            && event_id.as_deref().is_none_or(|wanted| {
+                letter
+                    .text(&name::EVENT_ID)
+                    .is_some_and(|id| unique_id::is_named_by(id, wanted))
+            })
+            && is(operation_id, &name::OPERATION_ID)
+            && self
+                .key
+                .as_deref()
+                .is_none_or(|key| record.key.as_deref() == Some(key) || is_decoded_key(key))
+            && self
+                .attempts
+                .as_ref()
+                .is_none_or(|range| range.contains(&letter.parsed(&name::ATTEMPT).unwrap_or(0)))
+            && version.is_none_or(|version| letter.parsed(&name::VERSION) == Some(version))
+            && schema_id.is_none_or(|id| letter.schema_id() == Some(id))
+            && self.headers.iter().all(has)
+            && self
+                .detail
+                .as_ref()
+                .is_none_or(|detail| detail.is_match(&letter.detail(mask)))
+            && self.is_in_groups(|group| {
+                group.kind == Kind::State || group.contains(letter, mask, self.now)
+            })
+    }
+
+    /// Groups of one kind are alternatives, because they never overlap. Groups of different kinds narrow each other.
+    fn is_in_groups(&self, contains: impl Fn(GroupId) -> bool) -> bool {
+        let of_kind = |kind| self.groups.iter().filter(move |group| group.kind == kind);
+        self.groups
+            .iter()
+            .all(|group| of_kind(group.kind).any(|group| contains(*group)))
+    }
+
+    /// Whether a case is meant by its name and its time.
+    pub(super) fn takes_place(&self, id: &CaseId, written: Timestamp) -> bool {
+        (self.cases.is_empty() || self.cases.contains(id))
+            && self.since.is_none_or(|since| written >= since)
+            && self.until.is_none_or(|until| written < until)
+            && self
+                .origin
+                .as_ref()
+                .is_none_or(|origins| origins.holds(&id.origin))
+    }
+
+    /// Whether a case is meant by what has happened to it. One whose source record `is_lost` is still open or claimed, too.
+    pub(super) fn takes_case(&self, case: &Case, is_lost: bool) -> bool {
+        let shown = if is_lost {
+            State::EvidenceLost
+        } else {
+            case.state_at(self.now)
+        };
+        (self.states.contains(&case.state_at(self.now))
+            || is_lost && self.states.contains(&State::EvidenceLost))
+            && self.is_in_groups(|group| group.kind != Kind::State || group == group_of(shown))
+            && self
+                .terms
+                .owner
+                .as_deref()
+                .is_none_or(|owner| case.owner(self.now) == Some(owner))
+            && self
+                .terms
+                .replayed_by
+                .as_deref()
+                .is_none_or(|replay| case.replay() == Some(replay))
+    }
+
+    /// Whether it asks for anything that only a dead letter itself can tell.
+    pub(super) fn needs_evidence(&self) -> bool {
+        let Terms {
+            cases,
+            group,
+            origin,
+            since,
+            until,
+            state,
+            owner,
+            replayed_by,
+            ..
+        } = self.terms.clone();
+        self.terms
+            != Terms {
+                cases,
+                group,
+                origin,
+                since,
+                until,
+                state,
+                owner,
+                replayed_by,
+                ..Terms::default()
+            }
+            || self
+                .groups
+                .iter()
+                .any(|group| *group != group_of(State::EvidenceLost))
+    }
+
+    /// Whether it names the state `evidence-lost` or the group of that state.
+    pub(crate) fn names_evidence_lost(&self) -> bool {
+        self.terms
+            .state
+            .iter()
+            .flat_map(|words| list(words))
+            .any(|word| word == State::EvidenceLost.as_str())
+            || self.groups.contains(&group_of(State::EvidenceLost))
+    }
+
+    /// Terms that match no dead letter written after this filter was read, and whose times are not relative.
+    pub(crate) fn pinned(&self) -> Terms {
+        if !self.cases.is_empty() && self.since.or(self.until).is_none() {
+            return self.terms.clone();
+        }
+        let text = |time: Timestamp| time.clamp(Timestamp::from_millis(0), self.now).to_rfc3339();
+        let (since, until) = (
+            self.since.map(text),
+            Some(text(self.until.unwrap_or(self.now))),
+        );
+        Terms {
+            since,
+            until,
+            ..self.terms.clone()
+        }
+    }
+}
+
+impl Origins {
+    fn holds(&self, origin: &Origin) -> bool {
+        origin.topic.as_str() == self.topic
+            && self
+                .partition
+                .is_none_or(|partition| partition == origin.partition)
+            && self
+                .offsets
+                .as_ref()
+                .is_none_or(|offsets| offsets.contains(&origin.offset))
+    }
+}
+
+/// The time that a flag names: so long before `now`, or a date, in UTC unless it names a zone.
+pub fn time_of(flag: &str, text: &str, now: Timestamp) -> Result<Timestamp, DlqError> {
+    timestamp::parse_or_ago(text, now).map_err(|cause| {
+        DlqError::Input(format!(
+            "`--{flag}`: `{text}` is not a time: {cause}\nhint: like `90m`, `2d`, `2026-05-01` or `2026-05-01T03:00:00Z`"
+        ))
+    })
+}
+
+fn group_of(state: State) -> GroupId {
+    GroupId::of(Kind::State, state.as_str())
+}
+
+/// The words of a comma-separated list, in lower case.
+fn list(text: &str) -> impl Iterator<Item = String> {
+    text.split(',').map(|word| word.trim().to_ascii_lowercase())
+}
+
+fn states(word: &str) -> Result<Vec<State>, DlqError> {
+    match word {
+        "any" => Ok(State::ALL.to_vec()),
+        "awaiting" => Ok(AWAITING.to_vec()),
+        "closed" => Ok(State::ALL
+            .into_iter()
+            .filter(|state| state.is_closed())
+            .collect()),
+        _ => word.parse().map(|state| vec![state]).map_err(|error| {
+            DlqError::Input(format!(
+                "{error}\nhint: {}; or awaiting, closed, any",
+                State::ALL.map(State::as_str).join(", ")
+            ))
+        }),
+    }
+}
+
+fn origins(text: &str) -> Option<Origins> {
+    let range = text.parse().ok().or_else(|| {
+        let Origin {
+            topic,
+            partition,
+            offset,
+        } = Origin::read(text)?;
+        Some(OffsetRange {
+            topic,
+            partition,
+            from: offset,
+            to: offset.next(),
+        })
+    });
+    if let Some(OffsetRange {
+        topic,
+        partition,
+        from,
+        to,
+    }) = range
+    {
+        return Some(Origins {
+            topic: topic.to_string(),
+            partition: Some(partition),
+            offsets: Some(from..to),
+        });
+    }
+    let (topic, partition) = match text.split_once('/') {
+        Some((topic, partition)) => (topic, Some(Partition(partition.parse().ok()?))),
+        None => (text, None),
+    };
+    (!topic.is_empty()).then(|| Origins {
+        topic: topic.to_owned(),
+        partition,
+        offsets: None,
+    })
+}
+
+fn attempts(text: &str) -> Option<RangeInclusive<u32>> {
+    let (from, to) = text.split_once('-').unwrap_or((text, text));
+    let bound = |text: &str, open| {
+        if text.is_empty() {
+            Some(open)
+        } else {
+            text.parse().ok()
+        }
+    };
+    Some(bound(from, 0)?..=bound(to, u32::MAX)?)
+        .filter(|range| !range.is_empty() && !text.is_empty())
+}
+
+#[cfg(test)]
+mod tests;

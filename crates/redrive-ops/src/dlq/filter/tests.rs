@@ -1,0 +1,208 @@
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde_json::{Value, json};
+
+use super::*;
+use redrive_core::case::Change;
+use redrive_core::position::TopicName;
+
+use crate::dlq::dead_letter::{header, record};
+
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+
+fn terms(terms: &Value) -> Terms {
+    serde_json::from_value(terms.clone()).unwrap()
+}
+
+/// Written an hour ago.
+fn letter() -> Letter {
+    let headers = vec![
+        header(HeaderName::from_static("tenant"), "a=b"),
+        header(name::CASE, "orders/3/17#2"),
+        header(name::CLASS, "transient"),
+        header(name::REASON, "exhausted"),
+        header(name::DETAIL, "no stock of 4711"),
+        header(name::EVENT_ID, "e-1"),
+        header(name::OPERATION_ID, "o-1"),
+        header(name::ATTEMPT, 4),
+        header(name::VERSION, -7),
+    ];
+    let (key, value) = (
+        Bytes::from_static(b"\x00\xff\x01"),
+        Bytes::from_static(b"\0\0\0\0\x09{}"),
+    );
+    let record = record(
+        NOW.minus(Duration::from_secs(3_600)),
+        Some(key),
+        Some(value),
+        headers,
+    );
+    Letter::new(&TopicName::new("dlq"), Partition(3), record)
+}
+
+#[test]
+fn every_term_takes_what_it_names_and_nothing_beside_it() {
+    let terms_with_a_hit_and_a_miss = [
+        ("cases", json!(["orders/3/17#2"]), json!(["orders/3/17#1"])),
+        ("class", json!("transient"), json!("poison")),
+        ("class", json!("poison,transient"), json!("poison,unknown")),
+        ("class", json!("Poison, TRANSIENT"), json!("POISON")),
+        ("reason", json!("Exhausted"), json!("Deadline")),
+        ("reason", json!("exhausted"), json!("exhaust")),
+        ("key", json!("base64:AP8B"), json!("AP8B")),
+        ("event-id", json!("e-1"), json!("o-1")),
+        ("operation-id", json!("o-1"), json!("e-1")),
+        ("origin", json!("orders"), json!("order")),
+        ("origin", json!("orders/3"), json!("orders/4")),
+        ("origin", json!("orders/3/17"), json!("orders/3/16")),
+        ("origin", json!("orders/3/17-18"), json!("orders/3/0-17")),
+        ("since", json!("60m"), json!("59m")),
+        ("until", json!("59m"), json!("60m")),
+        (
+            "since",
+            json!("2027-01-15T07:00:00Z"),
+            json!("2027-01-15T07:00:01Z"),
+        ),
+        ("attempts", json!("4"), json!("5")),
+        ("attempts", json!("-4"), json!("-3")),
+        ("attempts", json!("4-"), json!("5-9")),
+        (
+            "header",
+            json!(["tenant=a=b"]),
+            json!(["tenant=a=b", "tenant=a"]),
+        ),
+        ("detail-matches", json!(r"stock of \d+$"), json!("^stock")),
+        ("version", json!(-7), json!(7)),
+        ("schema-id", json!(9), json!(0)),
+    ];
+    for (flag, hit, miss) in terms_with_a_hit_and_a_miss {
+        let takes = |value| {
+            terms(&json!({ flag: value }))
+                .read(AWAITING, NOW)
+                .unwrap()
+                .takes_evidence(&letter(), &Mask::default(), |_| false)
+        };
+        assert!(
+            takes(&hit) && !takes(&miss),
+            "--{flag} {hit}, and not {miss}"
+        );
+    }
+}
+
+#[test]
+fn a_pattern_cannot_spell_out_what_is_masked_in_a_detail() {
+    let (mut letter, mut mask) = (letter(), Mask::default());
+    letter
+        .record
+        .headers
+        .push(header(HeaderName::from_static("article"), 4711));
+    mask.headers.push(HeaderName::from_static("article"));
+    let takes = |pattern| {
+        let filter = terms(&json!({ "detail-matches": pattern }))
+            .read(AWAITING, NOW)
+            .unwrap();
+        filter.takes_evidence(&letter, &mask, |_| false)
+    };
+    assert!(takes("no stock") && !takes("of 4"));
+}
+
+#[test]
+fn a_claim_counts_until_its_lease_ends() {
+    let case = Change::Claim(Duration::from_secs(60))
+        .of(&letter().case, "ada", Duration::MAX, NOW)
+        .unwrap();
+    let takes = |given: Value, seconds| {
+        terms(&given)
+            .read(&[State::Open], NOW.plus(Duration::from_secs(seconds)))
+            .unwrap()
+            .takes_case(&case, false)
+    };
+    assert!(takes(json!({ "owner": "ada" }), 59) && !takes(json!({ "owner": "ada" }), 60));
+    assert!(!takes(json!({ "owner": "grace" }), 0));
+    assert!(!takes(json!({}), 59) && takes(json!({}), 60));
+    assert!(
+        takes(json!({ "state": "closed,claimed" }), 0) && !takes(json!({ "state": "closed" }), 0)
+    );
+}
+
+#[test]
+fn what_cannot_be_read_is_named() {
+    let bad = [
+        ("class", "fatal"),
+        ("state", "gone"),
+        ("since", "yesterday"),
+        ("origin", "orders/x"),
+        ("origin", "/1"),
+        ("attempts", "5-3"),
+        ("key", "base64:!"),
+        ("detail-matches", "("),
+    ];
+    for (flag, text) in bad {
+        let error = terms(&json!({ flag: text }))
+            .read(AWAITING, NOW)
+            .unwrap_err();
+        assert!(
+            matches!(&error, DlqError::Input(words) if words.contains(text)),
+            "--{flag} {text}: {error}"
+        );
+    }
+}
+
+#[test]
+fn its_words_are_those_of_a_command_line() {
+    let mut words =
+        terms(&json!({ "cases": ["a/0/1#1"], "header": ["a=1", "b=2"], "schema-id": 9 })).words();
+    words.sort();
+    assert_eq!(
+        words,
+        ["--header=a=1", "--header=b=2", "--schema-id=9", "a/0/1#1"]
+    );
+}
+
+#[test]
+fn pinned_terms_match_the_same_times_later() {
+    let pinned = |given: Value| {
+        let filter = terms(&given).read(AWAITING, NOW).unwrap().pinned();
+        let later = filter
+            .read(AWAITING, NOW.plus(Duration::from_secs(600)))
+            .unwrap();
+        [later.since, later.until].map(|time| time.map(|time| NOW.since(time).as_secs()))
+    };
+    assert_eq!(pinned(json!({})), [None, Some(0)]);
+    assert_eq!(
+        pinned(json!({ "since": "2m", "until": "1m" })),
+        [Some(120), Some(60)]
+    );
+    assert_eq!(pinned(json!({ "cases": ["a/0/1#1"] })), [None, None]);
+}
+
+fn takes(filter: &Value, letter: &Letter) -> bool {
+    terms(filter)
+        .read(AWAITING, NOW)
+        .unwrap()
+        .takes_evidence(letter, &Mask::default(), |_| false)
+}
+
+#[test]
+fn groups_of_one_kind_add_up_and_groups_of_different_kinds_narrow() {
+    let id = |kind, name| GroupId::of(kind, name).to_string();
+    let [its, other] = ["exhausted", "deadline"].map(|reason| id(Kind::Reason, reason));
+    assert!(takes(&json!({ "group": [other, its] }), &letter()));
+    assert!(takes(
+        &json!({ "group": [its, id(Kind::Class, "transient")] }),
+        &letter()
+    ));
+    assert!(!takes(
+        &json!({ "group": [its, id(Kind::Class, "poison")] }),
+        &letter()
+    ));
+}
+
+#[test]
+fn an_origin_selects_the_unique_event_id_of_its_record() {
+    let mut letter = letter();
+    letter.record.headers[5] = header(name::EVENT_ID, "orders/3/17-9f86d081884c7d65");
+    let found = ["orders/3/17", "orders/3/1"].map(|id| takes(&json!({ "event-id": id }), &letter));
+    assert_eq!(found, [true, false]);
+}

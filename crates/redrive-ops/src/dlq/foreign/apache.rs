@@ -1,0 +1,93 @@
+//! Dead letters of Apache Kafka's own parts: Connect, Streams and share groups.
+//!
+//! All is text. Connect and Streams append a whole set of headers at every hop, and give the dead letter the time of the
+//! record. The broker writes its own headers only, with the time of writing.
+
+use crate::dlq::foreign::exception::Chain;
+use crate::dlq::foreign::{Account, System, field};
+use redrive_core::class::{Class, Reason, ReasonName};
+use redrive_core::record::Record;
+
+/// The prefix of `DeadLetterQueueReporter` (KIP-298).
+pub(super) const CONNECT: &str = "__connect.errors.";
+/// The prefix of `ExceptionHandlerUtils` (KIP-1034).
+pub(super) const STREAMS: &str = "__streams.errors.";
+/// The prefix of `ShareGroupDLQStateManager` (KIP-1191).
+pub(super) const SHARE_GROUP: &str = "__dlq.errors.";
+
+pub(super) fn read_connect(record: &Record) -> Account {
+    let hop = field::since_last(&record.headers, &format!("{CONNECT}stage"));
+    let [stage, class, message, trace] = [
+        "stage",
+        "exception.class.name",
+        "exception.message",
+        "exception.stacktrace",
+    ]
+    .map(|name| field::text(hop, &format!("{CONNECT}{name}")));
+    let chain = Chain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
+    // Connect repeats on this exception only, until `errors.retry.timeout`.
+    let retried = chain.has("RetriableException");
+    let converting = stage.is_some_and(|stage| stage.ends_with("_CONVERTER"));
+    let class = match (converting, retried) {
+        (true, true) => Class::Transient,
+        (true, false) => Class::Poison,
+        (false, true) => chain.class().unwrap_or(Class::Transient),
+        (false, false) => chain.class().unwrap_or(Class::Permanent),
+    };
+    Account {
+        origin: field::decimal_origin(&record.headers, CONNECT),
+        origin_timestamp: field::known(record.timestamp),
+        class,
+        reason: chain.reason().unwrap_or_else(|| System::Connect.reason()),
+        detail: chain.detail(),
+        attempts: None,
+        headers: field::own(record, |name| name.starts_with(CONNECT)),
+        has_payload: true,
+    }
+}
+
+pub(super) fn read_streams(record: &Record) -> Account {
+    let [class, message, trace] = ["exception", "message", "stacktrace"]
+        .map(|name| field::text(&record.headers, &format!("{STREAMS}{name}")));
+    let chain = Chain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
+    Account {
+        origin: field::decimal_origin(&record.headers, STREAMS),
+        origin_timestamp: field::known(record.timestamp),
+        class: chain.class().unwrap_or(Class::Permanent),
+        reason: chain.reason().unwrap_or_else(|| System::Streams.reason()),
+        detail: chain.detail(),
+        attempts: None,
+        headers: field::own(record, |name| name.starts_with(STREAMS)),
+        has_payload: has_key_or_value(record),
+    }
+}
+
+pub(super) fn read_share_group(record: &Record) -> Account {
+    const LIMIT: ReasonName = ReasonName::from_static("delivery-count-exceeded");
+    const REJECT: ReasonName = ReasonName::from_static("client-reject");
+    let message = field::text(&record.headers, &format!("{SHARE_GROUP}message"));
+    // The two causes of `ShareGroupDLQManager`; the broker never learns the consumer's exception.
+    let (class, reason) = match message.as_deref() {
+        Some("Offset delivery count exceeded the threshold.") => {
+            (Class::Transient, Reason::Named(LIMIT))
+        }
+        Some("Offset rejected by client.") => (Class::Permanent, Reason::Named(REJECT)),
+        Some(_) | None => (Class::Permanent, System::ShareGroup.reason()),
+    };
+    Account {
+        origin: field::decimal_origin(&record.headers, SHARE_GROUP),
+        origin_timestamp: None,
+        class,
+        reason,
+        detail: Chain::new(None, message.as_deref()).detail(),
+        attempts: field::last(&record.headers, &format!("{SHARE_GROUP}delivery.count"))
+            .and_then(field::decimal),
+        headers: field::own(record, |name| name.starts_with(SHARE_GROUP)),
+        has_payload: has_key_or_value(record),
+    }
+}
+
+/// No header tells a dead letter without copy from the copy of a record that had neither; that is by far the rarer.
+fn has_key_or_value(record: &Record) -> bool {
+    record.key.is_some() || record.value.is_some()
+}

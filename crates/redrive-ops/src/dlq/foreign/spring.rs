@@ -1,0 +1,106 @@
+//! Dead letters of Spring for Apache Kafka: `DeadLetterPublishingRecoverer`, with the names of `KafkaHeaders`.
+//!
+//! Numbers are binary, big-endian. A recoverer of one's own writes `kafka_dlt-*` and appends the place at every hop. That of
+//! the retry topics writes the same without `dlt-`, keeps the first place and appends `retry_topic-*`. Both replace the
+//! exception of their own family, so a record that went through both has two.
+
+use crate::dlq::foreign::exception::Chain;
+use crate::dlq::foreign::{Account, System, class_after, field};
+use redrive_core::class::Class;
+use redrive_core::position::{Offset, Origin, Partition};
+use redrive_core::record::{Header, Record};
+use redrive_core::time::Timestamp;
+
+pub(super) fn signs_with(name: &str) -> bool {
+    [
+        "kafka_dlt-",
+        "kafka_original-",
+        "kafka_exception-",
+        "kafka_key-exception-",
+    ]
+    .iter()
+    .any(|prefix| name.starts_with(prefix))
+}
+
+pub(super) fn read(record: &Record) -> Account {
+    let headers = record.headers.as_slice();
+    let names = || headers.iter().map(|header| header.name.as_str());
+    let first_family = names()
+        .find_map(|name| family(name, "original-topic"))
+        .unwrap_or(DLT);
+    let original = |part: &str| field::first(headers, &format!("{first_family}original-{part}"));
+
+    // Where key and value are both broken, the value's exception is written last.
+    let thrown = names().rev().find_map(|name| {
+        let of = |part| Some((family(name, &format!("{part}exception-fqcn"))?, part));
+        of("").or_else(|| of("key-"))
+    });
+    let (last_family, part) = thrown.unwrap_or((first_family, ""));
+    let hop = field::since_last(headers, &format!("{last_family}{part}exception-fqcn"));
+    let [class, message, trace] = ["fqcn", "message", "stacktrace"]
+        .map(|name| field::text(hop, &format!("{last_family}{part}exception-{name}")));
+    let cause = field::text(hop, &format!("{last_family}exception-cause-fqcn"));
+    // The message is that of the wrapper and of the cause in one.
+    let chain = Chain::new(class.as_deref(), message.as_deref())
+        .caused_by(cause.as_deref(), cause.as_ref().and(message.as_deref()))
+        .traced(trace.as_deref());
+
+    let attempts = attempts(headers);
+    Account {
+        origin: origin(original),
+        origin_timestamp: original("timestamp")
+            .and_then(long)
+            .map(Timestamp::from_millis)
+            .and_then(field::known),
+        // No listener is called with a record that the deserialiser has failed on, so no timeout leaves a doubt.
+        class: if chain.has("DeserializationException") {
+            Class::Poison
+        } else {
+            chain.class().unwrap_or(class_after(attempts))
+        },
+        reason: chain.reason().unwrap_or_else(|| System::Spring.reason()),
+        detail: chain.detail(),
+        attempts,
+        headers: field::own(record, is_added),
+        has_payload: true,
+    }
+}
+
+const DLT: &str = "kafka_dlt-";
+
+/// The prefix of `name`, if it is the header `rest` of one of the two families.
+fn family(name: &str, rest: &str) -> Option<&'static str> {
+    [DLT, "kafka_"]
+        .into_iter()
+        .find(|prefix| name.strip_prefix(prefix) == Some(rest))
+}
+
+fn origin<'a>(original: impl Fn(&str) -> Option<&'a [u8]>) -> Option<Origin> {
+    let (partition, offset) = (int(original("partition")?)?, long(original("offset")?)?);
+    field::origin(original("topic")?, Partition(partition), Offset(offset))
+}
+
+fn attempts(headers: &[Header]) -> Option<u32> {
+    let made = match field::last(headers, "retry_topic-attempts") {
+        // The number of the attempt to come; in one byte from old versions (`DeadLetterPublishingRecovererFactory`).
+        Some([next]) => i32::from(*next) - 1,
+        Some(next) => int(next)?.checked_sub(1)?,
+        None => int(field::last(headers, "kafka_deliveryAttempt")?)?,
+    };
+    u32::try_from(made).ok().filter(|made| *made > 0)
+}
+
+fn is_added(name: &str) -> bool {
+    signs_with(name)
+        || name.starts_with("retry_topic-")
+        || name.starts_with("springDeserializerException")
+        || matches!(name, "kafka_deliveryAttempt" | "kafka_listenerInfo")
+}
+
+fn int(value: &[u8]) -> Option<i32> {
+    value.try_into().ok().map(i32::from_be_bytes)
+}
+
+fn long(value: &[u8]) -> Option<i64> {
+    value.try_into().ok().map(i64::from_be_bytes)
+}

@@ -1,0 +1,246 @@
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use proptest::prelude::*;
+use serde_json::{Value, json};
+
+use super::exception::Chain;
+use super::*;
+use redrive_core::headers::LONGEST_DETAIL;
+use redrive_core::position::Offset;
+use redrive_core::record::HeaderName;
+
+fn cases() -> Vec<Value> {
+    let file: Value =
+        serde_json::from_str(include_str!("../../../../../tests/cases/foreign.json")).unwrap();
+    file["cases"].as_array().unwrap().clone()
+}
+
+fn bytes(value: &Value) -> Option<Bytes> {
+    value["b64"]
+        .as_str()
+        .map(|text| STANDARD.decode(text).unwrap().into())
+}
+
+fn headers(list: &Value) -> Vec<Header> {
+    let header = |pair: &Value| Header {
+        name: HeaderName::new(pair[0].as_str().unwrap()),
+        value: bytes(&pair[1]),
+    };
+    list.as_array().unwrap().iter().map(header).collect()
+}
+
+fn record(case: &Value) -> Record {
+    Record {
+        offset: Offset(0),
+        timestamp: Timestamp::from_millis(case["timestamp"].as_i64().unwrap_or(-1)),
+        key: bytes(&case["key"]),
+        value: bytes(&case["value"]),
+        headers: headers(&case["headers"]),
+        unnamed_headers: 0,
+        decoded: None,
+    }
+}
+
+fn system(case: &Value) -> System {
+    case["system"].as_str().unwrap().parse().unwrap()
+}
+
+fn with_headers_named(names: &[&str]) -> Record {
+    record(
+        &json!({"headers": names.iter().map(|name| json!([name, {"b64": "MQ=="}])).collect::<Value>()}),
+    )
+}
+
+#[test]
+fn every_vector_is_read_as_it_expects() {
+    for case in cases() {
+        let (name, expect) = (&case["name"], &case["expect"]);
+        let account = system(&case).read(&record(&case));
+        for (field, found) in [
+            (
+                "origin",
+                json!(account.origin.map(|origin| origin.to_string())),
+            ),
+            (
+                "origin_timestamp",
+                json!(account.origin_timestamp.map(Timestamp::as_millis)),
+            ),
+            ("class", json!(account.class.as_str())),
+            ("reason", json!(account.reason.to_string())),
+            ("attempts", json!(account.attempts)),
+            ("has_payload", json!(account.has_payload)),
+        ] {
+            assert_eq!(found, expect[field], "{field} of {name}");
+        }
+        assert!(
+            account
+                .detail
+                .contains(expect["detail_has"].as_str().unwrap()),
+            "{name}: {}",
+            account.detail
+        );
+        assert!(
+            !account.detail.contains(".java:"),
+            "{name}: {}",
+            account.detail
+        );
+        assert_eq!(account.headers, headers(&expect["own_headers"]), "{name}");
+    }
+}
+
+#[test]
+fn every_vector_is_recognised_and_its_own_headers_are_not() {
+    for case in cases() {
+        assert_eq!(
+            System::of(&record(&case)),
+            Some(system(&case)),
+            "{}",
+            case["name"]
+        );
+        let stripped = record(&json!({"headers": case["expect"]["own_headers"]}));
+        assert_eq!(System::of(&stripped), None, "{}", case["name"]);
+    }
+}
+
+#[test]
+fn every_system_has_vectors_and_no_other_word_is_a_system() {
+    assert!(
+        System::ALL
+            .iter()
+            .all(|one| cases().iter().any(|case| system(case) == *one))
+    );
+    assert!("Spring".parse::<System>().is_err());
+}
+
+#[test]
+fn of_two_systems_the_one_that_wrote_last_is_recognised() {
+    let (spring, connect) = ("kafka_dlt-original-topic", "__connect.errors.topic");
+    assert_eq!(
+        System::of(&with_headers_named(&[spring, connect])),
+        Some(System::Connect)
+    );
+    assert_eq!(
+        System::of(&with_headers_named(&[connect, spring])),
+        Some(System::Spring)
+    );
+}
+
+#[test]
+fn common_header_names_make_no_dead_letter() {
+    let names = [
+        "source_topic",
+        "source_partition",
+        "source_offset",
+        "exception-type",
+        "original_offset",
+    ];
+    assert_eq!(System::of(&with_headers_named(&names)), None);
+}
+
+#[test]
+fn a_reason_is_the_simple_name_in_kebab_case_and_never_one_of_redrive() {
+    let long = format!("{}Exception", "a".repeat(63));
+    for (class, reason) in [
+        ("java.io.IOException", Some("io-exception")),
+        ("a.Http2SQLError", Some("http2-sql-error")),
+        ("a.HttpClientErrorException$NotFound", Some("not-found")),
+        ("a.No_stock$1", Some("no-stock")),
+        (
+            "Shop.Orders+Missing`1[[System.String, System]]",
+            Some("missing"),
+        ),
+        (&long, Some(&long[..63])),
+        ("a.Timeout", None),
+        ("a.Http_404", None),
+        ("a.4x", None),
+        ("a.例外", None),
+    ] {
+        let found = Chain::new(Some(class), None)
+            .reason()
+            .map(|reason| reason.to_string());
+        assert_eq!(found.as_deref(), reason, "{class}");
+    }
+}
+
+#[test]
+fn suppressed_and_circular_exceptions_are_no_causes() {
+    let trace = "a.A\r\nCaused by: a.B: b\r\n\tSuppressed: a.C\r\n\tCaused by: a.D\r\nCaused by: [CIRCULAR REFERENCE: a.A]";
+    assert_eq!(
+        Chain::new(Some("a.A"), None).traced(Some(trace)).detail(),
+        "a.B: b"
+    );
+}
+
+#[test]
+fn a_parser_that_failed_on_a_timeout_leaves_the_outcome_unknown() {
+    let parser = || Chain::new(Some("a.JsonMappingException"), None);
+    assert_eq!(parser().class(), Some(Class::Poison));
+    assert_eq!(
+        parser()
+            .caused_by(Some("a.IOException"), Some("Read timed out"))
+            .class(),
+        Some(Class::Unknown)
+    );
+}
+
+#[test]
+fn a_detail_is_one_short_line_without_frames() {
+    let detail = |message: &str| Chain::new(Some("a.A"), Some(message)).detail();
+    assert_eq!(
+        detail("one\ntwo\u{1b}\n\tat a.A.b(A.java:1)"),
+        "a.A: one two "
+    );
+    assert_eq!(
+        detail(&"ü".repeat(LONGEST_DETAIL)).len(),
+        LONGEST_DETAIL - 1
+    );
+}
+
+#[test]
+fn only_a_place_that_kafka_can_have_is_an_origin() {
+    use redrive_core::position::Partition;
+    let exists = |topic: &str, partition, offset| {
+        field::origin(topic.as_bytes(), Partition(partition), Offset(offset)).is_some()
+    };
+    assert!(exists("a.B_c-1", 0, 0) && exists(&"t".repeat(249), 0, 0));
+    assert!(!exists("t", -1, 0) && !exists("t", 0, -1));
+    assert!(
+        ["", ".", "..", "a/b", "ü", &"t".repeat(250)]
+            .iter()
+            .all(|topic| !exists(topic, 0, 0))
+    );
+}
+
+fn any_value() -> impl Strategy<Value = Option<Vec<u8>>> {
+    let text = "(Caused by: )?[A-Za-z0-9.$+`_: ü\n-]{0,90}".prop_map(String::into_bytes);
+    let extreme = prop::sample::select(vec![
+        i32::MIN.to_be_bytes().to_vec(),
+        vec![0],
+        vec![0xff; 8],
+    ]);
+    prop::option::of(prop_oneof![
+        prop::collection::vec(any::<u8>(), 0..12),
+        text,
+        extreme
+    ])
+}
+
+proptest! {
+    #[test]
+    fn any_bytes_in_any_header_give_an_account_that_can_be_written(
+        case in prop::sample::select(cases()),
+        changes in prop::collection::vec((any::<prop::sample::Index>(), any_value()), 0..16),
+    ) {
+        let mut record = record(&case);
+        for (place, value) in changes {
+            place.get_mut(&mut record.headers).value = value.map(Bytes::from);
+        }
+        let _ = System::of(&record);
+        for system in System::ALL {
+            let account = system.read(&record);
+            prop_assert!(matches!(account.reason.to_string().parse(), Ok(Reason::Named(_))));
+            prop_assert!(account.detail.len() <= LONGEST_DETAIL && !account.detail.contains(char::is_control));
+        }
+    }
+}

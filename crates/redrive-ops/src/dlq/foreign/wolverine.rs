@@ -1,0 +1,80 @@
+//! Dead letters of Wolverine (`DeadLetterQueueConstants.cs`, `KafkaRetryNaming.cs`, `EnvelopeMapper.cs`).
+//!
+//! All is text, and every hop overwrites it. The envelope (`id`, `message-type`, `content-type`, …) is the sender's and
+//! stays with the record: no handler of Wolverine is found without it.
+
+use crate::dlq::foreign::exception::Chain;
+use crate::dlq::foreign::{Account, System, class_after, field};
+use redrive_core::position::{Offset, Origin, Partition};
+use redrive_core::record::{Header, Record};
+use redrive_core::time::Timestamp;
+
+pub(super) fn signs_with(name: &str, record: &Record) -> bool {
+    // The name alone is one that anybody may use.
+    name == "exception-type"
+        && ["failed-at", "wolverine-protocol-version"]
+            .iter()
+            .any(|name| field::last(&record.headers, name).is_some())
+}
+
+pub(super) fn read(record: &Record) -> Account {
+    let headers = record.headers.as_slice();
+    // `exception-stack` holds frames only, no inner exception.
+    let [class, message] =
+        ["exception-type", "exception-message"].map(|name| field::text(headers, name));
+    let chain = Chain::new(class.as_deref(), message.as_deref());
+    let counts = ["attempts", "wolverine-kafka-retry-attempt"].into_iter();
+    // The envelope counts 0 where no handler was reached.
+    let attempts = counts
+        .filter_map(|name| field::decimal(field::last(headers, name)?))
+        .max();
+    let attempts = attempts.filter(|attempts| *attempts > 0);
+    Account {
+        origin: origin(headers),
+        origin_timestamp: sent_at(headers),
+        class: chain.class().unwrap_or(class_after(attempts)),
+        reason: chain.reason().unwrap_or_else(|| System::Wolverine.reason()),
+        detail: chain.detail(),
+        attempts,
+        headers: field::own(record, |name| {
+            ADDED.contains(&name) || name.starts_with("wolverine-kafka-retry-")
+        }),
+        has_payload: true,
+    }
+}
+
+const ADDED: [&str; 8] = [
+    "exception-type",
+    "exception-message",
+    "exception-stack",
+    "failed-at",
+    "original-destination",
+    "original-partition",
+    "original-offset",
+    "attempts",
+];
+
+fn origin(headers: &[Header]) -> Option<Origin> {
+    let part = |name| field::last(headers, name);
+    // The scheme is `kafka`, or the name of a further broker.
+    let (_, topic) = str::from_utf8(part("original-destination")?)
+        .ok()?
+        .split_once("://topic/")?;
+    // Behind a retry topic, partition and offset are those in the retry topic: the first place is lost.
+    if part("wolverine-kafka-retry-source").is_some_and(|source| source != topic.as_bytes()) {
+        return None;
+    }
+    let partition = Partition(field::decimal(part("original-partition")?)?);
+    field::origin(
+        topic.as_bytes(),
+        partition,
+        Offset(field::decimal(part("original-offset")?)?),
+    )
+}
+
+/// Reads `yyyy-MM-dd HH:mm:ss:ffffff Z`.
+fn sent_at(headers: &[Header]) -> Option<Timestamp> {
+    let text = field::text(headers, "sent-at")?;
+    let (seconds, fraction) = text.strip_suffix(" Z")?.rsplit_once(':')?;
+    Timestamp::from_rfc3339(format!("{seconds}.{fraction}Z").as_bytes()).and_then(field::known)
+}

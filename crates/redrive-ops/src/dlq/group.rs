@@ -1,0 +1,248 @@
+//! Dead letters counted by what they have in common.
+//!
+//! Counting and the `--group` filter both use [`Kind::name_of`], so an id selects exactly the dead letters counted under it.
+
+use std::borrow::Cow;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, HashMap};
+use std::fmt;
+use std::ops::ControlFlow;
+
+use serde::Serialize;
+use xxhash_rust::xxh3::xxh3_64;
+
+use crate::dlq::dead_letter::{Letter, http_status};
+use crate::dlq::filter::Filter;
+use crate::dlq::select::Shelf;
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::{CaseId, State};
+use redrive_core::mask::Mask;
+use redrive_core::time::Timestamp;
+
+/// Beyond so many groups of one kind the rest is counted as [`OTHERS`]: details may all differ.
+const MOST_GROUPS: usize = 10_000;
+const OTHERS: &str = "(others)";
+
+/// So much of a detail makes its fingerprint, in bytes.
+const LONGEST_FINGERPRINT: usize = 160;
+
+/// What dead letters are grouped by.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub enum Kind {
+    State,
+    Class,
+    Reason,
+    /// Only of dead letters that ran out of retries.
+    LastFailure,
+    Detail,
+    Origin,
+    SchemaId,
+}
+
+/// A kind and the hash of a group's name, like `detail-9f3c2a7be01d4c55`. Replay jobs store it, so the hash must not change.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
+pub(super) struct GroupId {
+    pub(super) kind: Kind,
+    hash: u64,
+}
+
+/// The groups of a selection.
+#[derive(Debug, Default, Serialize)]
+pub struct Groups {
+    pub total: u64,
+    /// By each [`Kind`], the largest first.
+    pub by: BTreeMap<&'static str, Vec<Group>>,
+}
+
+/// Dead letters that have something in common. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Serialize)]
+pub struct Group {
+    /// For `--group`. [`OTHERS`] has none.
+    pub id: Option<String>,
+    /// What they have in common; of a detail `reason: fingerprint`.
+    pub name: String,
+    pub count: u64,
+    pub first: i64,
+    pub last: i64,
+    /// The case of one of them.
+    pub example: String,
+}
+
+/// Groups while they are counted.
+#[derive(Default)]
+struct Counts {
+    total: u64,
+    by: HashMap<Kind, HashMap<Option<GroupId>, Group>>,
+}
+
+impl Office {
+    /// Counts all dead letters that match.
+    pub fn groups(&self, shelf: &Shelf, filter: &Filter) -> Result<Groups, DlqError> {
+        let mut counts = Counts::default();
+        self.scan(shelf, filter, |letter| {
+            counts.add(&letter, &self.pipeline.policy.dead_letters.mask, filter.now);
+            ControlFlow::Continue(())
+        })?;
+        if matches!(shelf, Shelf::Own) && filter.states.contains(&State::EvidenceLost) {
+            for (_, id, case) in self.without_evidence(filter)? {
+                counts.add_to(Kind::State, State::EvidenceLost.as_str(), &id, case.opened);
+                counts.total += 1;
+            }
+        }
+        Ok(counts.sorted())
+    }
+}
+
+impl Kind {
+    /// In the order in which they are printed.
+    pub const ALL: [Self; 7] = [
+        Self::State,
+        Self::Class,
+        Self::Reason,
+        Self::LastFailure,
+        Self::Detail,
+        Self::Origin,
+        Self::SchemaId,
+    ];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::State => "state",
+            Self::Class => "class",
+            Self::Reason => "reason",
+            Self::LastFailure => "last-failure",
+            Self::Detail => "detail",
+            Self::Origin => "origin",
+            Self::SchemaId => "schema-id",
+        }
+    }
+
+    /// The name of the group of this kind that a dead letter belongs to, if any.
+    fn name_of<'a>(self, letter: &'a Letter, mask: &Mask, now: Timestamp) -> Option<Cow<'a, str>> {
+        Some(match self {
+            Self::State => letter.state_at(now).as_str().into(),
+            Self::Class => letter.class().into(),
+            Self::Reason => letter.reason().into(),
+            Self::LastFailure => letter.last_failure()?.into(),
+            Self::Detail => {
+                let last = letter
+                    .last_failure()
+                    .map(|last| format!(" ({last})"))
+                    .unwrap_or_default();
+                format!(
+                    "{}{last}: {}",
+                    letter.reason(),
+                    fingerprint(&letter.detail(mask))
+                )
+                .into()
+            }
+            Self::Origin => {
+                format!("{}/{}", letter.id.origin.topic, letter.id.origin.partition).into()
+            }
+            Self::SchemaId => letter.schema_id()?.to_string().into(),
+        })
+    }
+}
+
+impl GroupId {
+    pub(super) fn of(kind: Kind, name: &str) -> Self {
+        Self {
+            kind,
+            hash: xxh3_64(name.as_bytes()),
+        }
+    }
+
+    pub(super) fn parse(text: &str) -> Option<Self> {
+        let (kind, hash) = text.rsplit_once('-').filter(|(_, hash)| hash.len() == 16)?;
+        let kind = Kind::ALL
+            .into_iter()
+            .find(|known| known.as_str().eq_ignore_ascii_case(kind))?;
+        Some(Self {
+            kind,
+            hash: u64::from_str_radix(hash, 16).ok()?,
+        })
+    }
+
+    pub(super) fn contains(self, letter: &Letter, mask: &Mask, now: Timestamp) -> bool {
+        self.kind
+            .name_of(letter, mask, now)
+            .is_some_and(|name| Self::of(self.kind, &name) == self)
+    }
+}
+
+impl fmt::Display for GroupId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}-{:016x}", self.kind.as_str(), self.hash)
+    }
+}
+
+impl Counts {
+    fn add(&mut self, letter: &Letter, mask: &Mask, now: Timestamp) {
+        self.total += 1;
+        for kind in Kind::ALL {
+            if let Some(name) = kind.name_of(letter, mask, now) {
+                self.add_to(kind, &name, &letter.id, letter.record.timestamp);
+            }
+        }
+    }
+
+    fn add_to(&mut self, kind: Kind, name: &str, case: &CaseId, at: Timestamp) {
+        let (groups, at) = (self.by.entry(kind).or_default(), at.as_millis());
+        let id = Some(GroupId::of(kind, name))
+            .filter(|id| groups.len() < MOST_GROUPS || groups.contains_key(&Some(*id)));
+        let group = groups.entry(id).or_insert_with(|| Group {
+            id: id.map(|id| id.to_string()),
+            name: if id.is_some() { name } else { OTHERS }.to_owned(),
+            count: 0,
+            first: at,
+            last: at,
+            example: case.to_string(),
+        });
+        (group.count, group.first, group.last) =
+            (group.count + 1, group.first.min(at), group.last.max(at));
+    }
+
+    fn sorted(mut self) -> Groups {
+        let sorted = |kind: Kind| {
+            let mut groups: Vec<Group> = self
+                .by
+                .remove(&kind)
+                .unwrap_or_default()
+                .into_values()
+                .collect();
+            groups.sort_by_cached_key(|group| (Reverse(group.count), group.name.clone()));
+            (kind.as_str(), groups)
+        };
+        Groups {
+            by: Kind::ALL.into_iter().map(sorted).collect(),
+            total: self.total,
+        }
+    }
+}
+
+/// A detail with `#` for every word that has a digit in it: numbers, ids, times. A leading HTTP status stays, and so does `UTF-8`,
+/// which is a word of redrive's own details.
+fn fingerprint(detail: &str) -> String {
+    let is_apart = |letter: char| !(letter.is_alphanumeric() || matches!(letter, '-' | '_'));
+    let mut print = http_status(detail).unwrap_or_default().to_owned();
+    for piece in detail
+        .get(print.len()..)
+        .unwrap_or_default()
+        .split_inclusive(is_apart)
+    {
+        let word = piece.trim_end_matches(is_apart);
+        print.push_str(
+            if word.bytes().any(|byte| byte.is_ascii_digit()) && word != "UTF-8" {
+                "#"
+            } else {
+                word
+            },
+        );
+        print.push_str(piece.strip_prefix(word).unwrap_or_default());
+    }
+    print.truncate(print.floor_char_boundary(LONGEST_FINGERPRINT));
+    print
+}
+
+#[cfg(test)]
+mod tests;

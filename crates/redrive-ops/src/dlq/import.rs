@@ -1,0 +1,338 @@
+//! Dead letters from a file or from another system, made dead letters of this pipeline.
+//!
+//! Only the owner of a task opens cases, so they go to it through the replay lane. It drops one that it has already: an import
+//! that was cut short is simply done again.
+
+use std::collections::BTreeMap;
+use std::io::BufRead;
+use std::num::NonZeroU32;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde::Serialize;
+use serde_json::json;
+
+use crate::dlq::audit::Action;
+use crate::dlq::dead_letter::{Letter, header, origin_headers, record};
+use crate::dlq::filter::{Filter, Terms};
+use crate::dlq::replay::results::Results;
+use crate::dlq::replay::{BATCH_BYTES, draw_id, weight};
+use crate::dlq::select::Shelf;
+use crate::dlq::versions::Versions;
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::{Docket, State};
+use redrive_core::class::{Class, Reason};
+use redrive_core::control::Compliance;
+use redrive_core::headers::{self, name};
+use redrive_core::position::Partition;
+use redrive_core::repartition::Partitioner;
+use redrive_core::replay::{Errand, ReplayId, ReplayResult};
+use redrive_kafka::admin::max_message_bytes;
+use redrive_kafka::ops::control_client::{DeskError, PATIENCE};
+use redrive_kafka::ops::producer::{Line, Scribe};
+
+pub mod file;
+mod fit;
+
+/// A heavier record is written by itself, so that a refusal can name it. Below Kafka's default `max.message.bytes`.
+const SENT_ALONE_ABOVE: usize = 1_000_000;
+/// No record dies so often, and there is room behind it.
+const HIGHEST_NUMBER: u32 = 1_000_000;
+
+/// Where the dead letters are from.
+pub enum Source<'a> {
+    /// NDJSON as `export` writes it; opened anew for each time that it is read.
+    File(&'a dyn Fn() -> std::io::Result<Box<dyn BufRead>>),
+    /// Those of a foreign topic that a filter takes.
+    Topic(Shelf, Box<Filter>),
+}
+
+/// What an import does, or has done.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Imported {
+    pub read: u64,
+    /// How many go to the owners of tasks.
+    pub sent: u64,
+    /// How many do not, by why.
+    pub left_out: BTreeMap<&'static str, u64>,
+    /// Once it is done: `imported`, `dropped` or `failed`, and `queued` for those that no worker has taken yet.
+    pub results: BTreeMap<&'static str, u64>,
+}
+
+/// Knows where a dead letter belongs, and whether it is there.
+struct Sorter<'a> {
+    office: &'a Office,
+    tasks: NonZeroU32,
+    versions: Versions<'a>,
+    dockets: BTreeMap<Partition, Docket>,
+    counts: Imported,
+}
+
+impl Office {
+    /// What an import would do. Fails at the first dead letter that is incomplete, or too large for the replay topic.
+    pub fn preview_import(&self, source: &Source<'_>) -> Result<Imported, DlqError> {
+        self.preview_within(source, self.replay_topic_limit()?)
+    }
+
+    fn replay_topic_limit(&self) -> Result<Option<usize>, DeskError> {
+        Ok(max_message_bytes(
+            &self.topology,
+            &self.pipeline.replay.name,
+        )?)
+    }
+
+    fn preview_within(
+        &self,
+        source: &Source<'_>,
+        limit: Option<usize>,
+    ) -> Result<Imported, DlqError> {
+        let id = draw_id("import", self.now());
+        self.sort(source, |whence, task, letter| {
+            let Some(limit) = limit else { return Ok(()) };
+            let (topic, _, record) = self.copy_to_import(&id, task, letter);
+            fit::excess(&record, limit, &self.topology.kafka).map_or(Ok(()), |size| {
+                Err(DlqError::Input(format!(
+                    "{whence} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
+                     hint: leave it out, or raise that setting for the replay, retry and dead letter topics"
+                )))
+            })
+        })
+    }
+
+    /// Imports, and waits for the results as long as any come.
+    pub fn import(&self, source: &Source<'_>, action: &Action<'_>) -> Result<Imported, DlqError> {
+        // Nothing is sent of a file that is not good to its end.
+        let limit = self.replay_topic_limit()?;
+        let preview = self.preview_within(source, limit)?;
+        if preview.read == 0 {
+            return Err(self.refuse(action, "nothing matches"));
+        }
+        let id = draw_id("import", self.now());
+        let scribe = Scribe::transactional(
+            &self.topology.kafka,
+            &self.pipeline,
+            self.transactional_id(&id),
+        )?;
+        let mut results = Results::follow(self, &id, &self.case_ends()?, None)?;
+        let (mut batch, mut bytes) = (
+            vec![self.audited(action, Compliance::Obeyed, id.as_str(), json!(preview))],
+            0,
+        );
+        let mut counts = self.sort(source, |whence, task, letter| {
+            let line = self.copy_to_import(&id, task, letter);
+            let size = weight(&line.2);
+            if size > limit.unwrap_or(SENT_ALONE_ABOVE) {
+                if !batch.is_empty() {
+                    bytes = 0;
+                    scribe.write(std::mem::take(&mut batch))?;
+                }
+                let mut written = scribe.write(vec![line]);
+                if let Err(DeskError::Topic { detail, .. }) = &mut written {
+                    *detail = format!("{whence} was not written: {detail}");
+                }
+                return Ok(written?);
+            }
+            bytes += size;
+            batch.push(line);
+            if bytes >= BATCH_BYTES {
+                bytes = 0;
+                scribe.write(std::mem::take(&mut batch))?;
+            }
+            Ok(())
+        })?;
+        if !batch.is_empty() {
+            scribe.write(batch)?;
+        }
+        let mut heard = (self.clocks)().mono;
+        while results.ended() < counts.sent && (self.clocks)().mono.since(heard) < PATIENCE {
+            if results.hear(Duration::from_millis(100))? {
+                heard = (self.clocks)().mono;
+            }
+        }
+        counts.results = results
+            .counts
+            .iter()
+            .map(|(result, count)| (ReplayResult::as_str(*result), *count))
+            .collect();
+        counts.results.extend(
+            Some(("queued", counts.sent.saturating_sub(results.ended())))
+                .filter(|(_, count)| *count > 0),
+        );
+        Ok(counts)
+    }
+
+    /// Hands over the dead letters that are to be sent, with their places in words and their tasks.
+    fn sort(
+        &self,
+        source: &Source<'_>,
+        mut send: impl FnMut(&str, Partition, Letter) -> Result<(), DlqError>,
+    ) -> Result<Imported, DlqError> {
+        let cases = self.case_ranges(&Shelf::Own)?;
+        let tasks = u32::try_from(cases.len())
+            .ok()
+            .and_then(NonZeroU32::new)
+            .unwrap_or(NonZeroU32::MIN);
+        let mut sorter = Sorter {
+            office: self,
+            tasks,
+            versions: self.versions()?,
+            dockets: BTreeMap::new(),
+            counts: Imported::default(),
+        };
+        self.steps(&cases, |task, step| {
+            sorter
+                .dockets
+                .entry(task)
+                .or_default()
+                .set(&step.id, &step.case)
+        })?;
+        // Of dead letters that are older than cases, nothing stands there.
+        self.scan(
+            &Shelf::Own,
+            &Terms::default().read(&[State::Open], self.now())?,
+            |Letter {
+                 place, id, case, ..
+             }| {
+                sorter
+                    .dockets
+                    .entry(place.partition)
+                    .or_default()
+                    .set(&id, &case);
+                ControlFlow::Continue(())
+            },
+        )?;
+        let mut take = |whence: &str, mut letter: Letter| {
+            let task = sorter.task_of(&mut letter);
+            sorter.versions.were_read()?;
+            task.map_or(Ok(()), |task| send(whence, task, letter))
+        };
+        match source {
+            Source::File(open) => {
+                let unreadable =
+                    |error| DlqError::Input(format!("the file cannot be read: {error}"));
+                for entry in file::entries(open().map_err(unreadable)?) {
+                    let file::Entry { number, letter, .. } = entry?;
+                    take(&format!("line {number}"), letter)?;
+                }
+            }
+            Source::Topic(shelf, filter) => {
+                let mut failed = Ok(());
+                self.scan(shelf, filter, |letter| {
+                    failed = take(&format!("record `{}`", letter.place), letter);
+                    if failed.is_ok() {
+                        ControlFlow::Continue(())
+                    } else {
+                        ControlFlow::Break(())
+                    }
+                })?;
+                failed?;
+            }
+        }
+        Ok(sorter.counts)
+    }
+
+    fn copy_to_import(&self, id: &ReplayId, task: Partition, letter: Letter) -> Line<'_> {
+        let (replays, attempts) = (
+            letter.replays(),
+            letter.parsed::<u32>(&name::ATTEMPT).unwrap_or(0),
+        );
+        let class = letter.parsed(&name::CLASS).unwrap_or(Class::Permanent);
+        let reason = letter
+            .parsed(&name::REASON)
+            .unwrap_or(Reason::BadControlHeader);
+        let mut own = vec![
+            header(name::CASE, &letter.id),
+            header(name::CLASS, class),
+            header(name::REASON, &reason),
+        ];
+        own.extend(origin_headers(&letter.id.origin, letter.case.born));
+        own.extend([
+            header(name::REPLAY_ID, id),
+            header(name::REPLAYS, replays),
+            header(name::ERRAND, Errand::Import),
+        ]);
+        if attempts > 0 && letter.text(&name::EXECUTIONS).is_none() {
+            // Another system counts attempts and tells no more of them; a record that had any has these.
+            let at = letter.record.timestamp;
+            own.extend(
+                [
+                    name::FIRST_ATTEMPT_AT,
+                    name::FIRST_FAILED_AT,
+                    name::DEADLINE_AT,
+                ]
+                .map(|name| header(name, at)),
+            );
+            own.extend([
+                header(name::EXECUTIONS, attempts),
+                header(name::FIRST_CLASS, class),
+                header(name::FIRST_REASON, reason),
+            ]);
+            own.push(header(name::FIRST_LANE, "source"));
+        }
+        let mask = &self.pipeline.policy.dead_letters.mask;
+        own.extend(
+            letter
+                .text(&name::DETAIL)
+                .map(|_| header(name::DETAIL, headers::cut_detail(letter.detail(mask)))),
+        );
+        let mut all = letter.record.headers;
+        all.retain(|header| own.iter().all(|own| own.name != header.name));
+        all.extend(own);
+        (
+            &self.pipeline.replay.name,
+            task,
+            record(self.now(), letter.record.key, letter.record.value, all),
+        )
+    }
+}
+
+impl Sorter<'_> {
+    /// The task that is to have a dead letter; `None` where it is left out. Where its number is taken it gets the next.
+    fn task_of(&mut self, letter: &mut Letter) -> Option<Partition> {
+        let task = self.place(letter);
+        let docket = self.dockets.entry(task).or_default();
+        let why = if letter.case.state.is_finished() {
+            Some("finished")
+        } else if letter.record.unnamed_headers > 0 {
+            Some("bad-header-name")
+        } else {
+            docket
+                .has_record(&letter.id, letter.case.born)
+                .then_some("there-already")
+        };
+        self.counts.read += 1;
+        if let Some(why) = why {
+            *self.counts.left_out.entry(why).or_default() += 1;
+            return None;
+        }
+        letter.id.number = letter
+            .id
+            .number
+            .min(HIGHEST_NUMBER)
+            .max(docket.highest(&letter.id.origin).saturating_add(1));
+        docket.set(&letter.id, &letter.case);
+        self.counts.sent += 1;
+        Some(task)
+    }
+
+    /// Where the guard knows its key; else where the source has its record, or would have its key.
+    fn place(&mut self, letter: &Letter) -> Partition {
+        let origin = &letter.id.origin;
+        let kept = Partition((origin.partition.0.unsigned_abs() % self.tasks).cast_signed());
+        let by_key = letter
+            .record
+            .key
+            .as_ref()
+            .and_then(|key| Partitioner::Java.place(key, self.tasks));
+        let likely = if origin.topic == self.office.pipeline.source && kept == origin.partition {
+            kept
+        } else {
+            by_key.unwrap_or(kept)
+        };
+        let known = self
+            .versions
+            .key_of(letter)
+            .and_then(|(key, _)| self.versions.applied(&key, likely));
+        known.map_or(likely, |(task, _)| task)
+    }
+}

@@ -1,0 +1,27 @@
+//! Matches `--key` against keys that have a schema (`decode-key`).
+
+use crate::dlq::Office;
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::filter::Filter;
+
+impl Office {
+    /// [`Filter::takes_evidence`] with this pipeline's mask and key schemas.
+    pub(super) fn takes_evidence(&self, filter: &Filter, letter: &Letter) -> bool {
+        let mask = &self.pipeline.policy.dead_letters.mask;
+        filter.takes_evidence(letter, mask, |typed| self.has_decoded_key(letter, typed))
+    }
+
+    /// A key whose schema cannot be fetched does not match, and the result gets a warning.
+    fn has_decoded_key(&self, letter: &Letter, typed: &[u8]) -> bool {
+        let Some(key) = &letter.record.key else {
+            return false;
+        };
+        match self.codec().decode_key(key, &letter.record.headers) {
+            Ok(decoded) => decoded.is_some_and(|decoded| decoded.matches(typed)),
+            Err(error) => {
+                self.key_error.replace(Some(error));
+                false
+            }
+        }
+    }
+}

@@ -1,0 +1,117 @@
+//! What operators do with dead letters: find them, understand them, claim, replay and close them. One library for the command
+//! line, HTTP and the page.
+//!
+//! Needs nothing but Kafka. It reads what it likes, and writes only requests, copies on the replay lane, its jobs and the audit:
+//! a case is changed by the owner of its task alone ([`redrive_core::case`]).
+
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use redrive_codec::Codec;
+use redrive_core::position::Partition;
+use redrive_core::time::{Now, Timestamp};
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::control_client::DeskError;
+use redrive_kafka::ops::range_reader::Logs;
+use redrive_topology::model::{Pipeline, Topology};
+
+pub mod audit;
+pub mod change;
+pub(crate) mod dead_letter;
+pub mod details;
+pub(crate) mod digest;
+pub mod filter;
+pub mod foreign;
+pub mod group;
+pub mod import;
+mod key;
+pub mod pending;
+mod referred;
+pub mod replay;
+pub mod select;
+pub(crate) mod trace;
+mod versions;
+pub mod view;
+pub mod warning;
+
+/// Reads both clocks.
+pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
+
+/// The dead letters of one pipeline. Every call blocks; one that is kept has its connections at once.
+pub struct Office {
+    topology: Topology,
+    pipeline: Pipeline,
+    logs: Logs,
+    codec: Mutex<Codec>,
+    clocks: Clocks,
+    /// By task, the time of the newest dead letter that was found without the history of its case.
+    history_lost: RefCell<BTreeMap<Partition, Timestamp>>,
+    /// The registry's error, if a key could not be decoded for a filter.
+    key_error: RefCell<Option<String>>,
+}
+
+/// Why nothing was done, or not all.
+#[derive(Debug, thiserror::Error)]
+pub enum DlqError {
+    /// What was asked cannot be understood: ask in another way.
+    #[error("{0}")]
+    Input(String),
+    /// It was understood, and may not be done.
+    #[error("{0}")]
+    Refused(String),
+    /// What it is about is not there.
+    #[error("{0}")]
+    NotFound(String),
+    /// Kafka could not be read or written.
+    #[error(transparent)]
+    Kafka(#[from] DeskError),
+}
+
+impl Office {
+    /// Makes a client; nothing is asked of the brokers yet.
+    pub fn open(
+        topology: &Topology,
+        pipeline: &Pipeline,
+        clocks: Clocks,
+    ) -> Result<Self, DlqError> {
+        let logs = Logs::open(&topology.kafka, pipeline, Isolation::Committed)?;
+        let codec = Codec::for_operators(topology, pipeline);
+        let codec = Mutex::new(codec.map_err(|error| DlqError::Input(error.to_string()))?);
+        Ok(Self {
+            topology: topology.clone(),
+            pipeline: pipeline.clone(),
+            logs,
+            codec,
+            clocks,
+            history_lost: RefCell::default(),
+            key_error: RefCell::default(),
+        })
+    }
+
+    pub const fn pipeline(&self) -> &Pipeline {
+        &self.pipeline
+    }
+
+    pub fn now(&self) -> Timestamp {
+        (self.clocks)().wall
+    }
+
+    fn codec(&self) -> MutexGuard<'_, Codec> {
+        self.codec.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// A further reader, for what is followed while this one reads.
+    fn reader(&self, isolation: Isolation) -> Result<Logs, DeskError> {
+        Logs::open(&self.topology.kafka, &self.pipeline, isolation)
+    }
+}
+
+impl fmt::Debug for Office {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Office")
+            .field("pipeline", &self.pipeline.name)
+            .finish_non_exhaustive()
+    }
+}

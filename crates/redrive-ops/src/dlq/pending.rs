@@ -1,0 +1,181 @@
+//! Records that wait in tiers: finding them, and having them handled now or never.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::ControlFlow;
+
+use crate::dlq::change::Wish;
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::filter::Filter;
+use crate::dlq::{DlqError, Office};
+use redrive_core::control::Command;
+use redrive_core::headers::name;
+use redrive_core::position::{Offset, Origin, Partition};
+use redrive_core::state::Withdrawn;
+use redrive_core::time::Timestamp;
+
+/// A record in a tier that has no fate yet. Shown as its name: `retry.10m/3/17`.
+#[derive(Clone, Debug)]
+pub struct Pending {
+    /// The word of its tier.
+    pub(crate) lane: String,
+    /// It is not handled before.
+    pub due: Timestamp,
+    pub letter: Letter,
+}
+
+/// What an operator wants of a waiting record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Intent {
+    Expedite,
+    Cancel,
+}
+
+impl Office {
+    /// Hands over the waiting records that a filter takes: those of these `names`, and of this tier, where any is given.
+    pub fn pending(
+        &self,
+        names: &[String],
+        lane: Option<&str>,
+        filter: &Filter,
+        mut each: impl FnMut(Pending),
+    ) -> Result<(), DlqError> {
+        let named = |name: &String| {
+            Origin::read(name).ok_or_else(|| {
+                DlqError::Input(format!(
+                    "`{name}` is no waiting record, like `retry.10m/3/17`"
+                ))
+            })
+        };
+        let names: Vec<Origin> = names.iter().map(named).collect::<Result<_, _>>()?;
+        let tiers = &self.pipeline.tiers;
+        let mut asked = lane
+            .into_iter()
+            .chain(names.iter().map(|name| name.topic.as_str()));
+        if let Some(unknown) = asked.find(|word| tiers.iter().all(|tier| tier.label != *word)) {
+            let known = tiers
+                .iter()
+                .map(|tier| tier.label.as_str())
+                .collect::<Vec<_>>()
+                .join("`, `");
+            return Err(DlqError::Input(format!(
+                "there is no tier `{unknown}`\nhint: there are `{known}`"
+            )));
+        }
+        let withdrawn = self.withdrawn()?;
+        for tier in tiers
+            .iter()
+            .filter(|tier| lane.is_none_or(|lane| lane == tier.label))
+        {
+            let topic = &tier.topic.name;
+            let named = |task| {
+                names
+                    .iter()
+                    .filter(move |name| name.topic.as_str() == tier.label && name.partition == task)
+                    .map(|name| name.offset)
+            };
+            let mut ranges = self.logs.ranges(topic)?;
+            let committed = self
+                .logs
+                .committed(topic, ranges.iter().map(|range| range.partition))?;
+            for range in &mut ranges {
+                range.from = committed
+                    .get(&range.partition)
+                    .map_or(range.from, |(next, _)| range.from.max(*next));
+                if !names.is_empty() {
+                    range.from = range
+                        .from
+                        .max(named(range.partition).min().unwrap_or(range.to));
+                    range.to = range
+                        .to
+                        .min(named(range.partition).max().map_or(range.to, Offset::next));
+                }
+            }
+            self.logs.read(&ranges, |task, record| {
+                let (offset, lane_due) = (record.offset, record.timestamp.plus(tier.delay));
+                let letter = Letter::new(topic, task, record);
+                let is_gone = withdrawn.get(&task).is_some_and(|notes| {
+                    notes.0.get(&(tier.label.clone(), offset)) == Some(&letter.id.origin)
+                });
+                if !is_gone
+                    && (names.is_empty() || named(task).any(|named| named == offset))
+                    && self.takes_evidence(filter, &letter)
+                {
+                    let due = letter
+                        .parsed(&name::DUE)
+                        .map_or(lane_due, Timestamp::from_millis)
+                        .max(lane_due);
+                    each(Pending {
+                        lane: tier.label.clone(),
+                        due,
+                        letter,
+                    });
+                }
+                ControlFlow::Continue(())
+            })?;
+        }
+        Ok(())
+    }
+
+    /// What was taken out of tiers that have not passed it yet; only tasks whose marks say so have any.
+    fn withdrawn(&self) -> Result<BTreeMap<Partition, Withdrawn>, DlqError> {
+        let mut ranges = self.logs.ranges(&self.pipeline.state.name)?;
+        let marks = self.logs.committed(
+            &self.pipeline.source,
+            ranges.iter().map(|range| range.partition),
+        )?;
+        ranges.retain(|range| {
+            marks
+                .get(&range.partition)
+                .and_then(|(_, mark)| *mark)
+                .is_none_or(|mark| mark.withdraws)
+        });
+        let mut notes: BTreeMap<Partition, Withdrawn> = BTreeMap::new();
+        self.logs.read(&ranges, |task, record| {
+            notes
+                .entry(task)
+                .or_default()
+                .take(record.key.as_deref(), record.value.as_deref());
+            ControlFlow::Continue(())
+        })?;
+        Ok(notes)
+    }
+}
+
+impl Intent {
+    /// The request for the record of this name; `None` where it is none.
+    pub fn wish(self, name: &str) -> Option<Wish> {
+        let Origin {
+            topic,
+            partition,
+            offset,
+        } = Origin::read(name)?;
+        let command = match self {
+            Self::Expedite => Command::Expedite {
+                lane: topic.to_string(),
+                offset,
+            },
+            Self::Cancel => Command::Cancel {
+                lane: topic.to_string(),
+                offset,
+            },
+        };
+        Some(Wish {
+            subject: name.to_owned(),
+            obstacle: None,
+            task: partition,
+            command,
+            then: None,
+        })
+    }
+}
+
+impl fmt::Display for Pending {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "{}/{}/{}",
+            self.lane, self.letter.place.partition, self.letter.place.offset
+        )
+    }
+}

@@ -1,0 +1,267 @@
+//! Replays: records go back into their pipeline at a rate, and what becomes of them is watched.
+//!
+//! An [`Order`] says what is wanted. Its [`plan`] is what the dry run shows, and what the [`job`] then sends: a batch of copies
+//! and how far it has come are one transaction. Its [`results`] decide whether it goes on.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::dlq::digest::Digest;
+use crate::dlq::filter::Terms;
+use crate::dlq::{DlqError, Office};
+use redrive_core::limits::Share;
+use redrive_core::record::Record;
+use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::control_client::random;
+use redrive_topology::model::Pipeline;
+use redrive_topology::rate;
+
+mod copy;
+mod feed;
+pub mod job;
+pub mod plan;
+pub(crate) mod results;
+pub mod run;
+mod throttle;
+
+/// The most bytes of one transaction, but for its last record.
+pub(super) const BATCH_BYTES: usize = 8 << 20;
+
+/// What is to be sent again, and how.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+pub struct Order {
+    pub kind: Kind,
+    pub filter: Terms,
+    pub options: Options,
+    /// The corrected value of an edit. It is in no job, and so only in the process that was given it.
+    #[serde(skip)]
+    pub value: Option<Bytes>,
+    /// The digest of a preview. If it is set, a job starts only with the same records.
+    #[serde(skip)]
+    pub digest: Option<Digest>,
+}
+
+/// Where the records are from.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum Kind {
+    /// Dead letters.
+    #[default]
+    Replay,
+    /// One dead letter, with another value.
+    Edit,
+    /// A range of the source.
+    Resend,
+}
+
+/// How a replay goes, as it is typed.
+#[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize)]
+#[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
+#[command(next_help_heading = "Replay")]
+pub struct Options {
+    /// All of them: needed where there is no filter
+    #[arg(long)]
+    pub(crate) all: bool,
+    /// The results that make it a success, like recovered=1200,stale=3; also failed, duplicate, dropped
+    #[arg(long, value_name = "RESULT=N")]
+    pub expect: Option<String>,
+    /// Like 20/s or 100/5m. Default: the pipeline's replay share; without `limits.rate`, as fast as they are handled
+    #[arg(long)]
+    pub(crate) rate: Option<String>,
+    /// So many go first; the rest only once those have ended, and none of them has failed
+    #[arg(long, value_name = "N")]
+    pub(crate) canary: Option<u64>,
+    /// Stop once so many are dead letters again
+    #[arg(long, value_name = "N")]
+    pub(crate) stop_after_failures: Option<u64>,
+    /// Stop once so many of the last 100 results are failures, like 2%
+    #[arg(long, value_name = "PERCENT")]
+    pub(crate) stop_at_failure_rate: Option<String>,
+    /// Only the oldest N
+    #[arg(long, value_name = "N")]
+    pub(crate) limit: Option<u64>,
+    /// The most that are under way, and so are sent after a threshold is reached. Default: 100 with a threshold, else 2000
+    #[arg(long, value_name = "N")]
+    pub(crate) batch: Option<u64>,
+    /// Let them wait in this tier first, like retry.5s
+    #[arg(long, value_name = "TIER")]
+    pub(crate) to: Option<String>,
+    /// It was checked by hand that the work of those of class `unknown` was not done
+    #[arg(long)]
+    pub(crate) verified: bool,
+    /// Also send cases whose history was lost with the cases topic, although they may already be recovered or closed
+    #[arg(long)]
+    // The release rejects a stored job with an unknown field.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) ignore_lost_history: bool,
+    /// Call the handler even where their version, or a newer one, is applied. Needs --yes=force-version
+    #[arg(long)]
+    pub force_version: bool,
+}
+
+/// Options that are understood.
+#[derive(Clone, Debug)]
+struct Rules {
+    expect: BTreeMap<ReplayResult, u64>,
+    /// Records per second.
+    rate: Option<f64>,
+    /// So many failures among the last 100 results stop it.
+    failures_in_100: Option<usize>,
+    batch: u64,
+    /// The delay of the tier that they wait in first.
+    wait: Option<Duration>,
+}
+
+impl Kind {
+    /// Its word in ids and in the audit.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Replay => "replay",
+            Self::Edit => "edit",
+            Self::Resend => "resend",
+        }
+    }
+}
+
+impl Options {
+    const fn has_threshold(&self) -> bool {
+        self.stop_after_failures.is_some() || self.stop_at_failure_rate.is_some()
+    }
+
+    fn read(&self, pipeline: &Pipeline) -> Result<Rules, DlqError> {
+        let bad = |flag: &str, text: &str, wanted: &str| {
+            DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
+        };
+        let counts = [
+            ("canary", self.canary),
+            ("stop-after-failures", self.stop_after_failures),
+            ("limit", self.limit),
+            ("batch", self.batch),
+        ];
+        if let Some((flag, _)) = counts.into_iter().find(|(_, count)| *count == Some(0)) {
+            return Err(bad(flag, "0", "a number from 1"));
+        }
+        let expected = |part: &str| {
+            let (word, count) = part.split_once('=')?;
+            let result = ReplayResult::ALL.into_iter().find(|result| {
+                result.as_str().eq_ignore_ascii_case(word) && *result < ReplayResult::Imported
+            })?;
+            Some((result, count.parse().ok()?))
+        };
+        let expect = |text: &String| {
+            let all: Option<_> = text.split(',').map(expected).collect();
+            all.ok_or_else(|| {
+                bad(
+                    "expect",
+                    text,
+                    "RESULT=N\nhint: like recovered=1200,stale=3; also failed, duplicate, dropped",
+                )
+            })
+        };
+        let percent = |text: &String| {
+            let percent = text
+                .strip_suffix('%')
+                .and_then(|number| number.parse::<f64>().ok())
+                .filter(|percent| *percent > 0.0);
+            let least = percent
+                .and_then(|percent| (1_u8..=100).find(|failures| f64::from(*failures) >= percent));
+            least.map(usize::from).ok_or_else(|| {
+                bad(
+                    "stop-at-failure-rate",
+                    text,
+                    "a part above 0% and up to 100%",
+                )
+            })
+        };
+        let tier = |text: &String| {
+            let known = pipeline
+                .tiers
+                .iter()
+                .map(|tier| tier.label.as_str())
+                .collect::<Vec<_>>()
+                .join("`, `");
+            let found = pipeline
+                .tiers
+                .iter()
+                .find(|tier| tier.label == *text)
+                .map(|tier| tier.delay);
+            found.ok_or_else(|| bad("to", text, &format!("a tier\nhint: there are `{known}`")))
+        };
+        Ok(Rules {
+            expect: self
+                .expect
+                .as_ref()
+                .map(expect)
+                .transpose()?
+                .unwrap_or_default(),
+            rate: self
+                .rate
+                .as_deref()
+                .map(per_second)
+                .transpose()?
+                .or_else(|| replay_share(pipeline)),
+            failures_in_100: self
+                .stop_at_failure_rate
+                .as_ref()
+                .map(percent)
+                .transpose()?,
+            batch: self
+                .batch
+                .unwrap_or(if self.has_threshold() { 100 } else { 2_000 }),
+            wait: self.to.as_ref().map(tier).transpose()?,
+        })
+    }
+}
+
+impl Office {
+    /// Only one process at a time writes under it.
+    pub(super) fn transactional_id(&self, id: &ReplayId) -> String {
+        format!("{}.replay.{id}", self.topology.app)
+    }
+}
+
+/// An id that says what and when: `replay-20260501-0312-9f3c`.
+#[expect(clippy::expect_used, reason = "a word, digits and hyphens")]
+pub fn draw_id(what: &'static str, now: Timestamp) -> ReplayId {
+    let digits: Vec<char> = now
+        .to_rfc3339()
+        .chars()
+        .filter(char::is_ascii_digit)
+        .collect();
+    let [day, time] = [(0, 8), (8, 4)]
+        .map(|(from, count)| digits.iter().skip(from).take(count).collect::<String>());
+    format!("{what}-{day}-{time}-{:06x}", random() >> 40)
+        .parse()
+        .expect("an id")
+}
+
+/// About how many bytes a copy of a record takes.
+pub(super) fn weight(record: &Record) -> usize {
+    let parts = [&record.key, &record.value]
+        .into_iter()
+        .chain(record.headers.iter().map(|header| &header.value));
+    parts
+        .map(|part| part.as_ref().map_or(0, Bytes::len) + 64)
+        .sum()
+}
+
+fn per_second(text: &str) -> Result<f64, DlqError> {
+    let rate = rate::parse(text).map_err(|cause| {
+        DlqError::Input(format!(
+            "`{text}` is not a rate: {cause}\nhint: like 20/s or 100/5m"
+        ))
+    })?;
+    Ok(f64::from(rate.count) / rate.per.as_secs_f64())
+}
+
+fn replay_share(pipeline: &Pipeline) -> Option<f64> {
+    let limits = &pipeline.policy.limits;
+    let (rate, weight) = (limits.rate?, |share| f64::from(*limits.shares.0.of(share)));
+    let part = weight(Share::Replay) / Share::ALL.into_iter().map(weight).sum::<f64>();
+    Some(f64::from(rate.count) / rate.per.as_secs_f64() * limits.site_share.as_f64() * part)
+}

@@ -1,0 +1,76 @@
+//! The copy of a record for the replay lane.
+
+use crate::dlq::dead_letter::{Letter, header, origin_headers, record};
+use crate::dlq::replay::job::Job;
+use crate::dlq::replay::{Kind, Rules};
+use redrive_core::class::{Class, Reason};
+use redrive_core::headers::{self, name};
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::replay::Errand;
+use redrive_core::time::Timestamp;
+
+/// What a record keeps through a replay, beside its bytes, its origin and its operation id.
+const KEPT: [HeaderName; 6] = [
+    name::EVENT_ID,
+    name::FIRST_ATTEMPT_AT,
+    name::FIRST_FAILED_AT,
+    name::FIRST_CLASS,
+    name::FIRST_REASON,
+    name::FIRST_LANE,
+];
+
+/// What it keeps unless its value is corrected.
+const OF_VALUE: [HeaderName; 2] = [name::VERSION, name::SCHEMA_ID];
+
+/// Of a dead letter, or of a record of the source.
+pub(super) fn of(
+    letter: Letter,
+    Job { id, by, order, .. }: &Job,
+    rules: &Rules,
+    now: Timestamp,
+) -> Record {
+    // What stands there for these is only the event id in its place: the owner of the task looks for the real one again.
+    let is_named = !matches!(
+        letter.parsed(&name::REASON),
+        Some(Reason::NoOperationId | Reason::DecodeFailed | Reason::UnknownSchema)
+    );
+    let is_kept = |header: &&Header| {
+        KEPT.contains(&header.name)
+            || is_named && header.name == name::OPERATION_ID
+            || order.kind != Kind::Edit && OF_VALUE.contains(&header.name)
+    };
+    let in_doubt = letter.parsed(&name::CLASS) == Some(Class::Unknown)
+        || letter.parsed(&name::IN_DOUBT) == Some(true);
+    let mut own: Vec<Header> = letter
+        .record
+        .headers
+        .iter()
+        .filter(is_kept)
+        .cloned()
+        .collect();
+    own.extend(origin_headers(&letter.id.origin, letter.case.born));
+    own.extend([
+        header(name::REPLAY_ID, id),
+        header(name::REPLAYS, letter.replays().saturating_add(1)),
+    ]);
+    own.push(header(name::OPERATOR, by));
+    own.extend((order.kind != Kind::Resend).then(|| header(name::CASE, &letter.id)));
+    own.extend((order.kind == Kind::Edit).then(|| header(name::ERRAND, Errand::Edit)));
+    own.extend((in_doubt && !order.options.verified).then(|| header(name::IN_DOUBT, true)));
+    own.extend(
+        order
+            .options
+            .force_version
+            .then(|| header(name::FORCED, true)),
+    );
+    own.extend(rules.wait.map(|wait| header(name::DUE, now.plus(wait))));
+    let Record {
+        key,
+        value,
+        headers,
+        ..
+    } = letter.record;
+    let mut all = headers::foreign(headers);
+    all.extend(own);
+    record(now, key, order.value.clone().or(value), all)
+}

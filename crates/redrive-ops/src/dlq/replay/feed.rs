@@ -1,0 +1,216 @@
+//! The records of a plan, read a little ahead, and handed out from all partitions in turn: so all tasks have work.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::{Bound, ControlFlow};
+
+use bytes::Bytes;
+
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::replay::plan::Plan;
+use crate::dlq::replay::{BATCH_BYTES, Kind, weight};
+use crate::dlq::{DlqError, Office};
+use redrive_core::headers::{PREFIX, foreign, name};
+use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
+use redrive_core::record::Record;
+
+/// So many records are read ahead, of all partitions together.
+const AHEAD: usize = 8_000;
+
+/// What is left of a plan.
+#[derive(Debug)]
+pub(super) struct Feed {
+    topic: TopicName,
+    kind: Kind,
+    unread: BTreeMap<Partition, VecDeque<Offset>>,
+    ready: BTreeMap<Partition, VecDeque<Letter>>,
+    served: Option<Partition>,
+    /// How many were passed over since the value that they name is gone.
+    pub(super) lost: u64,
+}
+
+impl Feed {
+    pub(super) fn new(Plan { topic, chosen, .. }: Plan, kind: Kind) -> Self {
+        Self {
+            topic,
+            kind,
+            unread: chosen,
+            ready: BTreeMap::new(),
+            served: None,
+            lost: 0,
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.unread.is_empty() && self.ready.is_empty()
+    }
+
+    /// From the first record that is left of each partition to behind its last.
+    pub(super) fn ranges(&self) -> Vec<OffsetRange> {
+        let ready = self.ready.iter().filter_map(|(task, letters)| {
+            Some((
+                *task,
+                letters.front()?.place.offset,
+                letters.back()?.place.offset,
+            ))
+        });
+        let unread = self
+            .unread
+            .iter()
+            .filter_map(|(task, offsets)| Some((*task, *offsets.front()?, *offsets.back()?)));
+        let mut ranges: BTreeMap<Partition, OffsetRange> = BTreeMap::new();
+        for (partition, from, last) in ready.chain(unread) {
+            ranges
+                .entry(partition)
+                .or_insert(OffsetRange {
+                    topic: self.topic.clone(),
+                    partition,
+                    from,
+                    to: from,
+                })
+                .to = last.next();
+        }
+        ranges.into_values().collect()
+    }
+
+    /// Up to `most` records, whole. Those that were deleted since the plan was made are passed over.
+    pub(super) fn take(&mut self, office: &Office, most: u64) -> Result<Vec<Letter>, DlqError> {
+        if self.ready.is_empty() {
+            self.read_ahead(office)?;
+        }
+        let (mut letters, mut bytes) = (Vec::new(), 0);
+        for _ in 0..most {
+            let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else {
+                break;
+            };
+            if let Some(letter) = self.whole(office, letter)? {
+                bytes += weight(&letter.record);
+                letters.push(letter);
+            } else {
+                self.lost += 1;
+            }
+        }
+        Ok(letters)
+    }
+
+    /// Returns records that were taken and not sent, so that they are taken again first.
+    pub(super) fn put_back(&mut self, letters: Vec<Letter>) {
+        for letter in letters.into_iter().rev() {
+            self.ready
+                .entry(letter.place.partition)
+                .or_default()
+                .push_front(letter);
+        }
+    }
+
+    fn next(&mut self) -> Option<Letter> {
+        let behind = (
+            self.served.map_or(Bound::Unbounded, Bound::Excluded),
+            Bound::Unbounded,
+        );
+        let task = *self
+            .ready
+            .range(behind)
+            .next()
+            .or(self.ready.first_key_value())?
+            .0;
+        let letters = self.ready.get_mut(&task)?;
+        let letter = letters.pop_front();
+        if letters.is_empty() {
+            self.ready.remove(&task);
+        }
+        self.served = Some(task);
+        letter
+    }
+
+    /// With its payload, where the dead letter only names that.
+    fn whole(&self, office: &Office, mut letter: Letter) -> Result<Option<Letter>, DlqError> {
+        if self.kind != Kind::Replay || letter.text(&name::PAYLOAD_REF).is_none() {
+            return Ok(Some(letter));
+        }
+        let origin = &letter.id.origin;
+        let is_there = office.logs.partitions(&origin.topic)?.is_some_and(|count| {
+            usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
+        });
+        let found = if is_there {
+            office
+                .logs
+                .record(&origin.topic, origin.partition, origin.offset)?
+        } else {
+            None
+        };
+        // A topic that was made anew has another record there. Not every other system tells the time of the origin.
+        let is_it = |record: &Record| {
+            record.timestamp == letter.case.born || letter.parsed::<u32>(&name::REPLAYS) == Some(0)
+        };
+        let Some(found) = found.filter(is_it) else {
+            return Ok(None);
+        };
+        (letter.record.key, letter.record.value) = (found.key, found.value);
+        letter
+            .record
+            .headers
+            .retain(|header| header.name.as_str().starts_with(PREFIX));
+        letter.record.headers.splice(..0, foreign(found.headers));
+        Ok(Some(letter))
+    }
+
+    fn read_ahead(&mut self, office: &Office) -> Result<(), DlqError> {
+        let each = (AHEAD / self.unread.len().max(1)).max(1);
+        let range = |(partition, offsets): (&Partition, &VecDeque<Offset>)| {
+            let last = offsets.get(each - 1).or(offsets.back())?;
+            Some(OffsetRange {
+                topic: self.topic.clone(),
+                partition: *partition,
+                from: *offsets.front()?,
+                to: last.next(),
+            })
+        };
+        let (ranges, mut bytes): (Vec<_>, _) = (self.unread.iter().filter_map(range).collect(), 0);
+        office.logs.read(&ranges, |task, record| {
+            let Some(offsets) = self.unread.get_mut(&task) else {
+                return ControlFlow::Continue(());
+            };
+            if offsets
+                .drain(..offsets.partition_point(|offset| *offset <= record.offset))
+                .next_back()
+                == Some(record.offset)
+            {
+                bytes += weight(&record);
+                let read = if self.kind == Kind::Resend {
+                    Letter::outside
+                } else {
+                    Letter::new
+                };
+                self.ready.entry(task).or_default().push_back(read(
+                    &self.topic,
+                    task,
+                    apart(record),
+                ));
+            }
+            if bytes < BATCH_BYTES * 4 {
+                ControlFlow::Continue(())
+            } else {
+                ControlFlow::Break(())
+            }
+        })?;
+        for range in ranges.iter().filter(|_| bytes < BATCH_BYTES * 4) {
+            self.unread.entry(range.partition).and_modify(|offsets| {
+                drop(offsets.drain(..offsets.partition_point(|offset| *offset < range.to)))
+            });
+        }
+        self.unread.retain(|_, offsets| !offsets.is_empty());
+        Ok(())
+    }
+}
+
+/// In allocations of its own: it would keep those of all that were read with it.
+fn apart(mut record: Record) -> Record {
+    let parts = [&mut record.key, &mut record.value].into_iter();
+    for part in parts
+        .chain(record.headers.iter_mut().map(|header| &mut header.value))
+        .flatten()
+    {
+        *part = Bytes::copy_from_slice(part);
+    }
+    record
+}

@@ -1,0 +1,395 @@
+//! A replay as the topic of jobs has it, and what anybody can tell it from anywhere.
+//!
+//! Three keys, each with JSON: `job/<id>`, which only the process that runs it writes, in its transactions; and `wish/<id>` and
+//! `rate/<id>`, which anybody writes. The last of each counts.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+use serde_json::Value;
+
+use crate::dlq::audit::Action;
+use crate::dlq::dead_letter::record;
+use crate::dlq::replay::results::Results;
+use crate::dlq::replay::{Order, per_second};
+use crate::dlq::{DlqError, Office};
+use redrive_core::control::Compliance;
+use redrive_core::position::{Offset, OffsetRange, Partition};
+use redrive_core::record::Record;
+use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::time::Timestamp;
+use redrive_kafka::ops::control_client::Actor;
+use redrive_kafka::ops::producer::{Line, Scribe};
+
+/// A process writes its job at least this often.
+pub(super) const BEAT: Duration = Duration::from_secs(3);
+
+/// A job that was not written for so long has no process.
+const SILENCE: Duration = Duration::from_secs(10);
+
+/// One replay, and its report. Times are milliseconds since 1970.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Job {
+    pub id: String,
+    pub(crate) pipeline: String,
+    pub by: String,
+    pub ticket: Option<String>,
+    pub order: Order,
+    pub state: JobState,
+    /// Why it was stopped or cancelled.
+    pub why: Option<String>,
+    pub started: i64,
+    /// When its process last wrote it.
+    pub written: i64,
+    /// How many it set out to send.
+    pub planned: u64,
+    pub sent: u64,
+    /// How many of those planned it could not send: their values were gone, or the replay topic refused them.
+    pub(super) lost: u64,
+    /// The first that the replay topic refused, in words. They are also among `troubles`.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub(super) refused: Vec<String>,
+    /// How many that matched it did not, by why.
+    pub left_out: BTreeMap<String, u64>,
+    /// Where those stand that are not sent: `topic/partition/from-to`.
+    pub left: Vec<String>,
+    /// Of those that were sent and have ended.
+    pub results: BTreeMap<String, u64>,
+    /// The first that have failed or were dropped, in words.
+    pub troubles: Vec<String>,
+    /// Where the results are not what was expected, in words.
+    pub differences: Vec<String>,
+    /// Records per second.
+    pub rate: Option<f64>,
+    /// Where its receipts begin, by task.
+    pub(super) receipts_from: Vec<i64>,
+    /// False in jobs that 0.1.0 wrote. Their `reason` keeps its exact match, so that they resume with the records that they planned.
+    pub(super) matches_last_failure: bool,
+}
+
+/// How far a job has come.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum JobState {
+    #[default]
+    Running,
+    Paused,
+    /// It has not ended, and no process runs it.
+    Interrupted,
+    /// All was sent, and has ended.
+    Done,
+    /// By its canary or a threshold.
+    Stopped,
+    Cancelled,
+}
+
+/// What can be told to a job.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Steer {
+    Pause,
+    Resume,
+    Cancel,
+    /// Like `20/s`.
+    Rate(String),
+}
+
+/// The last record of each key of the topic.
+#[derive(Debug, Default)]
+pub(super) struct Board {
+    entries: BTreeMap<Bytes, Bytes>,
+    /// Behind what is read.
+    pub(super) next: Option<Offset>,
+}
+
+/// What a job was told, and by whom.
+#[derive(Serialize, Deserialize)]
+struct Told {
+    what: String,
+    by: String,
+}
+
+impl JobState {
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Running => "running",
+            Self::Paused => "paused",
+            Self::Interrupted => "interrupted",
+            Self::Done => "done",
+            Self::Stopped => "stopped",
+            Self::Cancelled => "cancelled",
+        }
+    }
+
+    /// Whether it sends nothing more, whoever runs it.
+    pub const fn has_ended(self) -> bool {
+        matches!(self, Self::Done | Self::Stopped | Self::Cancelled)
+    }
+}
+
+impl Job {
+    /// How many were sent and have not ended.
+    pub fn under_way(&self) -> u64 {
+        self.sent.saturating_sub(self.results.values().sum())
+    }
+
+    /// Whether it has ended as was expected; where nothing was, without a failure.
+    pub fn is_success(&self) -> bool {
+        let is_judged = self.order.options.expect.is_some()
+            || !self.results.contains_key(ReplayResult::Failed.as_str());
+        self.state == JobState::Done && self.differences.is_empty() && is_judged && self.lost == 0
+    }
+
+    /// Whether a process runs it.
+    pub(crate) fn is_attended(&self, now: Timestamp) -> bool {
+        !self.state.has_ended() && now.since(Timestamp::from_millis(self.written)) < SILENCE
+    }
+
+    pub(super) fn ranges(&self) -> Vec<OffsetRange> {
+        self.left
+            .iter()
+            .filter_map(|range| range.parse().ok())
+            .collect()
+    }
+
+    /// Takes in the results so far, and compares them once it has ended.
+    pub(super) fn note(&mut self, results: &Results, expected: &BTreeMap<ReplayResult, u64>) {
+        // It knows better until those of an earlier process are all heard again, and once receipts are deleted.
+        if results.ended() < self.results.values().sum() {
+            return;
+        }
+        self.results = results
+            .counts
+            .iter()
+            .map(|(result, count)| (result.as_str().to_owned(), *count))
+            .collect();
+        self.troubles = [self.refused.as_slice(), &results.troubles].concat();
+        let differs = |(result, count): (&ReplayResult, &u64)| {
+            let found = results.count(*result);
+            (found != *count).then(|| {
+                format!(
+                    "{count} {} were expected, and there are {found}",
+                    result.as_str()
+                )
+            })
+        };
+        self.differences = expected
+            .iter()
+            .filter(|_| self.state.has_ended())
+            .filter_map(differs)
+            .collect();
+    }
+}
+
+impl Office {
+    /// The jobs of this pipeline as their processes last wrote them, the newest first.
+    pub fn jobs(&self) -> Result<Vec<Job>, DlqError> {
+        let board = self.board_to_report()?;
+        let ids = board
+            .entries
+            .keys()
+            .filter_map(|key| str::from_utf8(key.strip_prefix(b"job/")?).ok());
+        let mut jobs: Vec<Job> = ids
+            .filter_map(|id| board.job(id, self.now()))
+            .filter(|job| job.pipeline == self.pipeline.name)
+            .collect();
+        jobs.sort_by_key(|job| std::cmp::Reverse(job.started));
+        Ok(jobs)
+    }
+
+    /// One job with the results as they are now; `None` where no job has this id.
+    pub fn job(&self, id: &ReplayId) -> Result<Option<Job>, DlqError> {
+        let Some(mut job) = self.job_on(&self.board_to_report()?, id)? else {
+            return Ok(None);
+        };
+        // Receipts are kept for as long as cases are; what a job has counted, for ever.
+        if job.under_way() > 0 {
+            let expected = job
+                .order
+                .options
+                .read(&self.pipeline)
+                .map(|rules| rules.expect)
+                .unwrap_or_default();
+            job.note(&Results::read(self, id, &job.receipts_from)?, &expected);
+        }
+        Ok(Some(job))
+    }
+
+    /// Tells a job something, whether a process runs it or not. Gives it as it is then.
+    pub fn steer(&self, id: &ReplayId, steer: &Steer, actor: &Actor) -> Result<Job, DlqError> {
+        let (kind, what) = match steer {
+            Steer::Pause => ("wish", "pause"),
+            Steer::Resume => ("wish", "resume"),
+            Steer::Cancel => ("wish", "cancel"),
+            Steer::Rate(rate) => per_second(rate).map(|_| ("rate", rate.as_str()))?,
+        };
+        let word = if kind == "rate" {
+            format!("rate {what}")
+        } else {
+            what.to_owned()
+        };
+        let action = Action {
+            actor,
+            what: format!("job {id} {word}"),
+            filter: Vec::new(),
+        };
+        let mut board = self.board_at_once()?;
+        // It may stand behind an open transaction.
+        if self.job_on(&board, id)?.is_none() {
+            board = self.board()?;
+        }
+        match self.job_on(&board, id)?.map(|job| job.state) {
+            None => {
+                return Err(self.refuse(
+                    &action,
+                    &format!("there is no job `{id}`\nhint: redrive dlq jobs ls"),
+                ));
+            }
+            Some(JobState::Cancelled) if *steer == Steer::Cancel => {}
+            Some(state) if state.has_ended() => {
+                return Err(self.refuse(
+                    &action,
+                    &format!(
+                        "job `{id}` is {}\nhint: what is left takes a new replay",
+                        state.as_str()
+                    ),
+                ));
+            }
+            Some(_) => {}
+        }
+        let told = self.entry(
+            kind,
+            id,
+            &Told {
+                what: what.to_owned(),
+                by: actor.by.clone(),
+            },
+        );
+        board.take(told.2.clone());
+        // The audit first: a job is told nothing that is not there.
+        let scribe = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
+        scribe.write(vec![self.audited(
+            &action,
+            Compliance::Obeyed,
+            "",
+            Value::Null,
+        )])?;
+        scribe.write(vec![told])?;
+        Ok(board.job(id.as_str(), self.now()).unwrap_or_default())
+    }
+
+    pub(super) fn job_on(&self, board: &Board, id: &ReplayId) -> Result<Option<Job>, DlqError> {
+        match board.job(id.as_str(), self.now()) {
+            Some(job) if job.pipeline != self.pipeline.name => Err(DlqError::Input(format!(
+                "job `{id}` is of pipeline `{}`\nhint: --pipeline {}",
+                job.pipeline, job.pipeline
+            ))),
+            None if board.entries.contains_key(format!("job/{id}").as_bytes()) => {
+                Err(DlqError::Refused(format!(
+                    "job `{id}` cannot be read: a newer redrive may have written it"
+                )))
+            }
+            job => Ok(job),
+        }
+    }
+
+    pub(super) fn entry(&self, kind: &str, id: &ReplayId, value: &impl Serialize) -> Line<'_> {
+        let value = serde_json::to_vec(value).unwrap_or_default();
+        (
+            &self.topology.jobs.name,
+            Partition(0),
+            record(
+                self.now(),
+                Some(format!("{kind}/{id}").into()),
+                Some(value.into()),
+                Vec::new(),
+            ),
+        )
+    }
+
+    /// With everything that was written before this is called.
+    pub(super) fn board(&self) -> Result<Board, DlqError> {
+        self.board_in(
+            &self
+                .logs
+                .settled(&self.topology.jobs.name, &[Partition(0)])?,
+        )
+    }
+
+    /// As far as it can be read without waiting for the transaction that a killed process has left open.
+    pub(super) fn board_at_once(&self) -> Result<Board, DlqError> {
+        self.board_in(&self.logs.bounds(&self.topology.jobs.name)?)
+    }
+
+    /// With a warning if an open transaction hides a part of it.
+    fn board_to_report(&self) -> Result<Board, DlqError> {
+        self.board_in(&self.logs.ranges(&self.topology.jobs.name)?)
+    }
+
+    fn board_in(&self, ranges: &[OffsetRange]) -> Result<Board, DlqError> {
+        let mut board = Board {
+            next: ranges.first().map(|range| range.to),
+            ..Board::default()
+        };
+        self.logs.read(ranges, |_, record| {
+            board.take(record);
+            ControlFlow::Continue(())
+        })?;
+        Ok(board)
+    }
+}
+
+impl Board {
+    pub(super) fn take(&mut self, record: Record) {
+        // Copied: each would keep what was read with it.
+        let (key, value) = (
+            Bytes::copy_from_slice(&record.key.unwrap_or_default()),
+            record.value,
+        );
+        match value {
+            Some(value) => self.entries.insert(key, Bytes::copy_from_slice(&value)),
+            None => self.entries.remove(&key),
+        };
+    }
+
+    /// Lets a job that has not ended be what it was told last.
+    pub(super) fn tell(&self, job: &mut Job) {
+        if job.state.has_ended() {
+            return;
+        }
+        job.rate = self
+            .told("rate", &job.id)
+            .and_then(|told| per_second(&told.what).ok())
+            .or(job.rate);
+        (job.state, job.why) = match self.told("wish", &job.id) {
+            Some(Told { what, by }) if what == "cancel" => (
+                JobState::Cancelled,
+                Some(format!("`{by}` has cancelled it")),
+            ),
+            Some(Told { what, by }) if what == "pause" => {
+                (JobState::Paused, Some(format!("`{by}` has paused it")))
+            }
+            Some(_) | None => (JobState::Running, None),
+        };
+    }
+
+    fn job(&self, id: &str, now: Timestamp) -> Option<Job> {
+        let mut job: Job =
+            serde_json::from_slice(self.entries.get(format!("job/{id}").as_bytes())?).ok()?;
+        self.tell(&mut job);
+        if job.state == JobState::Running && !job.is_attended(now) {
+            job.state = JobState::Interrupted;
+        }
+        Some(job)
+    }
+
+    fn told(&self, kind: &str, id: &str) -> Option<Told> {
+        serde_json::from_slice(self.entries.get(format!("{kind}/{id}").as_bytes())?).ok()
+    }
+}
+
+#[cfg(test)]
+mod released;

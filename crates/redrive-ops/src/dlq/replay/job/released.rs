@@ -1,0 +1,72 @@
+//! Reads the jobs that the last release wrote. See `docs/compatibility.md`.
+
+use super::*;
+
+const RECORDS: &str = include_str!("../../../../../../tests/compat/baseline/records.jsonl");
+
+/// The keys and values of the jobs topic, in order.
+fn entries() -> Vec<(String, String)> {
+    let records = RECORDS
+        .lines()
+        .map(|line| serde_json::from_str::<Value>(line).unwrap());
+    let text = |value: &Value| value.as_str().unwrap().to_owned();
+    records
+        .filter(|it| it["topic"] == "shop.jobs")
+        .map(|it| (text(&it["key"]), text(&it["value"])))
+        .collect()
+}
+
+fn includes(read: &Value, stored: &Value) -> bool {
+    match stored.as_object() {
+        Some(fields) => fields
+            .iter()
+            .all(|(name, field)| read.get(name).is_some_and(|it| includes(it, field))),
+        None => read == stored,
+    }
+}
+
+#[test]
+fn every_field_of_a_released_job_is_read() {
+    let jobs: Vec<_> = entries()
+        .into_iter()
+        .filter(|(key, _)| key.starts_with("job/"))
+        .collect();
+    assert!(!jobs.is_empty());
+    for (_, stored) in jobs {
+        let read = serde_json::to_value(serde_json::from_str::<Job>(&stored).unwrap()).unwrap();
+        assert!(
+            includes(&read, &serde_json::from_str(&stored).unwrap()),
+            "{stored}\nwas read as\n{read}"
+        );
+    }
+}
+
+#[test]
+fn released_pause_resume_rate_and_cancel_entries_steer_a_job() {
+    let (mut board, mut steps) = (Board::default(), Vec::new());
+    for (key, value) in entries() {
+        board.entries.insert(key.into(), value.into());
+        let job = board.job("unfinished", Timestamp::from_millis(0));
+        steps.extend(job.map(|job| {
+            (
+                job.state.as_str(),
+                job.rate.map(|rate| rate.recip().round()),
+            )
+        }));
+    }
+    steps.dedup();
+    let seconds_per_record = [
+        ("running", 60.0),
+        ("paused", 60.0),
+        ("paused", 120.0),
+        ("paused", 180.0),
+        ("running", 180.0),
+        ("paused", 180.0),
+        ("running", 180.0),
+        ("cancelled", 180.0),
+    ];
+    assert_eq!(
+        steps,
+        seconds_per_record.map(|(state, seconds)| (state, Some(seconds)))
+    );
+}

@@ -1,0 +1,543 @@
+//! What a replay would send, and what it would leave out: the dry run, and the first thing that the real one does.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::ops::ControlFlow;
+
+use serde::Serialize;
+
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::digest::Digest;
+use crate::dlq::filter::{AWAITING, Filter, Terms};
+use crate::dlq::referred::Referred;
+use crate::dlq::replay::job::Job;
+use crate::dlq::replay::{Kind, Order, Rules};
+use crate::dlq::select::Shelf;
+use crate::dlq::versions::Versions;
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::{Case, State};
+use redrive_core::class::{Class, Reason};
+use redrive_core::forecast::approximate;
+use redrive_core::headers::name;
+use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
+use redrive_core::replay::ReplayResult;
+use redrive_core::time::Timestamp;
+
+/// So many of those that are left out are named.
+const NAMED: usize = 20;
+/// Why records of a plan were not sent after all.
+pub(super) const PASSED_OVER: &str = "changed";
+/// Why a dead letter that only names its value is not sent.
+pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
+/// Why a case that may already be recovered or closed is not sent.
+const HISTORY_LOST: &str = "history-lost";
+
+/// The records of a replay.
+#[derive(Debug)]
+pub struct Plan {
+    pub preview: Preview,
+    /// What times in the filter are counted from.
+    pub(super) at: Timestamp,
+    pub(super) topic: TopicName,
+    /// Their offsets, rising.
+    pub(super) chosen: BTreeMap<Partition, VecDeque<Offset>>,
+}
+
+impl Plan {
+    pub(crate) fn digest(&self) -> Digest {
+        Digest::of(&self.chosen)
+    }
+}
+
+/// What the dry run shows.
+#[derive(Clone, Debug, Default, Serialize)]
+pub struct Preview {
+    pub matched: u64,
+    pub to_send: u64,
+    /// Of those, by `class reason`.
+    pub groups: BTreeMap<String, u64>,
+    /// Of those, what the guard would make `stale`, `duplicate` or `failed`, were all others to succeed.
+    pub foreseen: BTreeMap<&'static str, u64>,
+    pub replayed_before: u64,
+    /// How many are not sent, by why: see [`why_in_words`].
+    pub left_out: BTreeMap<&'static str, u64>,
+    /// The first of them, each with why.
+    pub left_out_first: Vec<(String, &'static str)>,
+    /// The topic that they go to, and the tier that they then wait in.
+    pub destination: String,
+    /// Records per second; `None`: as fast as they are handled.
+    pub rate: Option<f64>,
+    pub seconds: Option<f64>,
+    /// Why it may not be done as it stands.
+    pub refusal: Option<String>,
+}
+
+/// Why a record is left out, for people.
+pub fn why_in_words(why: &str) -> &'static str {
+    match why {
+        "replaying" => "another replay has them",
+        "claimed" => "somebody else has claimed them; `dlq show` says who, `dlq release` ends that",
+        "finished" => {
+            "they are recovered or closed; one that failed again is the next case of its origin"
+        }
+        "max-replays" => "they were replayed `max-replays` times",
+        "bad-header-name" => {
+            "a header name cannot be carried; only `edit` sends them, without that header"
+        }
+        "dead-letter" => {
+            "they are dead letters that await a person; `dlq replay` sends them, and ends their cases"
+        }
+        EVIDENCE_LOST => "their value stood only in the source, which has it no more",
+        HISTORY_LOST => {
+            "the cases topic has lost their history, so they may already be recovered or closed; --ignore-lost-history sends them"
+        }
+        "moved" => {
+            "their key has moved to another task since the source has grown; `export` and `import` take them there"
+        }
+        "not-read-yet" => "the pipeline is still going to read them",
+        "limit" => "they are beyond --limit",
+        "there-already" => "they are dead letters of this pipeline already",
+        _ => "they have changed or are gone since the replay began",
+    }
+}
+
+/// One record that may be sent, in 32 bytes.
+struct Candidate {
+    at: Timestamp,
+    offset: Offset,
+    task: Partition,
+    group: u32,
+    foreseen: Option<ReplayResult>,
+    was_replayed: bool,
+    is_unknown: bool,
+}
+
+struct Planner<'a> {
+    office: &'a Office,
+    order: &'a Order,
+    by: &'a str,
+    now: Timestamp,
+    versions: Versions<'a>,
+    /// Whether a job goes on: it takes nothing that it has left out when it began.
+    goes_on: bool,
+    referred: Referred<'a>,
+    /// Of a resend: where the pipeline stands in the source, and the records there that are dead letters.
+    committed: Option<BTreeMap<Partition, Offset>>,
+    dead: BTreeSet<(Partition, Offset)>,
+    failed: Result<(), DlqError>,
+    groups: BTreeMap<String, u32>,
+    candidates: Vec<Candidate>,
+    preview: Preview,
+}
+
+impl Office {
+    /// What an order of this person comes to now.
+    pub fn plan(&self, order: &Order, by: &str) -> Result<Plan, DlqError> {
+        check(order)?;
+        let mask = &self.pipeline.policy.dead_letters.mask;
+        if let Some((name, _)) = order
+            .filter
+            .header
+            .iter()
+            .filter_map(|header| header.split_once('='))
+            .find(|(name, _)| mask.hides(name))
+        {
+            return Err(DlqError::Input(format!(
+                "header `{name}` is masked, and a job keeps its filter\nhint: `redrive dlq ls` takes that filter; name the cases that it finds"
+            )));
+        }
+        self.plan_in(order, by, self.now(), None)
+    }
+
+    /// The same as of a time. A `resumed` job is planned only in the ranges that it has left.
+    pub(super) fn plan_in(
+        &self,
+        order: &Order,
+        by: &str,
+        at: Timestamp,
+        resumed: Option<&Job>,
+    ) -> Result<Plan, DlqError> {
+        let (rules, mut filter) = (
+            order.options.read(&self.pipeline)?,
+            order.filter.read(AWAITING, at)?,
+        );
+        filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
+        let left = resumed.map(Job::ranges);
+        let mut planner = Planner {
+            office: self,
+            order,
+            by,
+            now: at,
+            goes_on: left.is_some(),
+            dead: BTreeSet::new(),
+            failed: Ok(()),
+            versions: self.versions()?,
+            referred: Referred::new(self),
+            committed: None,
+            groups: BTreeMap::new(),
+            candidates: Vec::new(),
+            preview: Preview::default(),
+        };
+        if order.kind != Kind::Resend {
+            let ranges = left.map_or_else(|| self.shelved(&Shelf::Own, &filter), Ok)?;
+            self.scan_in(&Shelf::Own, ranges, &filter, |letter| planner.take(letter))?;
+            return planner.finish(&rules, at, &self.pipeline.dead_letter.name);
+        }
+        let (topic, source) = (
+            &self.pipeline.source,
+            self.logs.ranges(&self.pipeline.source)?,
+        );
+        // Sent again from here, it would leave its case open, and be run once more from there.
+        let of_source = Terms {
+            origin: Some(topic.to_string()),
+            ..Terms::default()
+        }
+        .read(&State::ALL, at)?;
+        self.scan(&Shelf::Own, &of_source, |Letter { id, case, .. }| {
+            if !case.state.is_finished() || planner.has_changed(&case) {
+                planner.dead.insert((id.origin.partition, id.origin.offset));
+            }
+            ControlFlow::Continue(())
+        })?;
+        let committed = self
+            .logs
+            .committed(topic, source.iter().map(|range| range.partition))?;
+        planner.committed = Some(
+            committed
+                .into_iter()
+                .map(|(task, (next, _))| (task, next))
+                .collect(),
+        );
+        let ranges = match left {
+            Some(left) => left,
+            None => self.of_source(&filter, source, &mut planner.preview.refusal)?,
+        };
+        self.logs.read(&ranges, |partition, record| {
+            let letter = Letter::outside(topic, partition, record);
+            if self.takes_evidence(&filter, &letter) {
+                planner.take(letter)
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        planner.finish(&rules, at, topic)
+    }
+
+    /// The ranges of the source that a filter names; what retention has cut into is a `refusal`.
+    fn of_source(
+        &self,
+        filter: &Filter,
+        mut ranges: Vec<OffsetRange>,
+        refusal: &mut Option<String>,
+    ) -> Result<Vec<OffsetRange>, DlqError> {
+        let deleted = |range: &OffsetRange| {
+            let OffsetRange {
+                topic,
+                partition,
+                from,
+                ..
+            } = range;
+            format!(
+                "retention has deleted `{topic}/{partition}` before offset `{from}`, where the range may begin\nhint: begin it later, or name the offsets with --origin"
+            )
+        };
+        let origin = filter.origin.as_ref();
+        if let Some(other) = origin.filter(|origin| origin.topic != self.pipeline.source.as_str()) {
+            return Err(DlqError::Input(format!(
+                "`{}` is not the source, which is `{}`",
+                other.topic, self.pipeline.source
+            )));
+        }
+        ranges.retain(|range| {
+            origin
+                .and_then(|origin| origin.partition)
+                .is_none_or(|partition| partition == range.partition)
+        });
+        let mut later = match filter.since {
+            Some(since) => self.logs.since(ranges.clone(), |_| since)?,
+            None => ranges.clone(),
+        };
+        for (kept, range) in ranges.iter().zip(&mut later) {
+            let is_cut = match origin.and_then(|origin| origin.offsets.as_ref()) {
+                Some(offsets) => {
+                    (range.from, range.to) =
+                        (range.from.max(offsets.start), range.to.min(offsets.end));
+                    offsets.start < kept.from
+                }
+                // Nothing that is kept is older than the range, so something that is deleted may have been in it.
+                None => {
+                    filter.since.is_some()
+                        && kept.from > Offset(0)
+                        && range.from == kept.from
+                        && kept.from < kept.to
+                }
+            };
+            if is_cut {
+                refusal.get_or_insert_with(|| deleted(kept));
+            }
+        }
+        Ok(later)
+    }
+}
+
+/// Whether an order says enough, and nothing that means nothing.
+fn check(
+    Order {
+        kind,
+        filter,
+        options,
+        ..
+    }: &Order,
+) -> Result<(), DlqError> {
+    let Terms {
+        origin,
+        since,
+        until,
+        key,
+        header,
+        ..
+    } = filter.clone();
+    let has_offsets = origin
+        .as_ref()
+        .is_some_and(|origin| origin.split('/').count() > 2);
+    let why = match kind {
+        Kind::Replay if filter.is_empty() && !options.all => {
+            "there is no filter\nhint: name one, or say --all"
+        }
+        Kind::Edit if filter.cases.len() != 1 => "an edit is of one case",
+        Kind::Resend
+            if !has_offsets
+                && (since.is_none() || until.is_none())
+                && !(options.all && origin.is_some()) =>
+        {
+            "no range is named, with both its ends\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; a whole topic or partition needs --all"
+        }
+        Kind::Resend
+            if *filter
+                != (Terms {
+                    origin,
+                    since,
+                    until,
+                    key,
+                    header,
+                    ..Terms::default()
+                }) =>
+        {
+            "records of the source are chosen by --origin, --since, --until, --key and --header alone"
+        }
+        Kind::Replay | Kind::Edit | Kind::Resend => return Ok(()),
+    };
+    Err(DlqError::Input(why.to_owned()))
+}
+
+impl Planner<'_> {
+    fn take(&mut self, mut letter: Letter) -> ControlFlow<()> {
+        self.preview.matched += 1;
+        if let Some(value) = &self.order.value {
+            letter.record.value = Some(value.clone());
+            letter
+                .record
+                .headers
+                .retain(|header| header.name != name::VERSION);
+        }
+        let (task, keyed) = (letter.place.partition, self.versions.key_of(&letter));
+        let has_moved = keyed
+            .as_ref()
+            .and_then(|(key, _)| self.versions.applied(key, task))
+            .is_some_and(|(known_to, _)| known_to != task);
+        let is_lost = match (self.order.kind == Kind::Replay)
+            .then(|| self.referred.is_gone(&letter))
+            .transpose()
+        {
+            Ok(is_gone) => is_gone == Some(true),
+            Err(error) => {
+                self.failed = Err(error);
+                return ControlFlow::Break(());
+            }
+        };
+        if let Some(why) = self
+            .obstacle(&letter)
+            .or(is_lost.then_some(EVIDENCE_LOST))
+            .or(has_moved.then_some("moved"))
+        {
+            *self.preview.left_out.entry(why).or_default() += 1;
+            if self.preview.left_out_first.len() < NAMED {
+                let name = if self.committed.is_some() {
+                    letter.place.to_string()
+                } else {
+                    letter.id.to_string()
+                };
+                self.preview.left_out_first.push((name, why));
+            }
+            return ControlFlow::Continue(());
+        }
+        let name = if self.committed.is_some() {
+            format!("{}/{task}", letter.place.topic)
+        } else {
+            format!("{} {}", letter.class(), letter.reason())
+        };
+        let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
+        // Of one that only names its value, that is not known here.
+        let judged = keyed.filter(|_| {
+            !self.order.options.force_version && letter.text(&name::PAYLOAD_REF).is_none()
+        });
+        self.candidates.push(Candidate {
+            at: letter.record.timestamp,
+            offset: letter.place.offset,
+            task,
+            group: *self.groups.entry(name).or_insert(next),
+            foreseen: judged.and_then(|(key, version)| {
+                self.versions
+                    .foresee(task, (&key, version?), letter.record.value.as_deref())
+            }),
+            was_replayed: letter.replays() > 0,
+            is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
+        });
+        ControlFlow::Continue(())
+    }
+
+    fn has_changed(&self, case: &Case) -> bool {
+        self.goes_on && case.version > 1 && case.changed > self.now
+    }
+
+    fn obstacle(&self, letter: &Letter) -> Option<&'static str> {
+        let (case, is_edit) = (&letter.case, self.order.kind == Kind::Edit);
+
+        let obstacles = [
+            (
+                "not-read-yet",
+                self.committed.as_ref().is_some_and(|next| {
+                    next.get(&letter.place.partition) <= Some(&letter.place.offset)
+                }),
+            ),
+            ("finished", case.state.is_finished()),
+            ("replaying", case.state == State::Replaying),
+            (
+                "claimed",
+                case.owner(self.now).is_some_and(|owner| owner != self.by),
+            ),
+            (
+                "max-replays",
+                self.committed.is_none()
+                    && letter.replays() >= self.office.pipeline.policy.dead_letters.max_replays,
+            ),
+            (
+                "bad-header-name",
+                letter.record.unnamed_headers > 0
+                    || !is_edit && letter.parsed(&name::REASON) == Some(Reason::BadHeaderName),
+            ),
+            (
+                HISTORY_LOST,
+                letter.is_history_lost && !self.order.options.ignore_lost_history,
+            ),
+            (
+                "dead-letter",
+                self.dead
+                    .contains(&(letter.place.partition, letter.place.offset)),
+            ),
+            (
+                PASSED_OVER,
+                self.has_changed(case) && case.owner(self.now) != Some(self.by),
+            ),
+        ];
+        obstacles
+            .into_iter()
+            .find(|(_, holds)| *holds)
+            .map(|(why, _)| why)
+    }
+
+    fn finish(self, rules: &Rules, at: Timestamp, topic: &TopicName) -> Result<Plan, DlqError> {
+        self.versions.were_read()?;
+        self.failed?;
+        let Self {
+            office,
+            order,
+            mut candidates,
+            groups,
+            mut preview,
+            ..
+        } = self;
+        let limit = order.options.limit.map_or(usize::MAX, |limit| {
+            usize::try_from(limit).unwrap_or(usize::MAX)
+        });
+        if let Some(beyond) = candidates
+            .len()
+            .checked_sub(limit)
+            .filter(|beyond| *beyond > 0)
+        {
+            candidates
+                .sort_unstable_by_key(|candidate| (candidate.at, candidate.offset, candidate.task));
+            candidates.truncate(limit);
+            candidates.sort_unstable_by_key(|candidate| candidate.offset);
+            preview
+                .left_out
+                .insert("limit", u64::try_from(beyond).unwrap_or(u64::MAX));
+        }
+        let (mut chosen, mut counts, mut unknown) = (
+            BTreeMap::<_, VecDeque<_>>::new(),
+            BTreeMap::<u32, u64>::new(),
+            0_u64,
+        );
+        for Candidate {
+            offset,
+            task,
+            group,
+            foreseen,
+            was_replayed,
+            is_unknown,
+            ..
+        } in candidates
+        {
+            chosen.entry(task).or_default().push_back(offset);
+            *counts.entry(group).or_default() += 1;
+            foreseen
+                .into_iter()
+                .for_each(|result| *preview.foreseen.entry(result.as_str()).or_default() += 1);
+            preview.replayed_before += u64::from(was_replayed);
+            preview.to_send += 1;
+            unknown += u64::from(is_unknown);
+        }
+        preview.groups = groups
+            .into_iter()
+            .filter_map(|(name, group)| Some((name, *counts.get(&group)?)))
+            .collect();
+        let (policy, tier) = (
+            &office.pipeline.policy,
+            order
+                .options
+                .to
+                .as_ref()
+                .map(|tier| format!(", then {tier}")),
+        );
+        preview.destination = format!("{}{}", policy.replay, tier.unwrap_or_default());
+        (preview.rate, preview.seconds) = (
+            rules.rate,
+            rules.rate.map(|rate| approximate(preview.to_send) / rate),
+        );
+        let refusals = [
+            (order.kind == Kind::Edit && !policy.dead_letters.allow_edit).then(|| {
+                format!("pipeline `{}` allows no edits\nhint: `allow-edit = true` under [pipeline.{}.dead-letter]", policy.name, policy.name)
+            }),
+            preview.refusal.take(),
+            (preview.matched == 0).then(|| "nothing matches\nhint: redrive dlq groups --state any".to_owned()),
+            (preview.to_send == 0 && preview.left_out.contains_key(HISTORY_LOST)).then(|| {
+                "the history of these cases is lost, so they may already be recovered or closed\n\
+                 hint: check the audit topic, then pass --ignore-lost-history"
+                    .to_owned()
+            }),
+            (preview.to_send == 0).then(|| format!("all `{}` that match are left out", preview.matched)),
+            (unknown > 0 && !policy.verifies() && !order.options.verified).then(|| {
+                format!(
+                    "`{unknown}` of them are of class `unknown`: their work may be done\n\
+                     hint: check that by hand and say --verified, or leave them out: --class permanent,transient,throttled,poison"
+                )
+            }),
+        ];
+        preview.refusal = refusals.into_iter().flatten().next();
+        Ok(Plan {
+            preview,
+            at,
+            topic: topic.clone(),
+            chosen,
+        })
+    }
+}

@@ -1,0 +1,151 @@
+//! What has become of the records of a replay, from the receipts that the owners of tasks write.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use crate::dlq::select::Shelf;
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::Receipt;
+use redrive_core::position::{Offset, Partition, TopicName};
+use redrive_core::record::Record;
+use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::range_reader::Logs;
+
+/// The rate of failures is that of so many results.
+const RECENT: usize = 100;
+
+/// So many of those that were not recovered are named.
+pub(super) const NAMED: usize = 10;
+
+/// The receipts so far.
+#[derive(Debug)]
+pub(crate) struct Results {
+    id: ReplayId,
+    /// Of those that have ended.
+    pub(crate) counts: BTreeMap<ReplayResult, u64>,
+    /// How many the owners have read, whether they have ended or not.
+    pub(super) taken: u64,
+    /// The first that have failed or were dropped, in words.
+    pub(super) troubles: Vec<String>,
+    /// Whether `failures_in_100` were ever reached.
+    pub(super) has_tripped: bool,
+    failures_in_100: Option<usize>,
+    recent: VecDeque<bool>,
+    followed: Option<(Logs, TopicName)>,
+}
+
+impl Office {
+    /// Where receipts of what is sent from now on can begin, by task.
+    pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
+        Ok(self
+            .case_ranges(&Shelf::Own)?
+            .iter()
+            .map(|range| range.to.0)
+            .collect())
+    }
+}
+
+impl Results {
+    /// Those that there are now, from these [ends](Office::case_ends) on.
+    pub(super) fn read(office: &Office, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
+        let mut ranges = office.case_ranges(&Shelf::Own)?;
+        ranges
+            .iter_mut()
+            .zip(from)
+            .for_each(|(range, from)| range.from = range.from.max(Offset(*from)));
+        let mut results = Self::new(id, None);
+        office.logs.read(&ranges, |_, record| {
+            results.take(&record);
+            ControlFlow::Continue(())
+        })?;
+        Ok(results)
+    }
+
+    /// None yet: they are [heard](Self::hear), from these ends on.
+    pub(crate) fn follow(
+        office: &Office,
+        id: &ReplayId,
+        from: &[i64],
+        failures_in_100: Option<usize>,
+    ) -> Result<Self, DlqError> {
+        let (logs, topic) = (
+            office.reader(Isolation::Committed)?,
+            office.pipeline.cases.name.clone(),
+        );
+        logs.follow(
+            &topic,
+            (0..).map(Partition).zip(from.iter().copied().map(Offset)),
+        )?;
+        Ok(Self {
+            followed: Some((logs, topic)),
+            ..Self::new(id, failures_in_100)
+        })
+    }
+
+    /// Takes in what has come, waiting up to `wait`. Says whether anything has.
+    pub(crate) fn hear(&mut self, wait: Duration) -> Result<bool, DlqError> {
+        let (before, followed) = (self.taken + self.ended(), self.followed.take());
+        let heard = followed
+            .iter()
+            .try_for_each(|(logs, topic)| logs.hear(topic, wait, |record| self.take(&record)));
+        self.followed = followed;
+        Ok(heard.map(|()| self.taken + self.ended() > before)?)
+    }
+
+    pub(crate) fn ended(&self) -> u64 {
+        self.counts.values().sum()
+    }
+
+    pub(super) fn count(&self, result: ReplayResult) -> u64 {
+        self.counts.get(&result).copied().unwrap_or(0)
+    }
+
+    fn new(id: &ReplayId, failures_in_100: Option<usize>) -> Self {
+        let (counts, troubles, recent) = Default::default();
+        Self {
+            id: id.clone(),
+            counts,
+            taken: 0,
+            troubles,
+            has_tripped: false,
+            failures_in_100,
+            recent,
+            followed: None,
+        }
+    }
+
+    fn take(&mut self, record: &Record) {
+        let receipt = record
+            .key
+            .as_ref()
+            .and_then(|key| Receipt::read(&self.id, key, record.value.as_deref()));
+        let Some(Receipt {
+            subject,
+            result,
+            is_first,
+            words,
+            ..
+        }) = receipt
+        else {
+            return;
+        };
+        self.taken += u64::from(is_first);
+        if result == ReplayResult::Waiting {
+            return;
+        }
+        *self.counts.entry(result).or_default() += 1;
+        if matches!(result, ReplayResult::Failed | ReplayResult::Dropped)
+            && self.troubles.len() < NAMED
+        {
+            self.troubles
+                .push(format!("{subject} {}: {words}", result.as_str()));
+        }
+        self.recent.push_front(result == ReplayResult::Failed);
+        self.recent.truncate(RECENT);
+        self.has_tripped |= self
+            .failures_in_100
+            .is_some_and(|most| self.recent.iter().filter(|failed| **failed).count() >= most);
+    }
+}

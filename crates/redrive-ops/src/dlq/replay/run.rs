@@ -1,0 +1,424 @@
+//! A job at work: it sends while its results allow that.
+
+use std::ops::ControlFlow;
+use std::time::Duration;
+
+use serde_json::{Value, json};
+
+use crate::dlq::audit::Action;
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::replay::feed::Feed;
+use crate::dlq::replay::job::{BEAT, Board, Job, JobState};
+use crate::dlq::replay::plan::{EVIDENCE_LOST, PASSED_OVER};
+use crate::dlq::replay::results::{NAMED, Results};
+use crate::dlq::replay::throttle::Pace;
+use crate::dlq::replay::{Kind, Options, Order, Rules, copy};
+use crate::dlq::{DlqError, Office};
+use redrive_core::control::Compliance;
+use redrive_core::position::{Offset, Partition};
+use redrive_core::replay::{ReplayId, ReplayResult};
+use redrive_core::time::{Monotonic, Timestamp};
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::control_client::{Actor, DeskError, PATIENCE};
+use redrive_kafka::ops::producer::{Line, Scribe, WriteError};
+use redrive_kafka::ops::range_reader::Logs;
+
+/// Results and commands are looked at this often, and under a rate no batch follows another sooner.
+const TURN: Duration = Duration::from_millis(100);
+
+/// In a job's `left_out`: the replay topic refuses the record.
+const REFUSED: &str = "refused";
+
+/// The one process that runs a job.
+#[derive(Debug)]
+pub struct Runner<'a> {
+    office: &'a Office,
+    actor: Actor,
+    id: ReplayId,
+    job: Job,
+    rules: Rules,
+    feed: Feed,
+    scribe: Scribe,
+    results: Results,
+    board: Board,
+    /// Hears commands at once, also behind the open transaction of another job.
+    commands: Logs,
+    written: Monotonic,
+    /// The most records in a transaction. Halved when the replay topic refuses one, until that record is sent alone.
+    transaction_size: u64,
+}
+
+impl Office {
+    /// Begins a job, or goes on with the one that has this id; whoever ran that before is fenced. Nothing is sent yet.
+    pub fn begin(
+        &self,
+        id: &ReplayId,
+        order: &Order,
+        actor: &Actor,
+    ) -> Result<Runner<'_>, DlqError> {
+        let mut action = Action {
+            actor,
+            what: format!("{} {id}", order.kind.as_str()),
+            filter: order.filter.words(),
+        };
+        order.options.read(&self.pipeline)?;
+        // A command that is wrong must not fence a job that runs.
+        let found = self.job_on(&self.board_at_once()?, id)?;
+        if let Some(why) = refusal(id, found.as_ref(), order, actor) {
+            return Err(self.refuse(&action, &why));
+        }
+        // Initialised first: only then is it certain how far the process before has come.
+        let scribe = Scribe::transactional(
+            &self.topology.kafka,
+            &self.pipeline,
+            self.transactional_id(id),
+        )?;
+        let board = self.board()?;
+        let found = self.job_on(&board, id)?;
+        if let Some(why) = refusal(id, found.as_ref(), order, actor) {
+            return Err(self.refuse(&action, &why));
+        }
+        let (job, feed) = match found {
+            None => self.new_job(id, order, &action)?,
+            Some(mut job) => {
+                (action.what, action.filter) = (format!("go-on {id}"), job.order.filter.words());
+                job.order.value.clone_from(&order.value);
+                let plan = self.plan_in(
+                    &job.order,
+                    &job.by,
+                    Timestamp::from_millis(job.started),
+                    Some(&job),
+                )?;
+                let feed = Feed::new(plan, job.order.kind);
+                (job, feed)
+            }
+        };
+        if let Some(error) = self.key_error.borrow().as_ref() {
+            return Err(DlqError::Refused(format!(
+                "`--key` cannot be matched, so the replay would miss records: {error}\nhint: try again when the schema registry is available"
+            )));
+        }
+        let (rules, commands) = (
+            job.order.options.read(&self.pipeline)?,
+            self.reader(Isolation::Uncommitted)?,
+        );
+        commands.follow(
+            &self.topology.jobs.name,
+            [(Partition(0), board.next.unwrap_or(Offset(0)))].into_iter(),
+        )?;
+        let results = Results::follow(self, id, &job.receipts_from, rules.failures_in_100)?;
+        let (actor, id, written) = (actor.clone(), id.clone(), (self.clocks)().mono);
+        let transaction_size = u64::MAX;
+        let mut runner = Runner {
+            office: self,
+            actor,
+            id,
+            job,
+            rules,
+            feed,
+            scribe,
+            results,
+            board,
+            commands,
+            written,
+            transaction_size,
+        };
+        runner.board.tell(&mut runner.job);
+        runner.write(vec![self.audited(
+            &action,
+            Compliance::Obeyed,
+            "",
+            runner.counts(),
+        )])?;
+        Ok(runner)
+    }
+
+    fn new_job(
+        &self,
+        id: &ReplayId,
+        order: &Order,
+        action: &Action<'_>,
+    ) -> Result<(Job, Feed), DlqError> {
+        let plan = self.plan(order, &action.actor.by)?;
+        if let Some(why) = plan
+            .digest()
+            .refusal(order.digest.as_ref())
+            .or_else(|| plan.preview.refusal.clone())
+        {
+            return Err(self.refuse(action, &why));
+        }
+        let job = Job {
+            id: id.to_string(),
+            pipeline: self.pipeline.name.clone(),
+            by: action.actor.by.clone(),
+            ticket: action.actor.ticket.clone(),
+            order: order.clone(),
+            started: plan.at.as_millis(),
+            planned: plan.preview.to_send,
+            left_out: plan
+                .preview
+                .left_out
+                .iter()
+                .map(|(why, count)| ((*why).to_owned(), *count))
+                .collect(),
+            rate: plan.preview.rate,
+            receipts_from: self.case_ends()?,
+            matches_last_failure: true,
+            ..Job::default()
+        };
+        Ok((job, Feed::new(plan, order.kind)))
+    }
+}
+
+/// Why a person may not begin this, or go on with it.
+pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor) -> Option<String> {
+    let Some(job) = found else {
+        return actor
+            .ticket
+            .is_none()
+            .then(|| "no ticket is named\nhint: --ticket OPS-1234".to_owned());
+    };
+    let is_bare = order.filter.is_empty() && order.options == Options::default();
+    if job.state.has_ended() {
+        Some(format!(
+            "job `{id}` is {}\nhint: `redrive dlq jobs show {id}` has its report; what is left takes a new replay",
+            job.state.as_str()
+        ))
+    } else if !is_bare
+        && (order.kind, &order.filter, &order.options)
+            != (job.order.kind, &job.order.filter, &job.order.options)
+    {
+        Some(format!(
+            "job `{id}` has another filter or other options\nhint: to go on with it, give nothing but --replay-id"
+        ))
+    } else if job.order.kind == Kind::Edit && job.sent == 0 && order.value.is_none() {
+        Some(format!(
+            "job `{id}` has not sent its corrected value, and does not keep it\nhint: edit the case again"
+        ))
+    } else {
+        None
+    }
+}
+
+impl<'a> Runner<'a> {
+    /// As it stands.
+    pub const fn job(&self) -> &Job {
+        &self.job
+    }
+
+    /// Works until the job has ended, or until `turn`, which sees it several times a second, has had enough.
+    pub fn run(mut self, mut turn: impl FnMut(&Job) -> ControlFlow<()>) -> Result<Job, DlqError> {
+        let (mut pace, mut sent_at) = (Pace::new(self.now()), None);
+        let mut wait = Duration::ZERO;
+        loop {
+            self.results.hear(std::mem::replace(&mut wait, TURN / 5))?;
+            self.commands
+                .hear(&self.office.topology.jobs.name, Duration::ZERO, |record| {
+                    self.board.take(record)
+                })?;
+            self.board.tell(&mut self.job);
+            self.judge();
+            if self.job.state.has_ended() {
+                return self.end();
+            }
+            if turn(&self.job).is_break() {
+                // Whoever looks is to see at once that nobody runs it.
+                self.job.written = 0;
+                let entry = self.entry();
+                self.scribe.write(vec![entry])?;
+                return Ok(Job {
+                    state: JobState::Interrupted,
+                    ..self.job
+                });
+            }
+            let allowed = pace.allows(self.job.rate, self.room(), self.now());
+            let is_time = self.job.rate.is_none()
+                || allowed == self.rules.batch
+                || sent_at.is_none_or(|at| self.now().since(at) >= TURN);
+            if allowed > 0 && is_time {
+                sent_at = Some(self.now());
+                pace.took(self.send(allowed)?);
+                wait = Duration::ZERO;
+            } else if self.now().since(self.written) >= BEAT {
+                self.write(Vec::new())?;
+            }
+        }
+    }
+
+    /// How many more may be sent now.
+    fn room(&self) -> u64 {
+        let (job, options) = (&self.job, &self.job.order.options);
+        if job.state != JobState::Running || self.feed.is_empty() {
+            return 0;
+        }
+        // One that waits in a tier may still fail: under a threshold it counts until it has ended.
+        let back = if options.has_threshold() {
+            self.results.ended()
+        } else {
+            self.results.taken
+        };
+        let canary = options
+            .canary
+            .filter(|canary| job.sent <= *canary && self.results.ended() < *canary);
+        let most = canary
+            .unwrap_or(job.planned)
+            .min(job.planned)
+            .min(back.saturating_add(self.rules.batch));
+        most.saturating_sub(job.sent)
+    }
+
+    fn send(&mut self, most: u64) -> Result<u64, DlqError> {
+        let (office, now) = (self.office, self.office.now());
+        let replay = &office.pipeline.replay.name;
+        let letters = self.feed.take(office, most.min(self.transaction_size))?;
+        let copy = |letter: &Letter| {
+            (
+                replay,
+                letter.place.partition,
+                copy::of(letter.clone(), &self.job, &self.rules, now),
+            )
+        };
+        let lines: Vec<Line<'_>> = letters.iter().map(copy).collect();
+        let count = u64::try_from(lines.len()).unwrap_or(u64::MAX);
+        self.job.sent += count;
+        let lost = std::mem::take(&mut self.feed.lost);
+        if lost > 0 {
+            self.job.lost += lost;
+            *self
+                .job
+                .left_out
+                .entry(EVIDENCE_LOST.to_owned())
+                .or_default() += lost;
+        }
+        match self.try_write(lines) {
+            Ok(()) => {
+                self.transaction_size = self.transaction_size.saturating_mul(2);
+                Ok(count)
+            }
+            Err(WriteError::Refused { topic, detail }) if topic == *replay => {
+                self.job.sent -= count;
+                self.transaction_size = (count / 2).max(1);
+                if let [letter] = letters.as_slice() {
+                    self.leave_out(letter, &detail);
+                } else {
+                    // The broker refuses whole batches and does not name the record.
+                    self.feed.put_back(letters);
+                }
+                Ok(0)
+            }
+            Err(error) => Err(DeskError::from(error).into()),
+        }
+    }
+
+    /// Records that the replay topic refuses a record. Its case does not change.
+    fn leave_out(&mut self, letter: &Letter, detail: &str) {
+        let (job, topic) = (&mut self.job, &self.office.pipeline.replay.name);
+        job.lost += 1;
+        *job.left_out.entry(REFUSED.to_owned()).or_default() += 1;
+        if job.refused.len() < NAMED {
+            let name = if job.order.kind == Kind::Resend {
+                letter.place.to_string()
+            } else {
+                letter.id.to_string()
+            };
+            job.refused.push(format!(
+                "{name} refused by topic `{topic}`: {detail}; see `redrive topics plan`"
+            ));
+        }
+    }
+
+    /// Ends the job where its results say so.
+    fn judge(&mut self) {
+        let (job, results) = (&mut self.job, &self.results);
+        let (options, failed) = (&job.order.options, results.count(ReplayResult::Failed));
+        let why = if options.canary.is_some_and(|canary| job.sent <= canary) && failed > 0 {
+            Some("the canary has failed".to_owned())
+        } else if options
+            .stop_after_failures
+            .is_some_and(|most| failed >= most)
+        {
+            Some(format!("`{failed}` have failed"))
+        } else {
+            options
+                .stop_at_failure_rate
+                .as_ref()
+                .filter(|_| results.has_tripped)
+                .map(|rate| format!("{rate} of the last 100 have failed"))
+        };
+        let is_all_sent = self.feed.is_empty() || job.sent >= job.planned;
+        if is_all_sent && results.ended() >= job.sent {
+            (job.state, job.why) = (JobState::Done, None);
+            let passed_over = job.planned.saturating_sub(job.sent + job.lost);
+            job.left_out
+                .extend((passed_over > 0).then(|| (PASSED_OVER.to_owned(), passed_over)));
+        } else if !is_all_sent && why.is_some() {
+            (job.state, job.why) = (JobState::Stopped, why);
+        }
+        job.note(results, &self.rules.expect);
+    }
+
+    /// What was sent is not undone: it is waited for a while, and told.
+    fn end(mut self) -> Result<Job, DlqError> {
+        let began = self.now();
+        while self.results.ended() < self.job.sent && self.now().since(began) < PATIENCE {
+            self.results.hear(TURN)?;
+        }
+        self.job.note(&self.results, &self.rules.expect);
+        let action = Action {
+            actor: &self.actor,
+            what: format!("end {}", self.id),
+            filter: self.job.order.filter.words(),
+        };
+        let words = [self.job.state.as_str().to_owned()]
+            .into_iter()
+            .chain(self.job.why.clone())
+            .chain(self.job.differences.clone());
+        let line = self.office.audited(
+            &action,
+            Compliance::Obeyed,
+            &words.collect::<Vec<_>>().join("; "),
+            self.counts(),
+        );
+        self.write(vec![line])?;
+        Ok(self.job)
+    }
+
+    /// One transaction: these records, and the job as it is behind them.
+    fn write(&mut self, lines: Vec<Line<'a>>) -> Result<(), DlqError> {
+        Ok(self.try_write(lines).map_err(DeskError::from)?)
+    }
+
+    fn try_write(&mut self, mut lines: Vec<Line<'a>>) -> Result<(), WriteError> {
+        self.job.written = self.office.now().as_millis();
+        lines.push(self.entry());
+        self.written = self.now();
+        self.scribe.try_write(&lines)
+    }
+
+    /// The job's record, with the ranges that the feed has not handed out.
+    fn entry(&mut self) -> Line<'a> {
+        let left = if self.job.state == JobState::Done {
+            Vec::new()
+        } else {
+            self.feed.ranges()
+        };
+        self.job.left = left.iter().map(ToString::to_string).collect();
+        self.office.entry("job", &self.id, &self.job)
+    }
+
+    fn counts(&self) -> Value {
+        let Job {
+            planned,
+            sent,
+            left_out,
+            results,
+            order,
+            ..
+        } = &self.job;
+        json!({ "planned": planned, "sent": sent, "left_out": left_out, "results": results, "options": order.options })
+    }
+
+    fn now(&self) -> Monotonic {
+        (self.office.clocks)().mono
+    }
+}

@@ -1,0 +1,71 @@
+//! The rate of a job.
+
+use std::time::Duration;
+
+use redrive_core::forecast::approximate;
+use redrive_core::time::Monotonic;
+
+/// A job that was held up makes up for so long at most: its own transactions and reads take less.
+const CATCHES_UP: Duration = Duration::from_millis(500);
+
+/// How many records may be sent.
+#[derive(Debug)]
+pub(super) struct Pace {
+    tokens: f64,
+    filled: Monotonic,
+}
+
+impl Pace {
+    /// The first record may go at once.
+    pub(super) const fn new(now: Monotonic) -> Self {
+        Self {
+            tokens: 1.0,
+            filled: now,
+        }
+    }
+
+    /// How many may go now, of `most`, at so many per second.
+    pub(super) fn allows(&mut self, rate: Option<f64>, most: u64, now: Monotonic) -> u64 {
+        let passed = now
+            .since(std::mem::replace(&mut self.filled, now))
+            .as_secs_f64();
+        let Some(rate) = rate else { return most };
+        // One more, so that what is left of a token is not lost at a low rate.
+        self.tokens = (self.tokens + rate * passed).min(rate * CATCHES_UP.as_secs_f64() + 1.0);
+        Duration::try_from_secs_f64(self.tokens)
+            .map_or(0, |whole| whole.as_secs())
+            .min(most)
+    }
+
+    pub(super) fn took(&mut self, records: u64) {
+        self.tokens = (self.tokens - approximate(records)).max(0.0);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn sent(rate: f64, every: Duration, turns: u32) -> u64 {
+        let mut pace = Pace::new(Monotonic::default());
+        let turn = |turn| {
+            let allowed = pace.allows(Some(rate), u64::MAX, Monotonic::from_start(every * turn));
+            pace.took(allowed);
+            allowed
+        };
+        (1..=turns).map(turn).sum()
+    }
+
+    #[test]
+    fn the_rate_holds_however_unevenly_turns_divide_it() {
+        for (rate, expected) in [(0.2, 20.0), (7.0, 700.0), (1_234.0, 123_400.0)] {
+            let sent = approximate(sent(rate, Duration::from_millis(125), 800));
+            assert!((sent - expected).abs() <= 1.0, "{sent} at {rate}");
+        }
+    }
+
+    #[test]
+    fn a_standstill_is_not_made_up_for() {
+        assert_eq!(sent(100.0, Duration::from_secs(60), 1), 51);
+    }
+}

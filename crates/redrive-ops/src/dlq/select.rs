@@ -1,0 +1,545 @@
+//! Finding dead letters: all of them in order, or the newest first.
+//!
+//! The first step of a case is written with its dead letter, with the same timestamp, and all others behind it. So the cases of
+//! the dead letters from some time on are found from that time on, and a page costs the same however many there are.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::ops::ControlFlow;
+
+use crate::dlq::dead_letter::Letter;
+use crate::dlq::filter::{Filter, Terms};
+use crate::dlq::foreign::System;
+use crate::dlq::referred::Referred;
+use crate::dlq::{DlqError, Office};
+use redrive_core::case::{Case, CaseId, Docket, State, Step};
+use redrive_core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
+use redrive_core::time::Timestamp;
+
+/// Partitions are read together while their cases have no more entries than this: 30 MB at most.
+const STEPS_AT_ONCE: u64 = 400_000;
+
+/// The most dead letters that one look back holds, and the most that are read only to be counted.
+const LOOK_BACK: u64 = 10_000;
+
+/// Where dead letters are looked for.
+#[derive(Clone, Debug, Default)]
+pub enum Shelf {
+    /// In the pipeline's own topic.
+    #[default]
+    Own,
+    /// In that of another system, which is told by the headers where it is not named. They have no cases.
+    Foreign(TopicName, Option<System>),
+}
+
+/// The newest dead letters that a filter takes.
+#[derive(Debug, Default)]
+pub struct Page {
+    /// The newest first.
+    pub letters: Vec<Letter>,
+    /// How many older ones were found.
+    pub more: u64,
+    /// How many older offsets were not read: there may be as many more.
+    pub unread: u64,
+}
+
+/// The place of a dead letter in a list that is sorted by time. Text form: `time_offset_partition`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Cursor(Timestamp, Offset, Partition);
+
+/// What was read from the cases topic, by task.
+#[derive(Debug, Default)]
+struct Changed {
+    /// The cases that something has happened to.
+    dockets: BTreeMap<Partition, Docket>,
+    /// The time of the oldest first step. The first step of an older dead letter is missing.
+    oldest: BTreeMap<Partition, Timestamp>,
+}
+
+impl Office {
+    /// Hands over every dead letter that is meant, those of a task in their order.
+    pub fn scan(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+        each: impl FnMut(Letter) -> ControlFlow<()>,
+    ) -> Result<(), DlqError> {
+        self.scan_in(shelf, self.shelved(shelf, filter)?, filter, each)
+    }
+
+    /// The same terms with full case ids: a source record like `orders/3/17` stands for its only case.
+    pub fn with_case_numbers(&self, shelf: &Shelf, terms: &Terms) -> Result<Terms, DlqError> {
+        let first = |text: &String| {
+            Some(CaseId {
+                origin: Origin::read(text)?,
+                number: 1,
+            })
+        };
+        let short: Vec<CaseId> = terms.cases.iter().filter_map(first).collect();
+        let is_needed = !short.is_empty() && matches!(shelf, Shelf::Own);
+        let steps = if is_needed {
+            self.history(&short.iter().collect())?
+        } else {
+            Vec::new()
+        };
+        let full = |text: &String| {
+            let Some(first) = first(text) else {
+                return Ok(text.clone());
+            };
+            let ids = steps
+                .iter()
+                .map(|(_, step)| &step.id)
+                .filter(|id| id.origin == first.origin);
+            let ids: Vec<String> = ids
+                .collect::<BTreeSet<_>>()
+                .into_iter()
+                .map(CaseId::to_string)
+                .collect();
+            match ids.as_slice() {
+                [] => Ok(first.to_string()),
+                [only] => Ok(only.clone()),
+                _ => Err(DlqError::Input(format!(
+                    "`{text}` has {} cases\nhint: name one of `{}`",
+                    ids.len(),
+                    ids.join("`, `")
+                ))),
+            }
+        };
+        Ok(Terms {
+            cases: terms.cases.iter().map(full).collect::<Result<_, _>>()?,
+            ..terms.clone()
+        })
+    }
+
+    /// The newest `rows` dead letters that match, of those that are listed `after` a cursor.
+    pub fn newest(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+        rows: usize,
+        after: Option<Cursor>,
+    ) -> Result<Page, DlqError> {
+        let mut left = self.shelved(shelf, filter)?;
+        let (mut changed, mut cases_left) = (Changed::default(), self.case_ranges(shelf)?);
+        let (mut page, mut reached, mut referred) =
+            (Page::default(), BTreeMap::new(), Referred::new(self));
+        let mut step = u64::try_from(rows)
+            .unwrap_or(LOOK_BACK)
+            .clamp(64, LOOK_BACK);
+        loop {
+            page.unread = left.iter().map(length).sum();
+            let last = page
+                .letters
+                .last()
+                .filter(|_| page.letters.len() >= rows && page.unread > LOOK_BACK);
+            let may_be_newer = |range: &OffsetRange| {
+                last.zip(reached.get(&range.partition))
+                    .is_none_or(|(last, reached)| *reached >= last.record.timestamp)
+            };
+            let wanted: Vec<&mut OffsetRange> = left
+                .iter_mut()
+                .filter(|range| length(range) > 0 && may_be_newer(range))
+                .collect();
+            if wanted.is_empty() {
+                return Ok(page);
+            }
+            let most = step
+                .min(LOOK_BACK / u64::try_from(wanted.len()).unwrap_or(LOOK_BACK))
+                .max(16);
+            let tails: Vec<OffsetRange> = wanted
+                .into_iter()
+                .map(|range| split_tail(range, most))
+                .collect();
+            let (mut found, mut oldest) = (Vec::new(), BTreeMap::new());
+            self.letters(shelf, &tails, |letter| {
+                let (task, at) = (letter.place.partition, letter.record.timestamp);
+                reached
+                    .entry(task)
+                    .and_modify(|known| *known = at.min(*known))
+                    .or_insert(at);
+                if after.is_none_or(|after| Cursor::of(&letter) < after)
+                    && self.takes_evidence(filter, &letter)
+                {
+                    oldest
+                        .entry(task)
+                        .and_modify(|known| *known = at.min(*known))
+                        .or_insert(at);
+                    found.push(letter);
+                }
+                ControlFlow::Continue(())
+            })?;
+            self.read_back(&mut changed, &mut cases_left, &oldest)?;
+            page.letters.extend(
+                found.into_iter().filter_map(|letter| {
+                    self.judged(shelf, &changed, letter, filter, &mut referred)
+                }),
+            );
+            page.letters
+                .sort_by_key(|letter| Reverse(Cursor::of(letter)));
+            page.more += u64::try_from(page.letters.len().saturating_sub(rows)).unwrap_or(0);
+            page.letters.truncate(rows);
+            step = step.saturating_mul(8);
+        }
+    }
+
+    /// The cases that are meant and whose dead letters retention has deleted, with their tasks.
+    pub(crate) fn without_evidence(
+        &self,
+        filter: &Filter,
+    ) -> Result<Vec<(Partition, CaseId, Case)>, DlqError> {
+        let asked = self.now();
+        let mut ranges = self.logs.ranges(&self.pipeline.dead_letter.name)?;
+        let mut lost = Vec::new();
+        // A partition that still has its very first record has lost none.
+        ranges.retain(|range| range.from > Offset(0) && !filter.needs_evidence());
+        let cases = if ranges.is_empty() {
+            Vec::new()
+        } else {
+            self.case_ranges(&Shelf::Own)?
+        };
+        for range in &ranges {
+            let (task, mut first, mut docket) = (range.partition, None, Docket::default());
+            self.logs.read(std::slice::from_ref(range), |_, record| {
+                first = Some(record.timestamp);
+                ControlFlow::Break(())
+            })?;
+            self.steps(
+                cases
+                    .iter()
+                    .find(|range| range.partition == task)
+                    .cloned()
+                    .as_slice(),
+                |_, step| {
+                    if step.case.opened < first.unwrap_or(asked) {
+                        docket.set(&step.id, &step.case);
+                    }
+                },
+            )?;
+            let meant = docket.cases().filter(|(id, case)| {
+                case.state.awaits_person() && filter.takes_place(id, case.opened)
+            });
+            lost.extend(meant.map(|(id, case)| (task, id, case)));
+        }
+        Ok(lost)
+    }
+
+    /// As [`Self::scan`], in these ranges.
+    pub(super) fn scan_in(
+        &self,
+        shelf: &Shelf,
+        mut ranges: Vec<OffsetRange>,
+        filter: &Filter,
+        mut each: impl FnMut(Letter) -> ControlFlow<()>,
+    ) -> Result<(), DlqError> {
+        ranges.retain(|range| length(range) > 0);
+        let mut cases = self.case_ranges(shelf)?;
+        if let Some(since) = filter.since {
+            cases = self.logs.since(cases, |_| since)?;
+        }
+        let cases: BTreeMap<Partition, OffsetRange> = cases
+            .into_iter()
+            .map(|range| (range.partition, range))
+            .collect();
+        let (mut rest, mut flow, mut referred) = (
+            ranges.as_slice(),
+            ControlFlow::Continue(()),
+            Referred::new(self),
+        );
+        while !rest.is_empty() && flow.is_continue() {
+            let mut steps = 0;
+            let fits = |range: &&OffsetRange| {
+                steps += cases.get(&range.partition).map_or(0, length);
+                steps <= STEPS_AT_ONCE
+            };
+            let (together, later) = rest.split_at(rest.iter().take_while(fits).count().max(1));
+            let mut changed = Changed::default();
+            let of_them: Vec<OffsetRange> = together
+                .iter()
+                .filter_map(|range| cases.get(&range.partition).cloned())
+                .collect();
+            self.steps(&of_them, |task, step| changed.take(task, &step))?;
+            self.letters(shelf, together, |letter| {
+                if let Some(letter) = self
+                    .takes_evidence(filter, &letter)
+                    .then(|| self.judged(shelf, &changed, letter, filter, &mut referred))
+                    .flatten()
+                {
+                    flow = each(letter);
+                }
+                flow
+            })?;
+            rest = later;
+        }
+        Ok(())
+    }
+
+    /// The ranges in which the dead letters of a filter can be.
+    pub(super) fn shelved(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+    ) -> Result<Vec<OffsetRange>, DlqError> {
+        self.shelved_by(shelf, filter, &self.history_of_named(shelf, filter)?)
+    }
+
+    /// The [history](Self::history) of the cases that a filter names.
+    pub(super) fn history_of_named(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+    ) -> Result<Vec<(Partition, Step)>, DlqError> {
+        if filter.cases.is_empty() || !matches!(shelf, Shelf::Own) {
+            return Ok(Vec::new());
+        }
+        self.history(&filter.cases.iter().collect())
+    }
+
+    /// As [`Self::shelved`], for whoever has read that already.
+    pub(super) fn shelved_by(
+        &self,
+        shelf: &Shelf,
+        filter: &Filter,
+        history: &[(Partition, Step)],
+    ) -> Result<Vec<OffsetRange>, DlqError> {
+        let topic = match shelf {
+            Shelf::Own => &self.pipeline.dead_letter.name,
+            Shelf::Foreign(topic, _) => topic,
+        };
+        let mut ranges = self.logs.ranges(topic)?;
+        if let Some(since) = filter.since {
+            ranges = self.logs.since(ranges, |_| since)?;
+        }
+        if history.is_empty() {
+            return Ok(ranges);
+        }
+        let mut opened: BTreeMap<Partition, Timestamp> = BTreeMap::new();
+        let mut unknown = filter.cases.clone();
+        for (task, step) in history {
+            // Only its first step tells when a dead letter was written.
+            if step.case.version == 1 && unknown.remove(&step.id) {
+                opened
+                    .entry(*task)
+                    .and_modify(|at| *at = step.case.opened.min(*at))
+                    .or_insert(step.case.opened);
+            }
+        }
+        if !unknown.is_empty() {
+            return Ok(ranges);
+        }
+        ranges.retain(|range| opened.contains_key(&range.partition));
+        Ok(self.logs.since(ranges, |task| {
+            opened
+                .get(&task)
+                .copied()
+                .unwrap_or(Timestamp::from_millis(0))
+        })?)
+    }
+
+    /// All steps of all cases of the origins of these, with their tasks, in order.
+    pub(super) fn history(
+        &self,
+        cases: &BTreeSet<&CaseId>,
+    ) -> Result<Vec<(Partition, Step)>, DlqError> {
+        let origins: BTreeSet<_> = cases.iter().map(|id| &id.origin).collect();
+        // A record keeps its partition for life; one that was imported may be anywhere.
+        let is_likely = |range: &OffsetRange| {
+            origins
+                .iter()
+                .any(|origin| origin.partition == range.partition)
+        };
+        let (likely, others): (Vec<_>, Vec<_>) = self
+            .case_ranges(&Shelf::Own)?
+            .into_iter()
+            .partition(is_likely);
+        let mut found: Vec<(Partition, Step)> = Vec::new();
+        for ranges in [likely, others] {
+            self.steps(&ranges, |task, step| {
+                found.extend(origins.contains(&step.id.origin).then_some((task, step)))
+            })?;
+            let seen: BTreeSet<&CaseId> = found.iter().map(|(_, step)| &step.id).collect();
+            if cases.is_subset(&seen) {
+                break;
+            }
+        }
+        Ok(found)
+    }
+
+    pub(super) fn steps(
+        &self,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(Partition, Step),
+    ) -> Result<(), DlqError> {
+        Ok(self.logs.read(ranges, |task, record| {
+            record
+                .key
+                .and_then(|key| Step::read(&key, record.value.as_ref()))
+                .into_iter()
+                .for_each(|step| each(task, step));
+            ControlFlow::Continue(())
+        })?)
+    }
+
+    /// Asked for after the dead letters, so that it has the case of each.
+    pub(super) fn case_ranges(&self, shelf: &Shelf) -> Result<Vec<OffsetRange>, DlqError> {
+        Ok(if matches!(shelf, Shelf::Own) {
+            self.logs.ranges(&self.pipeline.cases.name)?
+        } else {
+            Vec::new()
+        })
+    }
+
+    fn letters(
+        &self,
+        shelf: &Shelf,
+        ranges: &[OffsetRange],
+        mut each: impl FnMut(Letter) -> ControlFlow<()>,
+    ) -> Result<(), DlqError> {
+        Ok(self.logs.read(ranges, |partition, record| {
+            each(match shelf {
+                Shelf::Own => Letter::new(&self.pipeline.dead_letter.name, partition, record),
+                Shelf::Foreign(topic, system) => Letter::foreign(topic, partition, record, *system),
+            })
+        })?)
+    }
+
+    /// Reads the cases of tasks further back, to a time for each; `left` is what was not read of them.
+    fn read_back(
+        &self,
+        changed: &mut Changed,
+        left: &mut [OffsetRange],
+        to: &BTreeMap<Partition, Timestamp>,
+    ) -> Result<(), DlqError> {
+        let wanted = left
+            .iter()
+            .filter(|range| to.contains_key(&range.partition))
+            .cloned()
+            .collect();
+        let wanted = self.logs.since(wanted, |task| {
+            to.get(&task).copied().unwrap_or(Timestamp::from_millis(0))
+        })?;
+        self.steps(&wanted, |task, step| changed.take(task, &step))?;
+        let read: BTreeMap<Partition, Offset> = wanted
+            .iter()
+            .map(|range| (range.partition, range.from))
+            .collect();
+        left.iter_mut()
+            .for_each(|range| range.to = read.get(&range.partition).copied().unwrap_or(range.to));
+        Ok(())
+    }
+
+    /// A dead letter with its case, if the filter takes that case.
+    fn judged(
+        &self,
+        shelf: &Shelf,
+        changed: &Changed,
+        mut letter: Letter,
+        filter: &Filter,
+        referred: &mut Referred<'_>,
+    ) -> Option<Letter> {
+        let (task, written) = (letter.place.partition, letter.record.timestamp);
+        if let Some(case) = changed
+            .dockets
+            .get(&task)
+            .and_then(|docket| docket.case(&letter.id))
+        {
+            letter.case = Case {
+                opened: letter.case.opened,
+                born: letter.case.born,
+                ..case
+            };
+        }
+        // Whoever may not see the source is still shown the dead letters.
+        letter.is_lost =
+            letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
+        if !filter.takes_case(&letter.case, letter.is_lost) {
+            return None;
+        }
+        letter.is_history_lost = matches!(shelf, Shelf::Own)
+            && letter.case.state.awaits_person()
+            && match changed.oldest.get(&task) {
+                Some(oldest) => written < *oldest,
+                None => !self.logs.is_hidden(&self.pipeline.cases.name, task),
+            }
+            && letter.is_from_worker();
+        if letter.is_history_lost {
+            let mut lost = self.history_lost.borrow_mut();
+            lost.entry(task)
+                .and_modify(|newest| *newest = written.max(*newest))
+                .or_insert(written);
+        }
+        Some(letter)
+    }
+}
+
+impl Page {
+    /// Where the next page starts, if there may be one.
+    pub(crate) fn next(&self) -> Option<Cursor> {
+        self.letters
+            .last()
+            .filter(|_| self.more > 0 || self.unread > 0)
+            .map(Cursor::of)
+    }
+}
+
+impl Cursor {
+    pub(crate) fn parse(text: &str) -> Option<Self> {
+        let (time, place) = text.split_once('_')?;
+        let (offset, partition) = place.split_once('_')?;
+        let time = Timestamp::from_millis(time.parse().ok()?);
+        Some(Self(
+            time,
+            Offset(offset.parse().ok()?),
+            Partition(partition.parse().ok()?),
+        ))
+    }
+
+    const fn of(letter: &Letter) -> Self {
+        Self(
+            letter.record.timestamp,
+            letter.place.offset,
+            letter.place.partition,
+        )
+    }
+}
+
+impl fmt::Display for Cursor {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}_{}_{}", self.0.as_millis(), self.1, self.2)
+    }
+}
+
+impl Changed {
+    /// In any order.
+    fn take(&mut self, task: Partition, Step { id, case, .. }: &Step) {
+        if case.version == 1 {
+            self.oldest
+                .entry(task)
+                .and_modify(|at| *at = case.opened.min(*at))
+                .or_insert(case.opened);
+        }
+        if case.version > 1 || case.state != State::Open {
+            let docket = self.dockets.entry(task).or_default();
+            if docket
+                .case(id)
+                .is_none_or(|known| known.version < case.version)
+            {
+                docket.set(id, case);
+            }
+        }
+    }
+}
+
+pub(super) fn length(range: &OffsetRange) -> u64 {
+    range.to.since(range.from)
+}
+
+/// Takes the last `most` offsets off a range.
+fn split_tail(range: &mut OffsetRange, most: u64) -> OffsetRange {
+    let from = Offset(range.to.0.saturating_sub_unsigned(most)).max(range.from);
+    OffsetRange {
+        from,
+        to: std::mem::replace(&mut range.to, from),
+        ..range.clone()
+    }
+}

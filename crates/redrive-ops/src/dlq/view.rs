@@ -1,0 +1,369 @@
+//! What is shown of a dead letter, and to whom: its line of NDJSON, which an import reads back.
+
+use base64::Engine as _;
+use base64::engine::general_purpose::STANDARD;
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::dlq::dead_letter::{Letter, record};
+use crate::dlq::filter::Filter;
+use crate::dlq::{DlqError, Office};
+use redrive_codec::Rendered;
+use redrive_core::case::{Case, CaseId, State};
+use redrive_core::headers::{PREFIX, name};
+use redrive_core::mask::{MASKED, Mask, Secrets};
+use redrive_core::position::Origin;
+use redrive_core::record::{Header, HeaderName, Record};
+use redrive_core::time::Timestamp;
+
+/// How much of a record somebody may see.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Sight {
+    /// Neither its value nor those of its foreign headers.
+    Hidden,
+    /// All but what `dead-letter.mask` names.
+    Masked,
+    /// Everything.
+    Plain,
+}
+
+/// Bytes in JSON. Kafka's null is `null` and no `Shown`; the empty ones are `""`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(untagged)]
+pub enum Shown {
+    /// They are UTF-8.
+    Text(String),
+    /// They are not.
+    Binary { b64: String },
+    /// They are not shown: `<412 bytes json>`.
+    Hidden { hidden: String },
+    /// They are shown in part.
+    Masked { masked: String },
+}
+
+/// One dead letter. An import goes by `state`, `key`, `value` and `headers`; all else is told again for people.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Line {
+    pub case: String,
+    pub state: String,
+    pub(crate) claim_version: u32,
+    pub owner: Option<String>,
+    pub(crate) lease_until: Option<i64>,
+    /// The replay that has it, or has ended it.
+    pub replay_id: Option<String>,
+    /// When it was written, in milliseconds since 1970.
+    pub at: i64,
+    /// Where it stands.
+    pub place: String,
+    pub class: String,
+    pub(crate) reason: String,
+    /// The reason of the last attempt, if it ran out of retries.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) last_failure: Option<String>,
+    /// Whether `state` is unreliable because the cases topic has lost the history of the case.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub history_lost: bool,
+    pub detail: String,
+    pub event_id: Option<String>,
+    pub operation_id: Option<String>,
+    pub attempts: u32,
+    pub replays: u32,
+    pub version: Option<i64>,
+    pub schema_id: Option<u32>,
+    pub payload_ref: Option<String>,
+    pub key: Option<Shown>,
+    pub value: Option<Shown>,
+    /// What the key holds, as a text of JSON, where it has a schema.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded_key: Option<Shown>,
+    /// The same of the value, where values are shown.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub decoded_value: Option<Shown>,
+    /// Why one of these is missing.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub not_decoded: Option<String>,
+    /// All of them, in order.
+    pub headers: Vec<(String, Option<Shown>)>,
+}
+
+impl Office {
+    /// A dead letter as somebody may see it.
+    pub fn line(&self, letter: &Letter, sight: Sight) -> Line {
+        let mask = &self.pipeline.policy.dead_letters.mask;
+        // What is masked in a value is kept out of all that is shown beside it.
+        let is_needed = sight != Sight::Hidden || !mask.is_empty();
+        let rendered = if is_needed {
+            self.codec().render(&letter.record)
+        } else {
+            self.codec().render_key(&letter.record)
+        };
+        Line::of(letter, &rendered, mask, sight, self.now())
+    }
+
+    /// The cases that are meant and have no dead letter any more, the newest first; none unless a filter takes `evidence-lost`.
+    pub fn lost_lines(&self, filter: &Filter) -> Result<Vec<Line>, DlqError> {
+        let lost = if filter.states.contains(&State::EvidenceLost) {
+            self.without_evidence(filter)?
+        } else {
+            Vec::new()
+        };
+        let line = |(_, id, case): (_, CaseId, Case)| Line {
+            case: id.to_string(),
+            state: State::EvidenceLost.as_str().to_owned(),
+            claim_version: case.version,
+            at: case.opened.as_millis(),
+            ..Line::default()
+        };
+        let mut lines: Vec<Line> = lost.into_iter().map(line).collect();
+        lines.sort_by_key(|line| std::cmp::Reverse(line.at));
+        Ok(lines)
+    }
+}
+
+impl Line {
+    fn of(letter: &Letter, rendered: &Rendered, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
+        let (
+            Letter {
+                id,
+                case,
+                record,
+                place,
+                ..
+            },
+            none,
+        ) = (letter, Mask::default());
+        let mask = if sight == Sight::Plain { &none } else { mask };
+        let Rendered {
+            key: key_json,
+            value: json,
+            why_not,
+        } = rendered;
+        let secrets = mask.secrets(json.as_deref().or(record.value.as_deref()), &record.headers);
+        // Nobody can tell now what the masked fields hold, and the key or the ids may repeat it.
+        let is_blind = why_not.is_some() && !mask.is_empty();
+        let hides_key = is_blind || key_json.as_deref().is_some_and(|key| secrets.are_in(key));
+        let decoded = |json: &Option<Bytes>| json.clone().filter(|_| sight != Sight::Hidden);
+        let has_masked_fields = is_blind
+            || json.as_deref().is_some_and(|json| {
+                !mask.pointers.is_empty() || mask.value(json, &secrets).as_deref() != Some(json)
+            });
+        let is_safe = |text: &str| !is_blind || Origin::read(text).is_some();
+        let text = |name| {
+            letter.text(name).map(|text| {
+                if is_safe(text) {
+                    secrets.scrub(text.to_owned())
+                } else {
+                    MASKED.to_owned()
+                }
+            })
+        };
+        let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
+        let header = |Header { name, value }: &Header| {
+            let shown = value.as_deref().map(|value| match sight {
+                _ if mask.hides(name.as_str()) => Shown::Masked {
+                    masked: MASKED.to_owned(),
+                },
+                _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => {
+                    Shown::detail(value, &secrets)
+                }
+                // Those that redrive makes of nothing but numbers and its own words.
+                _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => {
+                    Shown::of(value)
+                }
+                Sight::Hidden if !name.as_str().starts_with(PREFIX) => Shown::hidden(value),
+                _ if is_blind => Shown::hidden(value),
+                Sight::Hidden | Sight::Masked | Sight::Plain => Shown::scrubbed(value, &secrets),
+            });
+            (name.as_str().to_owned(), shown)
+        };
+        let value = |value: &[u8]| match (sight != Sight::Hidden)
+            .then(|| mask.value(value, &secrets))
+            .flatten()
+        {
+            Some(shown) if shown == value => Shown::of(value),
+            Some(shown) => Shown::Masked {
+                masked: String::from_utf8_lossy(&shown).into_owned(),
+            },
+            None => Shown::hidden(value),
+        };
+        Self {
+            case: id.to_string(),
+            state: letter.state_at(now).as_str().to_owned(),
+            claim_version: case.version,
+            owner: case.owner(now).map(str::to_owned),
+            lease_until: case
+                .owner(now)
+                .and(case.lease_end())
+                .map(Timestamp::as_millis),
+            replay_id: case.replay().map(str::to_owned),
+            at: record.timestamp.as_millis(),
+            place: place.to_string(),
+            class: letter.class().to_owned(),
+            reason: letter.reason().to_owned(),
+            last_failure: letter.last_failure(),
+            history_lost: letter.is_history_lost,
+            detail,
+            event_id: text(&name::EVENT_ID),
+            operation_id: text(&name::OPERATION_ID),
+            attempts: letter.parsed(&name::ATTEMPT).unwrap_or(0),
+            replays: letter.replays(),
+            version: text(&name::VERSION).and_then(|version| version.parse().ok()),
+            schema_id: letter.schema_id(),
+            payload_ref: letter.text(&name::PAYLOAD_REF).map(str::to_owned),
+            key: record.key.as_deref().map(|key| {
+                if hides_key {
+                    Shown::hidden(key)
+                } else {
+                    Shown::scrubbed(key, &secrets)
+                }
+            }),
+            decoded_key: key_json
+                .as_ref()
+                .filter(|_| !is_blind && (sight != Sight::Hidden || !hides_key))
+                .map(|key| Shown::scrubbed(key, &secrets)),
+            decoded_value: decoded(json).as_deref().map(value),
+            not_decoded: why_not.clone().filter(|_| sight != Sight::Hidden),
+            // Its bytes may happen to be JSON, with nothing at the masked places.
+            value: record.value.as_deref().map(|bytes| {
+                if has_masked_fields {
+                    Shown::hidden(bytes)
+                } else {
+                    value(bytes)
+                }
+            }),
+            headers: record.headers.iter().map(header).collect(),
+        }
+    }
+
+    /// Like `http-422` or `exhausted (http-500)`.
+    pub fn full_reason(&self) -> String {
+        self.last_failure.as_ref().map_or_else(
+            || self.reason.clone(),
+            |last| format!("{} ({last})", self.reason),
+        )
+    }
+
+    /// Whether nothing of it is hidden or masked.
+    pub fn is_whole(&self) -> bool {
+        let parts = [&self.key, &self.value]
+            .into_iter()
+            .chain(self.headers.iter().map(|(_, value)| value));
+        parts
+            .flatten()
+            .all(|shown| matches!(shown, Shown::Text(_) | Shown::Binary { .. }))
+    }
+
+    /// The dead letter that it shows, or why it is not whole.
+    pub(super) fn letter(self) -> Result<Letter, &'static str> {
+        let bytes = |shown: Option<Shown>| shown.map(Shown::into_bytes).transpose();
+        let header = |(name, value): (String, _)| {
+            Ok(Header {
+                name: HeaderName::new(&name),
+                value: bytes(value)?,
+            })
+        };
+        let headers = self
+            .headers
+            .into_iter()
+            .map(header)
+            .collect::<Result<_, &str>>()?;
+        let record = record(
+            Timestamp::from_millis(self.at),
+            bytes(self.key)?,
+            bytes(self.value)?,
+            headers,
+        );
+        let place = Origin::read(&self.place).ok_or("it names no `place`")?;
+        let mut letter = Letter::new(
+            &place.topic,
+            place.partition,
+            Record {
+                offset: place.offset,
+                ..record
+            },
+        );
+        letter.case.state = self.state.parse().map_err(|_| "it names no `state`")?;
+        Ok(letter)
+    }
+}
+
+/// The control headers that may repeat something of the record.
+const FROM_THE_RECORD: [HeaderName; 4] = [
+    name::EVENT_ID,
+    name::OPERATION_ID,
+    name::DETAIL,
+    name::VERSION,
+];
+
+impl Shown {
+    /// On one line.
+    pub fn in_words(shown: Option<&Self>) -> String {
+        match shown {
+            None => "null".to_owned(),
+            Some(Self::Text(text)) if text.is_empty() => "\"\"".to_owned(),
+            Some(
+                Self::Text(text) | Self::Hidden { hidden: text } | Self::Masked { masked: text },
+            ) => text.clone(),
+            Some(Self::Binary { b64 }) => format!("base64:{b64}"),
+        }
+    }
+
+    fn of(bytes: &[u8]) -> Self {
+        str::from_utf8(bytes).map_or_else(
+            |_| Self::Binary {
+                b64: STANDARD.encode(bytes),
+            },
+            |text| Self::Text(text.to_owned()),
+        )
+    }
+
+    fn scrubbed(bytes: &[u8], secrets: &Secrets) -> Self {
+        if secrets.are_in(bytes) {
+            Self::Masked {
+                masked: secrets.scrub(String::from_utf8_lossy(bytes).into_owned()),
+            }
+        } else {
+            Self::of(bytes)
+        }
+    }
+
+    fn detail(bytes: &[u8], secrets: &Secrets) -> Self {
+        let masked = secrets.scrub_cut(String::from_utf8_lossy(bytes).into_owned());
+        if masked.as_bytes() == bytes {
+            Self::Text(masked)
+        } else {
+            Self::Masked { masked }
+        }
+    }
+
+    fn hidden(bytes: &[u8]) -> Self {
+        let kind = match (
+            serde_json::from_slice::<serde::de::IgnoredAny>(bytes),
+            str::from_utf8(bytes),
+        ) {
+            (Ok(_), Ok(_)) => "json",
+            (Err(_), Ok(_)) => "text",
+            (_, Err(_)) => "binary",
+        };
+        Self::Hidden {
+            hidden: format!("<{} bytes {kind}>", bytes.len()),
+        }
+    }
+
+    /// What it shows, or why it does not show all.
+    pub(crate) fn into_bytes(self) -> Result<Bytes, &'static str> {
+        match self {
+            Self::Text(text) => Ok(text.into()),
+            Self::Binary { b64 } => STANDARD
+                .decode(b64)
+                .map(Bytes::from)
+                .map_err(|_| "a `b64` is no base64"),
+            Self::Hidden { .. } => Err("its values are hidden\nhint: export it with --show-values"),
+            Self::Masked { .. } => Err("a part of it is masked\nhint: export it with --unmask"),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,161 @@
+use proptest::collection::vec;
+use proptest::option;
+use proptest::prelude::*;
+
+use super::*;
+use crate::dlq::dead_letter::header;
+use redrive_core::position::{Partition, TopicName};
+
+const NOW: Timestamp = Timestamp::from_millis(1_800_000_000_000);
+
+fn letter(key: Option<Bytes>, value: Option<Bytes>, headers: Vec<Header>) -> Letter {
+    Letter::new(
+        &TopicName::new("dlq"),
+        Partition(0),
+        record(NOW, key, value, headers),
+    )
+}
+
+fn part() -> impl Strategy<Value = Option<Bytes>> {
+    let bytes = prop_oneof![
+        vec(any::<u8>(), 0..6),
+        ".{0,6}".prop_map(String::into_bytes)
+    ];
+    option::of(bytes.prop_map(Bytes::from))
+}
+
+/// A card in its value, its key and the words of the handler, and a token in a header.
+fn with_secrets(value: &'static str) -> (Letter, Mask) {
+    let token = HeaderName::from_static("token");
+    let headers = vec![
+        header(HeaderName::from_static("Token"), "sesame"),
+        header(name::DETAIL, "4111 is refused for sesame"),
+        header(HeaderName::from_static("tenant"), "north"),
+    ];
+    let mask = Mask {
+        pointers: vec!["/card".parse().unwrap()],
+        headers: vec![token],
+    };
+    (
+        letter(Some("of-4111".into()), Some(value.into()), headers),
+        mask,
+    )
+}
+
+fn printed((letter, mask): &(Letter, Mask), sight: Sight) -> String {
+    serde_json::to_string(&Line::of(letter, &Rendered::default(), mask, sight, NOW)).unwrap()
+}
+
+#[test]
+fn what_is_masked_in_a_value_with_a_schema_is_not_shown_whether_the_registry_answers_or_not() {
+    let mask = Mask {
+        pointers: vec!["/card".parse().unwrap()],
+        headers: Vec::new(),
+    };
+    let headers = vec![
+        header(name::OPERATION_ID, "of-4111"),
+        header(HeaderName::from_static("card"), "4111"),
+    ];
+    let letter = letter(
+        Some("\u{8}4111".into()),
+        Some("\0\0\0\0\u{7}\u{8}4111".into()),
+        headers,
+    );
+    let (key, value) = (Some(r#""4111""#.into()), Some(r#"{"card":"4111"}"#.into()));
+    let away = Rendered {
+        key: key.clone(),
+        why_not: Some("away".to_owned()),
+        ..Rendered::default()
+    };
+    for (rendered, sight) in [
+        Rendered {
+            key,
+            value,
+            ..Rendered::default()
+        },
+        away,
+    ]
+    .iter()
+    .flat_map(|rendered| {
+        [Sight::Hidden, Sight::Masked, Sight::Plain].map(|sight| (rendered, sight))
+    }) {
+        let printed =
+            serde_json::to_string(&Line::of(&letter, rendered, &mask, sight, NOW)).unwrap();
+        assert_eq!(printed.contains("4111"), sight == Sight::Plain, "{printed}");
+    }
+}
+
+proptest! {
+    #[test]
+    fn any_record_comes_back_from_its_line(key in part(), value in part(), headers in vec(("[a-cé ]{0,2}", part()), 0..4)) {
+        let headers = headers.into_iter().map(|(name, value)| Header { name: HeaderName::new(&name), value });
+        let shown = (letter(key, value, headers.collect()), Mask::default());
+        let line: Line = serde_json::from_str(&printed(&shown, Sight::Masked)).unwrap();
+        prop_assert!(line.is_whole());
+        let (back, given) = (line.letter().unwrap().record, shown.0.record);
+        prop_assert_eq!((back.key, back.value, back.headers), (given.key, given.value, given.headers));
+    }
+}
+
+#[test]
+fn each_sight_shows_what_it_may_and_no_more() {
+    let shown = with_secrets(r#"{"card":"4111","again":"card 4111","town":"Ulm"}"#);
+    let seen = |sight| {
+        ["4111", "sesame", "Ulm", "north"].map(|word| printed(&shown, sight).contains(word))
+    };
+    assert_eq!(seen(Sight::Hidden), [false; 4]);
+    assert_eq!(seen(Sight::Masked), [false, false, true, true]);
+    assert_eq!(seen(Sight::Plain), [true; 4]);
+}
+
+#[test]
+fn a_value_in_which_masked_fields_cannot_be_found_is_hidden() {
+    let (letter, mask) = with_secrets(r#"{"card":"5500"#);
+    let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
+    assert_eq!(Shown::in_words(line.value.as_ref()), "<13 bytes text>");
+}
+
+#[test]
+fn a_line_with_anything_left_out_is_not_imported() {
+    let (letter, mask) = with_secrets(r#"{"card":"4111"}"#);
+    for sight in [Sight::Hidden, Sight::Masked] {
+        let line = Line::of(&letter, &Rendered::default(), &mask, sight, NOW);
+        assert!(!line.is_whole() && line.letter().is_err());
+    }
+}
+
+#[test]
+fn a_detail_tells_no_beginning_of_a_secret_and_no_word_of_a_value_that_is_no_json() {
+    for (value, detail) in [
+        (r#"{"card":"55006600"}"#, "no card 5500"),
+        (r#"{"card":"5500 66"#, "5500 is no card"),
+    ] {
+        let (mut letter, mask) = with_secrets(value);
+        letter.record.headers[1] = header(name::DETAIL, detail);
+        let printed = printed(&(letter, mask), Sight::Masked);
+        assert!(
+            !printed.contains("5500") && printed.contains("no "),
+            "{printed}"
+        );
+    }
+}
+
+#[test]
+fn a_field_is_masked_however_it_is_written() {
+    let values = [
+        r#"{"card":"J\u00fcrgen-5500\/99","town":"Ulm"}"#,
+        r#"{"card":55006600770088009900110022,"town":"Ulm"}"#,
+        r#"{"card":"5500","card":"x7","town":"Ulm"}"#,
+        r#"{"card":"5500","by":{"5500":1},"town":"Ulm"}"#,
+    ];
+    for value in values {
+        let (mut letter, mask) = with_secrets(value);
+        letter.record.headers[1] = header(name::DETAIL, format!("refused: {value}"));
+        let line = Line::of(&letter, &Rendered::default(), &mask, Sight::Masked, NOW);
+        assert!(
+            line.detail.contains("Ulm")
+                && !printed(&(letter, mask), Sight::Masked).contains("5500"),
+            "{line:?}"
+        );
+    }
+}

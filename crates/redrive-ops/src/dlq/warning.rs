@@ -1,0 +1,155 @@
+//! Reasons why a result is incomplete or unreliable. They are collected while topics are read, and reported with the result.
+
+use std::fmt;
+
+use serde::Serialize;
+use serde_json::{Value, json};
+
+use crate::dlq::Office;
+use redrive_core::position::OffsetRange;
+use redrive_core::time::Timestamp;
+
+/// One such reason.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize)]
+#[serde(tag = "kind", rename_all = "kebab-case")]
+pub enum Warning {
+    /// The offsets from the last stable offset `from` up to the high watermark `to` could not be read.
+    OpenTransaction {
+        topic: String,
+        partition: i32,
+        from: i64,
+        to: i64,
+    },
+    /// The cases topic has no history for some dead letters. `newest` is when the last of them was written, in epoch milliseconds.
+    /// `expired` means that it is older than the retention of the cases topic.
+    HistoryLost {
+        topic: String,
+        partition: i32,
+        newest: i64,
+        expired: bool,
+    },
+    /// Some keys could not be compared with the filter, because the schema registry is unavailable.
+    KeysNotDecoded { error: String },
+}
+
+impl Office {
+    /// The warnings since the last call of [`Self::clear_warnings`].
+    pub fn warnings(&self) -> Vec<Warning> {
+        let mut warnings: Vec<Warning> =
+            self.logs.hidden().into_iter().map(Warning::from).collect();
+        let kept_since = self
+            .now()
+            .minus(self.pipeline.policy.dead_letters.cases_retention());
+        warnings.extend(
+            self.history_lost
+                .borrow()
+                .iter()
+                .map(|(partition, newest)| Warning::HistoryLost {
+                    topic: self.pipeline.cases.name.to_string(),
+                    partition: partition.0,
+                    newest: newest.as_millis(),
+                    expired: *newest < kept_since,
+                }),
+        );
+        warnings.extend(
+            self.key_error
+                .borrow()
+                .clone()
+                .map(|error| Warning::KeysNotDecoded { error }),
+        );
+        warnings
+    }
+
+    pub fn clear_warnings(&self) {
+        self.logs.clear_hidden();
+        self.history_lost.take();
+        self.key_error.take();
+    }
+}
+
+impl Warning {
+    /// The next step for the operator.
+    pub const fn hint(&self) -> &'static str {
+        match self {
+            Self::OpenTransaction { .. } => {
+                "try again after the transaction ends; the broker aborts it after its producer's `transaction.timeout.ms`"
+            }
+            Self::HistoryLost { .. } => {
+                "the audit topic lists earlier replays and closed cases; a replay skips these cases unless you pass --ignore-lost-history"
+            }
+            Self::KeysNotDecoded { .. } => "try again later, or pass the key's bytes as base64:…",
+        }
+    }
+}
+
+impl From<OffsetRange> for Warning {
+    fn from(
+        OffsetRange {
+            topic,
+            partition,
+            from,
+            to,
+        }: OffsetRange,
+    ) -> Self {
+        Self::OpenTransaction {
+            topic: topic.to_string(),
+            partition: partition.0,
+            from: from.0,
+            to: to.0,
+        }
+    }
+}
+
+impl fmt::Display for Warning {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::OpenTransaction {
+                topic,
+                partition,
+                from,
+                to,
+            } => write!(
+                f,
+                "the result is incomplete: an open transaction hides offsets {from} to {} of `{topic}/{partition}`",
+                to.saturating_sub(1)
+            ),
+            Self::HistoryLost {
+                topic,
+                partition,
+                newest,
+                expired,
+            } => write!(
+                f,
+                "`{topic}/{partition}` has no history for dead letters written until {}: {}, \
+                 so cases that are shown as open may already be recovered or closed",
+                Timestamp::from_millis(*newest).to_rfc3339(),
+                if *expired {
+                    "they are older than the topic's retention"
+                } else {
+                    "the topic was recreated or truncated"
+                }
+            ),
+            Self::KeysNotDecoded { error } => {
+                write!(f, "the result is incomplete: cannot decode keys: {error}")
+            }
+        }
+    }
+}
+
+/// Adds the field `warnings` to a JSON object, if there are any.
+pub fn attach(warnings: &[Warning], result: &mut Value) {
+    let described = |warning: &Warning| {
+        let mut fields = json!(warning);
+        if let Some(fields) = fields.as_object_mut() {
+            fields.insert("message".to_owned(), warning.to_string().into());
+            fields.insert("hint".to_owned(), warning.hint().into());
+        }
+        fields
+    };
+    if let Some(fields) = result.as_object_mut().filter(|_| !warnings.is_empty()) {
+        fields.insert(
+            "warnings".to_owned(),
+            warnings.iter().map(described).collect(),
+        );
+    }
+}

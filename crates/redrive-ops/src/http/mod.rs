@@ -1,0 +1,216 @@
+//! The HTTP listener for machines and people: is it alive, is it ready, how is it doing.
+//!
+//! Owns `/live`, `/ready`, `/metrics`, `/scale` and the page. It only reads what workers have noted in [`health::Health`] and counted in
+//! [`Metrics`], and the last lag of a [`Feed`]; it asks no broker and no worker, so a probe is answered in any state.
+//! What does ask the brokers has a listener of its own: `operations`.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+
+use axum::Router;
+use axum::extract::State;
+use axum::http::{StatusCode, header};
+use axum::response::{IntoResponse, Response};
+use axum::routing::get;
+use tokio::net::TcpListener;
+use tokio::sync::oneshot;
+use tokio::task::JoinError;
+
+use crate::http::health::Health;
+use crate::http::probe::Verdict;
+use crate::lag::Feed;
+use redrive_core::time::Monotonic;
+use redrive_telemetry::event::Probed;
+use redrive_telemetry::metrics::Metrics;
+
+pub mod health;
+pub mod operations;
+mod page;
+pub mod probe;
+mod scale;
+
+/// Reads the stopwatch.
+pub type Stopwatch = Arc<dyn Fn() -> Monotonic + Send + Sync>;
+
+/// What the listener answers from.
+#[derive(Clone)]
+pub struct Sources {
+    /// What the workers have noted.
+    pub health: Health,
+    /// What they have counted.
+    pub metrics: Metrics,
+    /// What the brokers and all workers say.
+    pub lag: Feed,
+    /// The same stopwatch that the workers read.
+    pub now: Stopwatch,
+}
+
+impl std::fmt::Debug for Sources {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Sources")
+            .field("health", &self.health)
+            .finish_non_exhaustive()
+    }
+}
+
+/// Why the listener did not start: the address is taken or not this machine's.
+#[derive(Debug, thiserror::Error)]
+#[error(
+    "`http.listen` cannot listen on `{address}`: {source}\nhint: another process has it, or it is not this machine's"
+)]
+pub struct ListenError {
+    /// The address in the topology.
+    pub address: SocketAddr,
+    /// The system's words.
+    pub source: io::Error,
+}
+
+/// A running listener; it ends when this is dropped.
+#[derive(Debug)]
+pub struct Listener {
+    address: SocketAddr,
+    stop: Option<oneshot::Sender<()>>,
+    thread: Option<JoinHandle<()>>,
+}
+
+impl Listener {
+    /// Where it listens; the port is the real one where the topology says 0.
+    pub const fn address(&self) -> SocketAddr {
+        self.address
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        drop(self.stop.take());
+        if let Some(thread) = self.thread.take() {
+            let _ = thread.join();
+        }
+    }
+}
+
+/// Listens on `address`, on a thread of its own: a probe is answered however busy the handlers are.
+///
+/// # Errors
+///
+/// Where the address cannot be had.
+pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenError> {
+    listen_beside(address, sources, None)
+}
+
+/// As [`listen`], with a link to the dead letter page that this process serves at `admin`.
+pub fn listen_beside(
+    address: SocketAddr,
+    sources: Sources,
+    admin: Option<SocketAddr>,
+) -> Result<Listener, ListenError> {
+    serve("admin", address, 1, routes(sources, admin))
+        .map_err(|source| ListenError { address, source })
+}
+
+/// On a thread of this name, with so many more for what is done [`aside`].
+fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io::Result<Listener> {
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .max_blocking_threads(threads)
+        .enable_all()
+        .build()?;
+    let listener = runtime.block_on(TcpListener::bind(address))?;
+    let address = listener.local_addr()?;
+    let (stop, stopped) = oneshot::channel::<()>();
+    let serve = move || {
+        runtime.block_on(async {
+            tokio::select! {
+                // Serving ends with the process; accepting is tried again by itself.
+                _ = axum::serve(listener, routes) => {}
+                _ = stopped => {}
+            }
+        });
+        // What waits for a broker must not hold up the end of the process.
+        runtime.shutdown_background();
+    };
+    let thread = std::thread::Builder::new()
+        .name(name.to_owned())
+        .spawn(serve)?;
+    Ok(Listener {
+        address,
+        stop: Some(stop),
+        thread: Some(thread),
+    })
+}
+
+fn routes(sources: Sources, admin: Option<SocketAddr>) -> Router {
+    Router::new()
+        .route("/live", get(live))
+        .route("/ready", get(ready))
+        .route("/metrics", get(metrics))
+        .route("/metrics/process", get(process_metrics))
+        .merge(page::routes(sources.lag.clone(), admin))
+        .merge(scale::routes(sources.lag.clone()))
+        .with_state(sources)
+}
+
+async fn live(State(sources): State<Sources>) -> Response {
+    answer(&probe::live(&sources.health.snapshot(), (sources.now)()))
+}
+
+async fn ready(State(sources): State<Sources>) -> Response {
+    answer(&probe::ready_for_records(&sources.health, (sources.now)()))
+}
+
+async fn metrics(State(sources): State<Sources>) -> Response {
+    aside(move || {
+        let mut text = sources.lag.metrics();
+        text.extend(of_process(&sources));
+        exposition(text)
+    })
+    .await
+}
+
+/// Without lag, and so without series for every partition.
+async fn process_metrics(State(sources): State<Sources>) -> Response {
+    exposition(of_process(&sources))
+}
+
+fn of_process(sources: &Sources) -> Vec<u8> {
+    if sources.health.worker(0).is_some() {
+        let ready = probe::ready_for_records(&sources.health, (sources.now)()).is_good();
+        Probed { ready }.tell(&sources.metrics);
+    }
+    sources.metrics.text().into_bytes()
+}
+
+fn exposition(text: Vec<u8>) -> Response {
+    (
+        [(
+            header::CONTENT_TYPE,
+            "text/plain; version=0.0.4; charset=utf-8",
+        )],
+        text,
+    )
+        .into_response()
+}
+
+/// Writes what may be megabytes on another thread than that of the probes.
+async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) -> T {
+    match tokio::task::spawn_blocking(write)
+        .await
+        .map_err(JoinError::try_into_panic)
+    {
+        Ok(written) => written,
+        Err(Ok(bug)) => std::panic::resume_unwind(bug),
+        // The listener ends.
+        Err(Err(_)) => std::future::pending().await,
+    }
+}
+
+/// 200, or 503 and why, one reason a line.
+fn answer(verdict: &Verdict) -> Response {
+    let status = if verdict.is_good() {
+        StatusCode::OK
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    };
+    (status, verdict.to_string()).into_response()
+}

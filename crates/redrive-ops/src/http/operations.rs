@@ -1,0 +1,259 @@
+//! The listener for operations on dead letters, apart from probes and metrics.
+//!
+//! The [`gate`] says who asks, a [`call`] what is asked and which role that takes, the [`clerk`] does it or notes the refusal in
+//! the audit. What an operation means is [`crate::dlq`]'s. `docs/admin-http.md` is the contract.
+
+use std::io;
+use std::net::SocketAddr;
+use std::sync::{Arc, LazyLock};
+use std::time::Duration;
+
+use axum::Router;
+use axum::body::{Body, Bytes};
+use axum::extract::{Request, State};
+use axum::http::{HeaderMap, HeaderValue, StatusCode, header};
+use axum::middleware::{self, Next};
+use axum::response::{Html, IntoResponse, Response};
+use axum::routing::get;
+use serde::Deserialize;
+use serde_json::{Value, json};
+
+use crate::dlq::Clocks;
+use crate::http::{Listener, page, serve};
+use crate::lag::Feed;
+use redrive_telemetry::event::Operated;
+use redrive_topology::model::{AdminListen, Topology};
+
+mod auth;
+mod call;
+mod executor;
+mod replays;
+mod response;
+pub mod tokens;
+
+use auth::Gate;
+use call::{Call, Verb};
+use executor::Clerk;
+use response::{Answer, Problem};
+use tokens::{Person, Role, Tokens, TokensError};
+
+/// The most bytes of a request: a filter with a thousand cases.
+const LONGEST_BODY: usize = 64 << 10;
+/// The same of an edit: what a broker takes by default, in base64.
+const LONGEST_EDIT: usize = 2 << 20;
+/// A body that takes longer holds memory for nobody.
+const BODY_WITHIN: Duration = Duration::from_secs(10);
+
+/// The line of `page.html` that the section of dead letters takes the place of.
+const SLOT: &str = "// letters.js\n";
+
+static PAGE: LazyLock<String> =
+    LazyLock::new(|| page::PAGE.replacen(SLOT, include_str!("../../assets/letters.js"), 1));
+
+/// Serves until it is dropped; then its replays are left for anybody to go on with.
+#[derive(Debug)]
+pub struct Operations {
+    listener: Listener,
+    shared: Arc<Shared>,
+}
+
+/// Why operations are not served.
+#[derive(Debug, thiserror::Error)]
+pub enum OpenError {
+    /// The file must be mended.
+    #[error(transparent)]
+    Tokens(#[from] TokensError),
+    /// Another address, or tokens, must be named.
+    #[error(
+        "`http.admin-listen`: at `{0}` anybody could read and replay dead letters\n\
+         hint: name a `tokens-file`, or listen at `127.0.0.1`"
+    )]
+    NeedsTokens(SocketAddr),
+    /// The address is taken, or not this machine's.
+    #[error(
+        "`http.admin-listen` cannot listen on `{address}`: {source}\n\
+         hint: another process has it, or it is not this machine's; `off` serves no operations"
+    )]
+    Listen {
+        address: SocketAddr,
+        source: io::Error,
+    },
+}
+
+#[derive(Debug)]
+struct Shared {
+    gate: Gate,
+    clerk: Arc<Clerk>,
+}
+
+impl Operations {
+    /// `None` where the topology says `off`, or says nothing and the usual address is taken. Nothing is asked of the brokers yet.
+    pub fn open(topology: &Topology, lag: Feed, clocks: Clocks) -> Result<Option<Self>, OpenError> {
+        let wanted = topology.http.admin_listen;
+        let (AdminListen::IfFree(address) | AdminListen::At(address)) = wanted else {
+            return Ok(None);
+        };
+        let tokens = topology
+            .http
+            .tokens_file
+            .as_deref()
+            .map(Tokens::load)
+            .transpose()?;
+        if tokens.is_none() && !address.ip().is_loopback() {
+            return Err(OpenError::NeedsTokens(address));
+        }
+        let (gate, clerk) = (
+            Gate::new(&topology.app, tokens),
+            Arc::new(Clerk::new(topology, clocks)),
+        );
+        let shared = Arc::new(Shared { gate, clerk });
+        match serve(
+            "operations",
+            address,
+            executor::THREADS,
+            routes(&shared, lag),
+        ) {
+            Ok(listener) => {
+                Operated::Listening(listener.address()).tell();
+                Ok(Some(Self { listener, shared }))
+            }
+            Err(error) if wanted == AdminListen::IfFree(address) => {
+                Operated::Yielded(address, &error).tell();
+                Ok(None)
+            }
+            Err(source) => Err(OpenError::Listen { address, source }),
+        }
+    }
+
+    pub const fn address(&self) -> SocketAddr {
+        self.listener.address()
+    }
+}
+
+impl Drop for Operations {
+    fn drop(&mut self) {
+        self.shared.clerk.close();
+    }
+}
+
+fn routes(shared: &Arc<Shared>, lag: Feed) -> Router {
+    page::numbers(lag)
+        .route_layer(middleware::from_fn_with_state(Arc::clone(shared), admitted))
+        .route("/", get(whole_page))
+        .route("/session", get(session).post(sign_in).delete(sign_out))
+        .fallback(operate)
+        .layer(middleware::map_response(private))
+        .with_state(Arc::clone(shared))
+}
+
+/// It has no data, and a link from anywhere may lead to it.
+async fn whole_page() -> Response {
+    // In another site's frame its buttons could be clicked unseen.
+    let policy = format!("{}; frame-ancestors 'none'", page::POLICY);
+    (
+        [(header::CONTENT_SECURITY_POLICY, policy)],
+        Html(PAGE.as_str()),
+    )
+        .into_response()
+}
+
+async fn admitted(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    match shared.gate.admit(request.method(), request.headers()) {
+        Ok(_) => next.run(request).await,
+        Err(problem) => problem.into_response(),
+    }
+}
+
+async fn private(mut response: Response) -> Response {
+    let headers = response.headers_mut();
+    headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
+    headers.insert(
+        header::X_CONTENT_TYPE_OPTIONS,
+        HeaderValue::from_static("nosniff"),
+    );
+    response
+}
+
+async fn session(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
+    Ok(shared.introduce(&shared.gate.admit(request.method(), request.headers())?))
+}
+
+async fn sign_in(State(shared): State<Arc<Shared>>, request: Request) -> Result<Response, Problem> {
+    #[derive(Deserialize)]
+    #[serde(deny_unknown_fields)]
+    struct SignIn {
+        token: String,
+    }
+    let (head, body) = request.into_parts();
+    let body = read(body, LONGEST_BODY).await?;
+    shared.gate.check(&head.method, &head.headers)?;
+    let SignIn { token } = call::parsed(&body)?;
+    let person = shared.gate.holder(Some(&token))?;
+    let cookie = shared.gate.cookie(Some(&token), &head.headers);
+    Ok((cookie, shared.introduce(&person)).into_response())
+}
+
+async fn sign_out(
+    State(shared): State<Arc<Shared>>,
+    request: Request,
+) -> Result<(HeaderMap, Answer), Problem> {
+    shared.gate.check(request.method(), request.headers())?;
+    Ok((
+        shared.gate.cookie(None, request.headers()),
+        Answer::ok(&Value::Null),
+    ))
+}
+
+async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
+    let ((head, body), Shared { gate, clerk }) = (request.into_parts(), &*shared);
+    let (person, asked) = (
+        gate.admit(&head.method, &head.headers),
+        Verb::of(&head.method, head.uri.path()),
+    );
+    let is_edit = matches!(
+        (&person, &asked),
+        (
+            Ok(Person {
+                role: Role::Admin,
+                ..
+            }),
+            Ok((_, Verb::Edit))
+        )
+    );
+    // Also of whoever is turned away: closing a connection with unread bytes would reset it, and lose the reason.
+    let body = read(body, if is_edit { LONGEST_EDIT } else { LONGEST_BODY }).await;
+    let asked = asked.and_then(|(pipeline, verb)| Ok((clerk.branch(pipeline)?, verb)));
+    match (person, asked) {
+        (Ok(person), Ok((branch, verb))) => {
+            clerk
+                .attend(branch, person, Call::read(verb, &body?)?)
+                .await
+        }
+        (Err(problem), Ok((branch, verb))) => Err(clerk.turn_away(branch, &verb, problem).await),
+        // A stranger is not told which pipelines there are.
+        (Err(problem), Err(_)) | (Ok(_), Err(problem)) => Err(problem),
+    }
+}
+
+impl Shared {
+    fn introduce(&self, Person { name, role }: &Person) -> Answer {
+        let (tokens, pipelines) = (self.gate.has_tokens(), self.clerk.pipelines());
+        Answer::ok(
+            &json!({ "name": name, "role": role.as_str(), "tokens": tokens, "pipelines": pipelines }),
+        )
+    }
+}
+
+async fn read(body: Body, most: usize) -> Result<Bytes, Problem> {
+    match tokio::time::timeout(BODY_WITHIN, axum::body::to_bytes(body, most)).await {
+        Ok(Ok(bytes)) => Ok(bytes),
+        Ok(Err(_)) => Err(Problem::new(
+            StatusCode::PAYLOAD_TOO_LARGE,
+            format!("the body is cut, or longer than `{most}` bytes"),
+        )),
+        Err(_) => Err(Problem::new(
+            StatusCode::REQUEST_TIMEOUT,
+            "the body has not come in time",
+        )),
+    }
+}

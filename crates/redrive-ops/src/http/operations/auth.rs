@@ -1,0 +1,154 @@
+//! Who a request is from, by its head alone; and that no other site has made a browser send it.
+
+use std::net::IpAddr;
+
+use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
+
+use crate::http::operations::response::Problem;
+use crate::http::operations::tokens::{Person, Role, Tokens};
+
+/// Who is named in the audit where there are no tokens. Anybody on the machine is, so that is no admin.
+const LOCAL: &str = "localhost";
+
+/// Lets in who has a token; without tokens, who is on this machine.
+#[derive(Debug)]
+pub(super) struct Gate {
+    tokens: Option<Tokens>,
+    /// Cookies know no ports: two apps on one host need two names.
+    cookie: String,
+}
+
+impl Gate {
+    pub(super) fn new(app: &str, tokens: Option<Tokens>) -> Self {
+        Self {
+            tokens,
+            cookie: format!("redrive-{app}"),
+        }
+    }
+
+    pub(super) const fn has_tokens(&self) -> bool {
+        self.tokens.is_some()
+    }
+
+    /// Who asks. A header counts before a cookie.
+    pub(super) fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<Person, Problem> {
+        self.check(method, headers)?;
+        let bearer = text(headers, "authorization").and_then(|value| value.split_once(' '));
+        let bearer = bearer
+            .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
+            .map(|(_, token)| token.trim());
+        // The cookie of another program on this host may be anything.
+        let cookies = headers
+            .get_all("cookie")
+            .iter()
+            .flat_map(|line| line.as_bytes().split(|byte| *byte == b';'));
+        let mut cookies =
+            cookies.filter_map(|pair| str::from_utf8(pair).ok()?.trim().split_once('='));
+        self.holder(bearer.or_else(|| {
+            cookies
+                .find(|(name, _)| *name == self.cookie)
+                .map(|(_, token)| token)
+        }))
+    }
+
+    /// Refuses what another site has made a browser send, whatever token goes with it.
+    pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
+        let host = text(headers, "host").unwrap_or_default();
+        // A name of another site can be made to point at 127.0.0.1, and then that site is this one to a browser.
+        let is_relayed = ["forwarded", "x-forwarded-for"]
+            .into_iter()
+            .any(|name| headers.contains_key(name));
+        if self.tokens.is_none() && (is_relayed || !is_loopback(host)) {
+            let words = "without tokens only this machine is answered, as `localhost` or by a loopback address\n\
+                         hint: name `http.tokens-file` to be reached by another name or through a proxy";
+            return Err(Problem::new(StatusCode::FORBIDDEN, words));
+        }
+        // Browsers send the first over HTTPS and to loopback only (https://www.w3.org/TR/fetch-metadata/), the second with
+        // every POST; programs send neither. Another port of this host is the same site, and gets the cookie sent.
+        let is_own = match (text(headers, "sec-fetch-site"), text(headers, "origin")) {
+            (Some(site), _) => matches!(site, "same-origin" | "none"),
+            (None, Some(origin)) => origin
+                .split_once("://")
+                .is_some_and(|(_, from)| from.eq_ignore_ascii_case(host)),
+            (None, None) => true,
+        };
+        if !is_own {
+            let words = "the request is cross-site\nhint: open the page at this address itself; a proxy must pass `Host` on";
+            return Err(Problem::new(StatusCode::FORBIDDEN, words));
+        }
+        // No form can say this, and a script only once it was allowed to, which it never is.
+        let kind = text(headers, "content-type").and_then(|kind| kind.split(';').next());
+        if method == Method::POST
+            && !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
+        {
+            let words = "the request is not JSON, and so may be cross-site\nhint: `Content-Type: application/json`";
+            return Err(Problem::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, words));
+        }
+        Ok(())
+    }
+
+    /// Whose token this is.
+    pub(super) fn holder(&self, token: Option<&str>) -> Result<Person, Problem> {
+        let Some(tokens) = &self.tokens else {
+            return Ok(Person {
+                name: LOCAL.to_owned(),
+                role: Role::Operator,
+            });
+        };
+        let refused = |words| Problem::new(StatusCode::UNAUTHORIZED, words);
+        let token = token.ok_or_else(|| {
+            refused(
+                "there is no token\nhint: `Authorization: Bearer TOKEN`, or sign in on the page",
+            )
+        })?;
+        let unknown = || {
+            refused("the token is not known\nhint: `http.tokens-file` is read when redrive starts")
+        };
+        tokens.holder(token).cloned().ok_or_else(unknown)
+    }
+
+    /// The header that has a browser keep a token that is known until it is closed, or forget it.
+    pub(super) fn cookie(&self, token: Option<&str>, request: &HeaderMap) -> HeaderMap {
+        let secure = if text(request, "origin").is_some_and(|origin| origin.starts_with("https:")) {
+            "; Secure"
+        } else {
+            ""
+        };
+        let value = token.filter(|_| self.has_tokens()).unwrap_or("; Max-Age=0");
+        // Without a path it is for the folder of the page, wherever a proxy has put that.
+        let cookie = HeaderValue::try_from(format!(
+            "{}={value}; HttpOnly; SameSite=Strict{secure}",
+            self.cookie
+        ));
+        cookie
+            .into_iter()
+            .map(|cookie| (axum::http::header::SET_COOKIE, cookie))
+            .collect()
+    }
+}
+
+/// One that is no text is there, and matches nothing.
+fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+    headers
+        .get(name)
+        .map(|value| value.to_str().unwrap_or_default())
+}
+
+/// With any port: a tunnel may end here.
+fn is_loopback(host: &str) -> bool {
+    let name = host
+        .rsplit_once(':')
+        .filter(|(_, port)| port.parse::<u16>().is_ok())
+        .map_or(host, |(name, _)| name);
+    let address = name
+        .strip_prefix('[')
+        .and_then(|name| name.strip_suffix(']'))
+        .unwrap_or(name);
+    name.eq_ignore_ascii_case("localhost")
+        || address
+            .parse()
+            .is_ok_and(|address: IpAddr| address.is_loopback())
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,439 @@
+//! What a request asks for, and the role that it takes.
+
+use std::fmt;
+use std::time::Duration;
+
+use axum::http::{Method, StatusCode};
+use serde::Deserialize;
+use serde::de::DeserializeOwned;
+
+use crate::dlq::change::Followers;
+use crate::dlq::digest::Digest;
+use crate::dlq::filter::Terms;
+use crate::dlq::replay::job::Steer;
+use crate::dlq::replay::{Kind, Options, Order};
+use crate::dlq::select::Cursor;
+use crate::dlq::view::{Shown, Sight};
+use crate::http::operations::response::Problem;
+use crate::http::operations::tokens::Role;
+use redrive_core::case::{Change, State};
+use redrive_core::control::{LONGEST_NAME, is_name};
+use redrive_core::mask::{MASKED, Mask};
+use redrive_core::replay::ReplayId;
+use redrive_topology::duration;
+
+/// As on the command line.
+pub(super) const ROWS: usize = 50;
+/// Each may have a value of a megabyte.
+const MOST_ROWS: usize = 500;
+/// Long enough to look into a case, and over by the next shift.
+const LEASE: Duration = Duration::from_secs(3600);
+
+/// What method and path say.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Verb {
+    List,
+    Groups,
+    Select,
+    Export,
+    Show,
+    Claim,
+    Release,
+    Close,
+    Reopen,
+    Replay,
+    Edit,
+    Jobs,
+    Job(ReplayId),
+    Steer(ReplayId, Steer),
+    Rate(ReplayId),
+    GoOn(ReplayId),
+}
+
+/// A request that is understood.
+#[derive(Debug)]
+pub(super) struct Call {
+    pub(super) verb: Verb,
+    pub(super) filter: Terms,
+    pub(super) ticket: Option<String>,
+    /// The digest that the dry run returned.
+    pub(super) digest: Option<Digest>,
+    pub(super) work: Work,
+}
+
+/// What is to be done with the dead letters of its filter.
+#[derive(Debug)]
+pub(super) enum Work {
+    List(usize, Option<Cursor>, Sight),
+    Groups,
+    Select,
+    Export(Sight),
+    Show(String, Sight),
+    /// With the claim-version that was seen.
+    Change(Change, (Option<u32>, Followers), Run),
+    Replay(Box<Order>, Run),
+    Jobs,
+    Job(ReplayId),
+    Steer(ReplayId, Steer),
+    GoOn(ReplayId),
+}
+
+/// Whether it is done, or only told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Run {
+    Dry,
+    Real,
+}
+
+/// The fields of all bodies; [`Verb::fields`] says which of them each takes.
+#[derive(Default, Deserialize)]
+#[serde(default, rename_all = "kebab-case")]
+struct Body {
+    filter: Terms,
+    rows: Option<usize>,
+    after: Option<String>,
+    digest: Option<Digest>,
+    case: Option<String>,
+    values: bool,
+    unmask: bool,
+    ticket: Option<String>,
+    yes: bool,
+    claim_version: Option<u32>,
+    lease: Option<String>,
+    r#as: Option<String>,
+    note: Option<String>,
+    skip_version: bool,
+    keep_blocked: bool,
+    options: Options,
+    value: Option<Shown>,
+    rate: Option<String>,
+}
+
+impl Verb {
+    /// With the name of the pipeline. What has a filter is a POST: a URL gets into logs.
+    pub(super) fn of<'a>(method: &Method, path: &'a str) -> Result<(&'a str, Self), Problem> {
+        let unknown = || {
+            let words = format!(
+                "there is no `{method} {path:.200}`\nhint: like `POST /dlq/PIPELINE/ls`; docs/admin-http.md has all"
+            );
+            Problem::new(StatusCode::NOT_FOUND, words)
+        };
+        let (pipeline, rest) = path
+            .strip_prefix("/dlq/")
+            .and_then(|path| path.split_once('/'))
+            .ok_or_else(unknown)?;
+        let job = |id: &str| {
+            id.parse::<ReplayId>()
+                .map_err(|error| Problem::input(error.to_string()))
+        };
+        let verb = match (
+            method.as_str(),
+            rest.splitn(3, '/').collect::<Vec<_>>().as_slice(),
+        ) {
+            ("POST", ["ls"]) => Self::List,
+            ("POST", ["groups"]) => Self::Groups,
+            ("POST", ["select"]) => Self::Select,
+            ("POST", ["export"]) => Self::Export,
+            ("POST", ["show"]) => Self::Show,
+            ("POST", ["claim"]) => Self::Claim,
+            ("POST", ["release"]) => Self::Release,
+            ("POST", ["close"]) => Self::Close,
+            ("POST", ["reopen"]) => Self::Reopen,
+            ("POST", ["replay"]) => Self::Replay,
+            ("POST", ["edit"]) => Self::Edit,
+            ("GET", ["jobs"]) => Self::Jobs,
+            ("GET", ["jobs", id]) => Self::Job(job(id)?),
+            ("POST", ["jobs", id, "pause"]) => Self::Steer(job(id)?, Steer::Pause),
+            ("POST", ["jobs", id, "resume"]) => Self::Steer(job(id)?, Steer::Resume),
+            ("POST", ["jobs", id, "cancel"]) => Self::Steer(job(id)?, Steer::Cancel),
+            ("POST", ["jobs", id, "rate"]) => Self::Rate(job(id)?),
+            ("POST", ["jobs", id, "go-on"]) => Self::GoOn(job(id)?),
+            _ => return Err(unknown()),
+        };
+        Ok((pipeline, verb))
+    }
+
+    const fn fields(&self) -> &'static [&'static str] {
+        match self {
+            Self::List => &["filter", "rows", "after", "values", "unmask", "ticket"],
+            Self::Groups | Self::Select => &["filter"],
+            Self::Export => &["filter", "values", "unmask", "ticket"],
+            Self::Show => &["case", "values", "unmask", "ticket"],
+            Self::Claim => &[
+                "filter",
+                "claim-version",
+                "digest",
+                "lease",
+                "ticket",
+                "yes",
+            ],
+            Self::Release | Self::Reopen => &["filter", "claim-version", "digest", "ticket", "yes"],
+            Self::Close => &[
+                "filter",
+                "claim-version",
+                "digest",
+                "as",
+                "note",
+                "skip-version",
+                "keep-blocked",
+                "ticket",
+                "yes",
+            ],
+            Self::Replay => &["filter", "options", "digest", "ticket", "yes"],
+            Self::Edit => &["case", "value", "options", "digest", "ticket", "yes"],
+            Self::Rate(_) => &["rate", "ticket"],
+            Self::Jobs | Self::Job(_) | Self::Steer(..) | Self::GoOn(_) => &["ticket"],
+        }
+    }
+}
+
+/// Its words in the audit.
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::List => f.write_str("ls"),
+            Self::Groups => f.write_str("groups"),
+            Self::Select => f.write_str("select"),
+            Self::Export => f.write_str("export"),
+            Self::Show => f.write_str("show"),
+            Self::Claim => f.write_str("claim"),
+            Self::Release => f.write_str("release"),
+            Self::Close => f.write_str("close"),
+            Self::Reopen => f.write_str("reopen"),
+            Self::Replay => f.write_str("replay"),
+            Self::Edit => f.write_str("edit"),
+            Self::Jobs => f.write_str("jobs"),
+            Self::Job(id) => write!(f, "job {id}"),
+            Self::Steer(id, Steer::Pause) => write!(f, "job {id} pause"),
+            Self::Steer(id, Steer::Resume) => write!(f, "job {id} resume"),
+            Self::Steer(id, Steer::Cancel) => write!(f, "job {id} cancel"),
+            Self::Steer(id, Steer::Rate(_)) | Self::Rate(id) => write!(f, "job {id} rate"),
+            Self::GoOn(id) => write!(f, "go-on {id}"),
+        }
+    }
+}
+
+impl Call {
+    pub(super) fn read(verb: Verb, bytes: &[u8]) -> Result<Self, Problem> {
+        let bytes = if bytes.is_empty() { b"{}" } else { bytes };
+        let given: serde_json::Map<String, serde_json::Value> = parsed(bytes)?;
+        if let Some(field) = given
+            .keys()
+            .find(|field| !verb.fields().contains(&field.as_str()))
+        {
+            return Err(Problem::input(format!(
+                "`{verb}` takes no `{field:.64}`\nhint: `{}`",
+                verb.fields().join("`, `")
+            )));
+        }
+        let mut body: Body = parsed(bytes)?;
+
+        if !body.ticket.as_deref().is_none_or(is_name) {
+            return Err(Problem::input(format!(
+                "a `ticket` has 1 to {LONGEST_NAME} bytes, and no control characters"
+            )));
+        }
+        body.filter.cases.extend(body.case.clone());
+        Ok(Self {
+            work: body.work(&verb)?,
+            verb,
+            filter: body.filter,
+            ticket: body.ticket,
+            digest: body.digest,
+        })
+    }
+
+    /// The least role that may ask this, and for what.
+    pub(super) fn needs(&self, mask: &Mask) -> (Role, String) {
+        let (role, what) = match &self.work {
+            Work::List(_, _, sight) | Work::Export(sight) | Work::Show(_, sight) => match sight {
+                Sight::Hidden => (Role::Viewer, "looking"),
+                Sight::Masked => (Role::Operator, "seeing values"),
+                Sight::Plain => (Role::Admin, "unmasking"),
+            },
+            Work::Groups | Work::Select | Work::Jobs | Work::Job(_) => (Role::Viewer, "looking"),
+            Work::Change(_, (_, Followers::Released), _) => (Role::Admin, "skipping a version"),
+            Work::Change(..) => (Role::Operator, "changing a case"),
+            Work::Replay(order, _) => to_run(order),
+            Work::Steer(..) | Work::GoOn(_) => (Role::Operator, "steering a replay"),
+        };
+        let filters = self.filter.words().into_iter().filter_map(|word| {
+            let (role, term) = to_filter_by(&word, mask)?;
+            Some((
+                role,
+                format!("filtering by `{term}`, which tells of hidden values,"),
+            ))
+        });
+        filters.fold((role, what.to_owned()), |most, next| {
+            if next.0 > most.0 { next } else { most }
+        })
+    }
+}
+
+impl Body {
+    fn work(&self, verb: &Verb) -> Result<Work, Problem> {
+        let needed = |name: &str, text: &Option<String>| {
+            text.clone()
+                .filter(|text| !text.trim().is_empty())
+                .ok_or_else(|| Problem::input(format!("`{verb}` needs `{name}`")))
+        };
+        let run = if self.yes { Run::Real } else { Run::Dry };
+        let sight = match (self.unmask, self.values) {
+            (true, _) => Sight::Plain,
+            (false, true) => Sight::Masked,
+            (false, false) => Sight::Hidden,
+        };
+        let change = |change| {
+            let followers = match (self.skip_version, self.keep_blocked) {
+                _ if self.filter.is_empty() => {
+                    return Err(Problem::input(
+                        "there is no `filter`\nhint: name `cases`, or a `state` for all in it",
+                    ));
+                }
+                (true, true) => {
+                    return Err(Problem::input(
+                        "it is either `skip-version` or `keep-blocked`",
+                    ));
+                }
+                (true, false) => Followers::Released,
+                (false, true) => Followers::Blocked,
+                (false, false) => Followers::Unsaid,
+            };
+            Ok(Work::Change(change, (self.claim_version, followers), run))
+        };
+        let replay = |kind, value| {
+            Work::Replay(
+                Box::new(Order {
+                    kind,
+                    filter: self.filter.clone(),
+                    options: self.options.clone(),
+                    value,
+                    digest: self.digest.clone(),
+                }),
+                run,
+            )
+        };
+        let cursor = |text: &String| {
+            Cursor::parse(text).ok_or_else(|| {
+                Problem::input(
+                    "`after` is not a cursor\nhint: pass the `next` of the previous page",
+                )
+            })
+        };
+        match verb {
+            Verb::List => match self.rows.unwrap_or(ROWS) {
+                rows @ 1..=MOST_ROWS => Ok(Work::List(
+                    rows,
+                    self.after.as_ref().map(cursor).transpose()?,
+                    sight,
+                )),
+                rows => Err(Problem::input(format!(
+                    "`rows`: `{rows}` is not from 1 to {MOST_ROWS}"
+                ))),
+            },
+            Verb::Groups => Ok(Work::Groups),
+            Verb::Select => Ok(Work::Select),
+            Verb::Export => Ok(Work::Export(sight)),
+            Verb::Show => Ok(Work::Show(needed("case", &self.case)?, sight)),
+            Verb::Claim => match self.lease.as_deref().map_or(Ok(LEASE), duration::parse) {
+                Ok(lease) if lease.as_secs() > 0 => change(Change::Claim(lease)),
+                Err(bad) => Err(Problem::input(format!(
+                    "`lease`: {bad}\nhint: like `30m` or `2h`"
+                ))),
+                Ok(_) => Err(Problem::input(
+                    "`lease` is no time of a second or more\nhint: like `30m` or `2h`",
+                )),
+            },
+            Verb::Release => change(Change::Release),
+            Verb::Close => {
+                let closed = State::ALL.into_iter().filter(|state| state.is_closed());
+                let state = closed
+                    .clone()
+                    .find(|state| {
+                        self.r#as
+                            .as_deref()
+                            .is_some_and(|word| word.eq_ignore_ascii_case(state.as_str()))
+                    })
+                    .ok_or_else(|| {
+                        Problem::input(format!(
+                            "`as` is no closed state\nhint: {}",
+                            closed.map(State::as_str).collect::<Vec<_>>().join(", ")
+                        ))
+                    })?;
+                change(Change::Close(state, needed("note", &self.note)?))
+            }
+            Verb::Reopen => change(Change::Reopen),
+            Verb::Replay => Ok(replay(Kind::Replay, None)),
+            Verb::Edit => {
+                let value = self.value.clone().and_then(|shown| shown.into_bytes().ok());
+                let value = value.ok_or_else(|| {
+                    Problem::input("`edit` needs `value`\nhint: a text, or {\"b64\": \"AP8B\"}")
+                })?;
+                Ok(replay(Kind::Edit, Some(value)))
+            }
+            Verb::Jobs => Ok(Work::Jobs),
+            Verb::Job(id) => Ok(Work::Job(id.clone())),
+            Verb::Steer(id, steer) => Ok(Work::Steer(id.clone(), steer.clone())),
+            Verb::Rate(id) => Ok(Work::Steer(
+                id.clone(),
+                Steer::Rate(needed("rate", &self.rate)?),
+            )),
+            Verb::GoOn(id) => Ok(Work::GoOn(id.clone())),
+        }
+    }
+}
+
+/// The least role that may have the records of an order sent, and for what.
+pub(super) fn to_run(order: &Order) -> (Role, &'static str) {
+    match order.kind {
+        Kind::Edit => (Role::Admin, "editing"),
+        Kind::Replay | Kind::Resend if order.options.force_version => {
+            (Role::Admin, "forcing a version")
+        }
+        Kind::Replay | Kind::Resend => (Role::Operator, "replaying"),
+    }
+}
+
+/// The words of somebody's filter, without the values that this role could not have asked for.
+pub(super) fn words_for(role: Role, filter: &Terms, mask: &Mask) -> Vec<String> {
+    let told = |word: String| match to_filter_by(&word, mask) {
+        Some((least, term)) if least > role => format!("--{term}={MASKED}"),
+        Some(_) | None => word,
+    };
+    filter.words().into_iter().map(told).collect()
+}
+
+pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
+    serde_json::from_slice(bytes).map_err(|error| {
+        Problem::input(format!(
+            "the body cannot be read: {:.300}",
+            error.to_string()
+        ))
+    })
+}
+
+/// Whether something matches tells what it holds: a word of a filter takes the role that may see that. With its term.
+fn to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
+    let (term, value) = word.strip_prefix("--")?.split_once('=')?;
+    match term {
+        "header" => {
+            let name = value.split_once('=').map_or(value, |(name, _)| name);
+            Some((
+                if mask.hides(name) {
+                    Role::Admin
+                } else {
+                    Role::Operator
+                },
+                format!("header={name:.64}"),
+            ))
+        }
+        // Each may repeat a masked field.
+        "key" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {
+            Some((Role::Operator, term.to_owned()))
+        }
+        _ => None,
+    }
+}
+
+#[cfg(test)]
+mod tests;

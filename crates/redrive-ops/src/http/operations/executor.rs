@@ -1,0 +1,487 @@
+//! Does what is asked, or notes in the audit why not: on threads that may block, at offices that are kept open.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::ControlFlow;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use axum::http::StatusCode;
+use serde_json::{Value, json};
+use tokio::sync::Semaphore;
+
+use crate::dlq::audit::Action;
+use crate::dlq::change::{Response, digest, tally};
+use crate::dlq::filter::{AWAITING, Terms};
+use crate::dlq::replay::job::Job;
+use crate::dlq::replay::plan::why_in_words;
+use crate::dlq::replay::{Order, draw_id};
+use crate::dlq::select::{Cursor, Shelf};
+use crate::dlq::view::Sight;
+use crate::dlq::{Clocks, DlqError, Office};
+use crate::http::aside;
+use crate::http::operations::call::{Call, ROWS, Run, Verb, Work, to_run, words_for};
+use crate::http::operations::replays::Replays;
+use crate::http::operations::response::{Answer, Problem};
+use crate::http::operations::tokens::{Person, Role};
+use redrive_core::control::Compliance;
+use redrive_core::invisible;
+use redrive_core::replay::ReplayId;
+use redrive_core::time::Monotonic;
+use redrive_kafka::ops::control_client::Actor;
+use redrive_topology::model::{Pipeline, Topology};
+
+/// So many calls are attended at once, and the others wait: each may hold tens of megabytes, beside the workers.
+const AT_ONCE: usize = 4;
+/// For those, for the refusal of a stranger, and for the lag.
+pub(super) const THREADS: usize = AT_ONCE + 2;
+
+/// So many requests that name nobody get into the audit in a minute: anybody can send them, and must not fill it.
+const STRANGERS: u32 = 30;
+const MINUTE: Duration = Duration::from_secs(60);
+const STRANGER: &str = "(unknown)";
+
+/// So many groups of a kind, cases of a change, or jobs are named in an answer.
+const NAMED: usize = 100;
+
+/// An export is held in memory until it is sent. The command line streams larger ones.
+const EXPORT_MIB: usize = 32;
+
+/// Of all pipelines.
+pub(super) struct Clerk {
+    topology: Topology,
+    clocks: Clocks,
+    branches: Vec<Arc<Branch>>,
+    turns: Arc<Semaphore>,
+    /// Strangers wait for each other, and nobody waits for them.
+    strangers_turn: Arc<Semaphore>,
+    /// Since when they are counted, and how many there were.
+    strangers: Mutex<(Monotonic, u32)>,
+    replays: Replays,
+}
+
+/// One pipeline, with the offices that no call is using.
+#[derive(Debug)]
+pub(super) struct Branch {
+    pipeline: Pipeline,
+    idle: Mutex<Vec<Office>>,
+}
+
+/// One call at an office.
+struct Visit<'a> {
+    clerk: &'a Clerk,
+    office: &'a Office,
+    role: Role,
+    action: Action<'a>,
+}
+
+impl Clerk {
+    pub(super) fn new(topology: &Topology, clocks: Clocks) -> Self {
+        let branch = |pipeline: &Pipeline| {
+            Arc::new(Branch {
+                pipeline: pipeline.clone(),
+                idle: Mutex::default(),
+            })
+        };
+        Self {
+            topology: topology.clone(),
+            clocks,
+            branches: topology.pipelines.iter().map(branch).collect(),
+            turns: Arc::new(Semaphore::new(AT_ONCE)),
+            strangers_turn: Arc::new(Semaphore::new(1)),
+            strangers: Mutex::default(),
+            replays: Replays::default(),
+        }
+    }
+
+    /// Their names, in the order of the file.
+    pub(super) fn pipelines(&self) -> Vec<&str> {
+        self.branches
+            .iter()
+            .map(|branch| branch.pipeline.name.as_str())
+            .collect()
+    }
+
+    pub(super) fn branch(&self, pipeline: &str) -> Result<Arc<Branch>, Problem> {
+        self.branches
+            .iter()
+            .find(|branch| branch.pipeline.name == pipeline)
+            .cloned()
+            .ok_or_else(|| {
+                let words = format!(
+                    "there is no pipeline `{pipeline:.200}`\nhint: there are `{}`",
+                    self.pipelines().join("`, `")
+                );
+                Problem::new(StatusCode::NOT_FOUND, words)
+            })
+    }
+
+    /// What is begun is finished, also where nobody waits for the answer any more.
+    pub(super) async fn attend(
+        self: &Arc<Self>,
+        branch: Arc<Branch>,
+        person: Person,
+        call: Call,
+    ) -> Result<Answer, Problem> {
+        self.at_office(&self.turns, branch, move |clerk, office| {
+            let actor = Actor {
+                by: person.name,
+                ticket: call.ticket.clone(),
+            };
+            let action = Action {
+                actor: &actor,
+                what: call.verb.to_string(),
+                filter: call.filter.words(),
+            };
+            let visit = Visit {
+                clerk,
+                office,
+                role: person.role,
+                action,
+            };
+            let (least, what) = call.needs(&office.pipeline().policy.dead_letters.mask);
+            visit.allow((least, &what))?;
+            office.clear_warnings();
+            let done = visit.carry_out(&call);
+            let warnings = office.warnings();
+            done.map(|answer| answer.with(&warnings))
+                .map_err(|problem| problem.with(&warnings))
+        })
+        .await
+    }
+
+    /// Notes that the gate has refused a request, and gives the refusal back.
+    pub(super) async fn turn_away(
+        self: &Arc<Self>,
+        branch: Arc<Branch>,
+        verb: &Verb,
+        problem: Problem,
+    ) -> Problem {
+        let Problem { status, words } = problem;
+        let unnoted = |why: &str| {
+            Problem::new(
+                status,
+                format!("{words}\nthis refusal is not in the audit: {why}"),
+            )
+        };
+        if !self.has_room_for_stranger() {
+            return unnoted("there are too many");
+        }
+        let (what, why) = (verb.to_string(), words.clone());
+        let noted = self.at_office(&self.strangers_turn, branch, move |_, office| {
+            let actor = Actor {
+                by: STRANGER.to_owned(),
+                ticket: None,
+            };
+            Ok(office
+                .refuse(
+                    &Action {
+                        actor: &actor,
+                        what,
+                        filter: Vec::new(),
+                    },
+                    &why,
+                )
+                .to_string())
+        });
+        // What the brokers say is not for strangers.
+        if noted.await.is_ok_and(|told| told == words) {
+            Problem::new(status, words)
+        } else {
+            unnoted("it cannot be written")
+        }
+    }
+
+    /// Interrupts the replays that it runs.
+    pub(super) fn close(&self) {
+        self.replays.interrupt();
+    }
+
+    async fn at_office<T: Send + 'static>(
+        self: &Arc<Self>,
+        turns: &Arc<Semaphore>,
+        branch: Arc<Branch>,
+        work: impl FnOnce(&Self, &Office) -> Result<T, Problem> + Send + 'static,
+    ) -> Result<T, Problem> {
+        let (clerk, turn) = (Arc::clone(self), Arc::clone(turns).acquire_owned().await);
+        aside(move || {
+            let kept = locked(&branch.idle).pop();
+            let office = kept.map_or_else(|| clerk.open(&branch.pipeline), Ok)?;
+            let done = work(&clerk, &office);
+            // A client that has failed may be of no more use.
+            if !done
+                .as_ref()
+                .is_err_and(|problem| problem.status.is_server_error())
+            {
+                locked(&branch.idle).push(office);
+            }
+            drop(turn);
+            done
+        })
+        .await
+    }
+
+    fn open(&self, pipeline: &Pipeline) -> Result<Office, DlqError> {
+        Office::open(&self.topology, pipeline, Arc::clone(&self.clocks))
+    }
+
+    fn has_room_for_stranger(&self) -> bool {
+        let (now, mut counted) = ((self.clocks)().mono, locked(&self.strangers));
+        let (since, count) = if now.since(counted.0) < MINUTE {
+            *counted
+        } else {
+            (now, 0)
+        };
+        *counted = (since, count.saturating_add(1));
+        count < STRANGERS
+    }
+}
+
+impl fmt::Debug for Clerk {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Clerk")
+            .field("pipelines", &self.pipelines())
+            .finish_non_exhaustive()
+    }
+}
+
+impl Visit<'_> {
+    fn allow(&self, (least, what): (Role, &str)) -> Result<(), Problem> {
+        if self.role >= least {
+            return Ok(());
+        }
+        let (by, has, least) = (&self.action.actor.by, self.role.as_str(), least.as_str());
+        let why = format!(
+            "{what} takes the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
+        );
+        Err(Problem::new(
+            StatusCode::FORBIDDEN,
+            self.office.refuse(&self.action, &why).to_string(),
+        ))
+    }
+
+    fn carry_out(&self, call: &Call) -> Result<Answer, Problem> {
+        let (office, actor) = (self.office, self.action.actor);
+        let terms = &office.with_case_numbers(&Shelf::Own, &call.filter)?;
+        let with_terms = |order: &Order| Order {
+            filter: terms.clone(),
+            ..order.clone()
+        };
+        Ok(match &call.work {
+            Work::List(rows, after, sight) => Answer::ok(&self.list(terms, *rows, *after, *sight)?),
+            Work::Select => Answer::ok(&self.select(terms)?),
+            Work::Export(sight) => Answer::ok(&self.export(terms, *sight)?),
+            Work::Groups => {
+                let mut groups =
+                    office.groups(&Shelf::Own, &terms.read(AWAITING, office.now())?)?;
+                groups
+                    .by
+                    .values_mut()
+                    .for_each(|groups| groups.truncate(NAMED));
+                Answer::ok(&groups)
+            }
+            Work::Show(case, sight) => {
+                let dossier = office.dossier(&Shelf::Own, case, *sight)?;
+                self.note_sight(*sight, 1)?;
+                Answer::ok(&dossier)
+            }
+            Work::Change(change, seen, Run::Dry) => {
+                let mut wishes = office.wishes(terms, change, *seen, actor)?;
+                wishes.sort_by_key(|wish| wish.obstacle.is_none());
+                let refused = wishes.partition_point(|wish| wish.obstacle.is_some());
+                let named = wishes
+                    .iter()
+                    .take(NAMED)
+                    .map(|wish| json!({ "subject": wish.subject, "obstacle": wish.obstacle }));
+                Answer::ok(&json!({
+                    "matched": wishes.len(), "refused": refused, "cases": named.collect::<Vec<_>>(), "digest": digest(&wishes),
+                }))
+            }
+            Work::Change(change, seen, Run::Real) => {
+                let mut wishes = office.wishes(terms, change, *seen, actor)?;
+                if let Some(why) = digest(&wishes).refusal(call.digest.as_ref()) {
+                    return Err(office.refuse(&self.action, &why).into());
+                }
+                // The preview listed these as refused, and a claim can expire before the worker reads the request.
+                wishes.retain(|wish| call.digest.is_none() || wish.obstacle.is_none());
+                responded(office.ask(&self.action, &wishes)?)
+            }
+            Work::Replay(order, Run::Dry) => {
+                let plan = office.plan(&with_terms(order), &actor.by)?;
+                let why: BTreeMap<_, _> = plan
+                    .preview
+                    .left_out
+                    .keys()
+                    .map(|why| (*why, why_in_words(why)))
+                    .collect();
+                Answer::ok(&json!({ "preview": plan.preview, "why": why, "digest": plan.digest() }))
+            }
+            Work::Replay(order, Run::Real) => self.begin(
+                draw_id(order.kind.as_str(), office.now()),
+                with_terms(order),
+            )?,
+            Work::Jobs => {
+                let mut jobs = office.jobs()?;
+                // However many have ended since, one that has not is there to be steered.
+                jobs.sort_by_key(|job| job.state.has_ended());
+                Answer::ok(
+                    &json!({ "jobs": jobs.iter().take(NAMED).map(|job| self.told(job)).collect::<Vec<_>>() }),
+                )
+            }
+            Work::Job(id) => {
+                let job = office
+                    .job(id)?
+                    .ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
+                Answer::ok(&self.told(&job))
+            }
+            Work::Steer(id, steer) => Answer::ok(&self.told(&office.steer(id, steer, actor)?)),
+            Work::GoOn(id) => {
+                let refuse = |why: String| Problem::from(office.refuse(&self.action, &why));
+                let job = office
+                    .job(id)?
+                    .ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
+                self.allow(to_run(&job.order))?;
+                if job.is_attended(office.now()) {
+                    return Err(refuse(format!("a process runs job `{id}`")));
+                }
+                self.begin(
+                    id.clone(),
+                    Order {
+                        kind: job.order.kind,
+                        ..Order::default()
+                    },
+                )?
+            }
+        })
+    }
+
+    fn list(
+        &self,
+        terms: &Terms,
+        rows: usize,
+        after: Option<Cursor>,
+        sight: Sight,
+    ) -> Result<Value, DlqError> {
+        let (office, filter) = (self.office, terms.read(AWAITING, self.office.now())?);
+        let page = office.newest(&Shelf::Own, &filter, rows, after)?;
+        // Finding those takes all cases, so only who names them waits for it.
+        let asks_for_lost = filter.names_evidence_lost() && after.is_none();
+        let lost = if asks_for_lost {
+            office.without_evidence(&filter)?
+        } else {
+            Vec::new()
+        };
+        self.note_sight(sight, page.letters.len())?;
+        Ok(json!({
+            "letters": page.letters.iter().map(|letter| office.line(letter, sight)).collect::<Vec<_>>(),
+            "without_evidence": lost.iter().take(rows).map(|(_, id, _)| id.to_string()).collect::<Vec<_>>(),
+            "more": page.more.saturating_add(u64::try_from(lost.len().saturating_sub(rows)).unwrap_or(u64::MAX)),
+            "unread": page.unread,
+            "next": page.next().map(|cursor| cursor.to_string()),
+        }))
+    }
+
+    /// What a filter matches now, and a filter that does not match dead letters that arrive later.
+    fn select(&self, terms: &Terms) -> Result<Value, DlqError> {
+        let office = self.office;
+        let pinned = terms.read(AWAITING, office.now())?.pinned();
+        let filter = pinned.read(AWAITING, office.now())?;
+        let groups = office.groups(&Shelf::Own, &filter)?;
+        let page = office.newest(&Shelf::Own, &filter, ROWS, None)?;
+        Ok(json!({
+            "filter": pinned,
+            "total": groups.total,
+            "groups": groups.by.get("detail").into_iter().flatten().take(NAMED).collect::<Vec<_>>(),
+            "letters": page.letters.iter().map(|letter| office.line(letter, Sight::Hidden)).collect::<Vec<_>>(),
+        }))
+    }
+
+    fn export(&self, terms: &Terms, sight: Sight) -> Result<Value, DlqError> {
+        let (office, filter) = (self.office, terms.read(AWAITING, self.office.now())?);
+        let (mut ndjson, mut exported, mut partial) = (String::new(), 0, 0);
+        office.scan(&Shelf::Own, &filter, |letter| {
+            let line = office.line(&letter, sight);
+            (exported, partial) = (exported + 1, partial + usize::from(!line.is_whole()));
+            ndjson.push_str(&invisible::escape(
+                &serde_json::to_string(&line).unwrap_or_default(),
+            ));
+            ndjson.push('\n');
+            if ndjson.len() > EXPORT_MIB << 20 {
+                ControlFlow::Break(())
+            } else {
+                ControlFlow::Continue(())
+            }
+        })?;
+        if ndjson.len() > EXPORT_MIB << 20 {
+            return Err(DlqError::Input(format!(
+                "the export is larger than the limit of {EXPORT_MIB} MiB\nhint: narrow the filter, or use `redrive dlq export`"
+            )));
+        }
+        self.note_sight(sight, exported)?;
+        Ok(json!({ "exported": exported, "partial": partial, "ndjson": ndjson }))
+    }
+
+    /// Nothing is unmasked that the audit does not know of.
+    fn note_sight(&self, sight: Sight, letters: usize) -> Result<(), DlqError> {
+        match sight {
+            Sight::Plain => {
+                self.office
+                    .audit(&self.action, "unmasked", json!({ "shown": letters }))
+            }
+            Sight::Hidden | Sight::Masked => Ok(()),
+        }
+    }
+
+    fn begin(&self, id: ReplayId, order: Order) -> Result<Answer, DlqError> {
+        let own = self.clerk.open(self.office.pipeline())?;
+        let begun = self
+            .clerk
+            .replays
+            .start(own, id, order, self.action.actor.clone());
+        let job = begun.map_err(|why| self.office.refuse(&self.action, &why))??;
+        Ok(Answer::new(StatusCode::ACCEPTED, &self.told(&job)))
+    }
+
+    /// A job as this role may see it.
+    fn told(&self, job: &Job) -> Value {
+        let filter = words_for(
+            self.role,
+            &job.order.filter,
+            &self.office.pipeline().policy.dead_letters.mask,
+        );
+        json!({
+            "id": job.id, "kind": job.order.kind, "by": job.by, "ticket": job.ticket, "filter": filter,
+            "options": job.order.options, "state": job.state, "why": job.why, "success": job.is_success(),
+            "started": job.started, "rate": job.rate, "planned": job.planned, "sent": job.sent, "under_way": job.under_way(),
+            "results": job.results, "left_out": job.left_out, "left": job.left, "troubles": job.troubles,
+            "differences": job.differences,
+        })
+    }
+}
+
+/// The answers of the owners of tasks; what was not obeyed comes first.
+fn responded(mut responses: Vec<Response>) -> Answer {
+    let counts = tally(&responses);
+    responses.sort_by_key(|response| {
+        (
+            response.result != Compliance::Refused.as_str(),
+            response.is_obeyed(),
+        )
+    });
+    responses.truncate(NAMED);
+    let (status, error) = match responses.first() {
+        Some(first) if first.result == Compliance::Refused.as_str() => {
+            (StatusCode::CONFLICT, Some(&first.words))
+        }
+        Some(first) if !first.is_obeyed() => (StatusCode::ACCEPTED, None),
+        Some(_) | None => (StatusCode::OK, None),
+    };
+    Answer::new(
+        status,
+        &json!({ "error": error, "counts": counts, "responses": responses }),
+    )
+}
+
+fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
+    mutex.lock().unwrap_or_else(PoisonError::into_inner)
+}

@@ -1,0 +1,122 @@
+//! The replays that this process runs, each on a thread of its own: they outlive the request that has begun them.
+
+use std::ops::ControlFlow;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::thread;
+use std::time::Duration;
+
+use crate::dlq::replay::Order;
+use crate::dlq::replay::job::{Job, JobState};
+use crate::dlq::{DlqError, Office};
+use redrive_core::replay::ReplayId;
+use redrive_kafka::ops::control_client::Actor;
+use redrive_telemetry::event::Operated;
+
+/// Each has four clients, and its plan in memory.
+const MOST: usize = 8;
+
+/// So long the end of the process waits for them to say that nobody runs them. One that has not is as good as killed, which loses
+/// nothing.
+const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+
+/// All of them.
+#[derive(Debug, Default)]
+pub(super) struct Replays(Arc<Running>);
+
+#[derive(Debug, Default)]
+struct Running {
+    count: Mutex<usize>,
+    fewer: Condvar,
+    ending: AtomicBool,
+}
+
+/// Counts one until it is dropped.
+struct Seat(Arc<Running>);
+
+impl Replays {
+    /// Waits until a job has begun, or has not. The outer error says why that was not tried, and is not in the audit yet.
+    pub(super) fn start(
+        &self,
+        office: Office,
+        id: ReplayId,
+        order: Order,
+        actor: Actor,
+    ) -> Result<Result<Job, DlqError>, String> {
+        let seat = self.seat().ok_or_else(|| {
+            format!("this process runs `{MOST}` replays already\nhint: let one end, or run it with `redrive dlq replay`")
+        })?;
+        let (tell, told) = crossbeam_channel::bounded(1);
+        let work = move || {
+            let runner = match office.begin(&id, &order, &actor) {
+                Ok(runner) => runner,
+                Err(error) => return drop(tell.send(Err(error))),
+            };
+            // It goes on whether anybody still waits or not.
+            drop(tell.send(Ok(runner.job().clone())));
+            let turn = |_: &Job| {
+                if seat.0.ending.load(Ordering::Relaxed) {
+                    ControlFlow::Break(())
+                } else {
+                    ControlFlow::Continue(())
+                }
+            };
+            let detail = match runner.run(turn) {
+                Ok(Job {
+                    state: JobState::Interrupted,
+                    ..
+                }) => "the process ends".to_owned(),
+                Ok(_) => return,
+                Err(error) => error.to_string(),
+            };
+            Operated::Interrupted {
+                pipeline: &office.pipeline().name,
+                replay: id.as_str(),
+                detail: &detail,
+            }
+            .tell();
+            // Its clients are closed before the process may end.
+            drop(office);
+            drop(seat);
+        };
+        thread::Builder::new()
+            .name("replay".to_owned())
+            .spawn(work)
+            .map_err(|error| format!("the system gives no thread: {error}"))?;
+        told.recv().map_err(|_| {
+            "the replay has ended before it began\nhint: the log of this process says why"
+                .to_owned()
+        })
+    }
+
+    /// Has them stop where they are, and waits a little for that.
+    pub(super) fn interrupt(&self) {
+        self.0.ending.store(true, Ordering::Relaxed);
+        drop(
+            self.0
+                .fewer
+                .wait_timeout_while(self.0.count(), LEAVE_WITHIN, |count| *count > 0),
+        );
+    }
+
+    fn seat(&self) -> Option<Seat> {
+        let mut count = self.0.count();
+        (*count < MOST).then(|| {
+            *count += 1;
+            Seat(Arc::clone(&self.0))
+        })
+    }
+}
+
+impl Running {
+    fn count(&self) -> MutexGuard<'_, usize> {
+        self.count.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        *self.0.count() -= 1;
+        self.0.fewer.notify_all();
+    }
+}

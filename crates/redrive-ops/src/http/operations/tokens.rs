@@ -1,0 +1,258 @@
+//! `http.tokens-file`: a table for each person, with a role and a token.
+//!
+//! Only the SHA-256 of a token is kept, and no message repeats anything that may be one.
+
+use std::collections::BTreeMap;
+use std::fmt;
+use std::ops::Range;
+use std::path::{Path, PathBuf};
+
+use sha2::{Digest, Sha256};
+use subtle::ConstantTimeEq;
+use toml::de::{DeTable, DeValue};
+
+use redrive_core::control::{LONGEST_NAME, is_name};
+use redrive_topology::diagnostic::{MOST_SHOWN, pasted_character, shortened};
+use redrive_topology::text_file::{self, TextError};
+use redrive_topology::toml_size;
+
+/// As much as a Kubernetes Secret holds.
+const LARGEST_FILE: u64 = 1 << 20;
+/// Nothing slows down whoever guesses, so a token must be beyond that: 96 bits in base64.
+const SHORTEST_TOKEN: usize = 16;
+/// It has to fit a cookie.
+const LONGEST_TOKEN: usize = 512;
+
+const FORM: &str =
+    "each person is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
+
+/// What somebody may do; each may do all that those before it may.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Role {
+    /// Sees cases and replays, without values.
+    Viewer,
+    /// Sees values but for what is masked; changes cases, replays.
+    Operator,
+    /// Unmasks, edits, forces and skips versions.
+    Admin,
+}
+
+/// Whom a token names.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct Person {
+    /// For the audit.
+    pub(super) name: String,
+    pub(super) role: Role,
+}
+
+/// All who may come in.
+pub struct Tokens(Vec<(Hash, Person)>);
+
+/// The file cannot be used; with its mistakes, each with its line and a hint.
+#[derive(Debug, thiserror::Error)]
+#[error("`http.tokens-file`: `{}` {words}", path.display())]
+pub struct TokensError {
+    path: PathBuf,
+    words: String,
+}
+
+type Hash = [u8; 32];
+
+/// Where in the text, what, and the next step.
+type Mistake = (Range<usize>, String, &'static str);
+
+impl Role {
+    /// Its word in the file and in answers.
+    pub(super) const fn as_str(self) -> &'static str {
+        match self {
+            Self::Viewer => "viewer",
+            Self::Operator => "operator",
+            Self::Admin => "admin",
+        }
+    }
+}
+
+impl Tokens {
+    pub(super) fn load(path: &Path) -> Result<Self, TokensError> {
+        let text = text_file::read(path, LARGEST_FILE).map_err(|error| match error {
+            TextError::Io(error) => format!(
+                "cannot be read: {error}\nhint: a relative path begins at the folder in which redrive is started"
+            ),
+            TextError::TooLarge(_) | TextError::Encoding | TextError::NotUtf8(_) => format!("cannot be read: {error}"),
+        });
+        text.and_then(|text| Self::read(&text))
+            .map_err(|words| TokensError {
+                path: path.to_owned(),
+                words,
+            })
+    }
+
+    /// Whose token this is. Takes as long whoever's it is, and however much of it is right.
+    pub(super) fn holder(&self, token: &str) -> Option<&Person> {
+        let hash = is_token(token).then(|| hash(token))?;
+        self.0.iter().fold(None, |found, (known, person)| {
+            if known.as_slice().ct_eq(hash.as_slice()).into() {
+                Some(person)
+            } else {
+                found
+            }
+        })
+    }
+
+    pub fn read(text: &str) -> Result<Self, String> {
+        toml_size::check(text).map_err(|error| format!("cannot be read: {error}"))?;
+        let (mut tokens, mut mistakes) = (BTreeMap::<Hash, Person>::new(), Vec::<Mistake>::new());
+        match DeTable::parse(text) {
+            // Its own words would quote the line.
+            Err(error) => {
+                let span = error.span().unwrap_or_default();
+                let hint = pasted_character(text, &span).unwrap_or(FORM);
+                mistakes.push((span, format!("no TOML: {}", error.message()), hint));
+            }
+            Ok(all) if all.get_ref().is_empty() => {
+                mistakes.push((0..0, "it names nobody".to_owned(), FORM))
+            }
+            Ok(all) => {
+                for (name, keys) in all.get_ref() {
+                    match entry(name.get_ref(), name.span(), keys.get_ref()) {
+                        Ok((hash, person)) => {
+                            let first = tokens.entry(hash).or_insert_with(|| person.clone());
+                            if *first != person {
+                                let what =
+                                    format!("`{}` has the token of `{}`", person.name, first.name);
+                                mistakes.push((
+                                    name.span(),
+                                    what,
+                                    "a token names one person for the audit: make another",
+                                ));
+                            }
+                        }
+                        Err(mistake) => mistakes.push(mistake),
+                    }
+                }
+            }
+        }
+        mistakes.sort_by_key(|(place, ..)| place.start);
+        let told = |(place, what, hint): &Mistake| {
+            let line = 1 + text
+                .bytes()
+                .take(place.start)
+                .filter(|byte| *byte == b'\n')
+                .count();
+            format!("\nline {line}: {}\nhint: {hint}", shortened(what))
+        };
+        let mut told: String = mistakes.iter().take(MOST_SHOWN).map(told).collect();
+        if mistakes.len() > MOST_SHOWN {
+            told += &format!(
+                "\nthe first {MOST_SHOWN} of {} problems are shown",
+                mistakes.len()
+            );
+        }
+        if told.is_empty() {
+            Ok(Self(tokens.into_iter().collect()))
+        } else {
+            Err(format!("cannot be used{told}"))
+        }
+    }
+}
+
+impl fmt::Debug for Tokens {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_list()
+            .entries(self.0.iter().map(|(_, person)| person))
+            .finish()
+    }
+}
+
+fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, Person), Mistake> {
+    let Some(keys) = keys.as_table() else {
+        return Err((place, "this is no table".to_owned(), FORM));
+    };
+    if !is_name(name) {
+        let what = format!("a name has 1 to {LONGEST_NAME} bytes, and no control characters");
+        return Err((place, what, "name the person as the audit is to"));
+    }
+    let (mut role, mut hashes) = (None, Vec::new());
+    for (key, value) in keys {
+        let wrong = |what: &str, hint| (key.span(), format!("`{name}` has {what}"), hint);
+        let text = value.get_ref().as_str().unwrap_or_default();
+        match &**key.get_ref() {
+            "role" => {
+                let known = [Role::Viewer, Role::Operator, Role::Admin]
+                    .into_iter()
+                    .find(|role| role.as_str().eq_ignore_ascii_case(text));
+                role = Some(known.ok_or_else(|| {
+                    wrong("an unknown `role`", "`viewer`, `operator` or `admin`")
+                })?);
+            }
+            "token" if is_token(text) => hashes.push(hash(text)),
+            "token" => {
+                let what = format!(
+                    "a `token` that is not {SHORTEST_TOKEN} to {LONGEST_TOKEN} letters, digits and `-._~+/=`"
+                );
+                return Err(wrong(&what, "`openssl rand -hex 24` makes one"));
+            }
+            "sha256" => hashes.push(unhex(text).ok_or_else(|| {
+                wrong(
+                    "a `sha256` that is not 64 hexadecimal digits",
+                    "`printf %s \"$TOKEN\" | sha256sum` makes it",
+                )
+            })?),
+            _ => {
+                return Err(wrong(
+                    "an unknown key",
+                    "`role`, `token` or `sha256`; a name with a dot needs quotes",
+                ));
+            }
+        }
+    }
+    match (role, hashes.as_slice()) {
+        (Some(role), [hash]) => Ok((
+            *hash,
+            Person {
+                name: name.to_owned(),
+                role,
+            },
+        )),
+        _ => Err((
+            place,
+            format!("`{name}` needs a `role`, and either `token` or `sha256`"),
+            FORM,
+        )),
+    }
+}
+
+/// What a `Bearer` header (RFC 6750, 2.1) and a cookie both carry as it is.
+fn is_token(text: &str) -> bool {
+    (SHORTEST_TOKEN..=LONGEST_TOKEN).contains(&text.len())
+        && text
+            .bytes()
+            .all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=".contains(&byte))
+}
+
+fn hash(token: &str) -> Hash {
+    Sha256::digest(token).into()
+}
+
+fn unhex(text: &str) -> Option<Hash> {
+    let digits: Vec<u32> = text
+        .chars()
+        .map(|digit| digit.to_digit(16))
+        .collect::<Option<_>>()?;
+    let byte = |pair: &[u32]| {
+        if let [high, low] = pair {
+            u8::try_from(high * 16 + low).ok()
+        } else {
+            None
+        }
+    };
+    digits
+        .chunks(2)
+        .map(byte)
+        .collect::<Option<Vec<u8>>>()?
+        .try_into()
+        .ok()
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,114 @@
+//! The last bulletin of every worker that lives. Those of this process come directly, so they are there without a broker.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use crate::lag::heartbeat::Bulletin;
+use redrive_core::position::Partition;
+use redrive_core::time::Monotonic;
+
+/// A worker that is silent for so long counts as gone: by then its `/live` fails, too.
+pub(super) const SILENCE: Duration = Duration::from_secs(10);
+
+/// By the key of the bulletins; clones share it.
+#[derive(Clone, Debug, Default)]
+pub struct Board {
+    posted: Arc<Mutex<BTreeMap<String, Posted>>>,
+    /// By pipeline: what the workers of this process say as [`Bulletin::saw_growth`].
+    growth: Arc<Mutex<BTreeMap<String, bool>>>,
+}
+
+#[derive(Clone, Debug)]
+struct Posted {
+    bulletin: Arc<Bulletin>,
+    heard: Monotonic,
+    is_own: bool,
+}
+
+impl Board {
+    /// Of a worker of this process.
+    pub fn post(&self, key: &str, bulletin: Arc<Bulletin>, now: Monotonic) {
+        self.lock().insert(
+            key.to_owned(),
+            Posted {
+                bulletin,
+                heard: now,
+                is_own: true,
+            },
+        );
+    }
+
+    pub(super) fn note_growth(&self, pipeline: &str, seen: bool) {
+        self.growth
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner)
+            .insert(pipeline.to_owned(), seen);
+    }
+
+    /// Of the pipeline of such a worker.
+    pub fn saw_growth(&self, key: &str) -> bool {
+        let growth = self.growth.lock().unwrap_or_else(PoisonError::into_inner);
+        key.split_once('/')
+            .is_some_and(|(pipeline, _)| growth.get(pipeline) == Some(&true))
+    }
+
+    /// A task has left that worker.
+    pub fn withdraw(&self, key: &str, task: Partition) {
+        if let Some(posted) = self.lock().get_mut(key) {
+            Arc::make_mut(&mut posted.bulletin).tasks.remove(&task.0);
+        }
+    }
+
+    /// A record of the topic. Any bytes may stand there.
+    pub(super) fn hear(&self, key: &[u8], value: Option<&[u8]>, now: Monotonic) {
+        let Ok(key) = str::from_utf8(key) else { return };
+        if self.lock().get(key).is_some_and(|posted| posted.is_own) {
+            return;
+        }
+        match value.map(serde_json::from_slice) {
+            None => drop(self.lock().remove(key)),
+            Some(Ok(bulletin)) => drop(self.lock().insert(
+                key.to_owned(),
+                Posted {
+                    bulletin: Arc::new(bulletin),
+                    heard: now,
+                    is_own: false,
+                },
+            )),
+            Some(Err(_)) => {}
+        }
+    }
+
+    /// The workers of a pipeline with their names, in the order in which they were last heard.
+    pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Bulletin>)> {
+        let mut board = self.lock();
+        board.retain(|_, posted| now.since(posted.heard) <= SILENCE);
+        let mut live: Vec<_> = of(&board, pipeline).collect();
+        live.sort_by_key(|(_, posted)| (posted.heard, posted.bulletin.at));
+        live.into_iter()
+            .map(|(name, posted)| (name.to_owned(), Arc::clone(&posted.bulletin)))
+            .collect()
+    }
+
+    /// The tasks of a pipeline that this process has.
+    pub(super) fn own_tasks(&self, pipeline: &str) -> BTreeSet<i32> {
+        of(&self.lock(), pipeline)
+            .filter(|(_, posted)| posted.is_own)
+            .flat_map(|(_, posted)| posted.bulletin.tasks.keys().copied())
+            .collect()
+    }
+
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<String, Posted>> {
+        self.posted.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+fn of<'a>(
+    board: &'a BTreeMap<String, Posted>,
+    pipeline: &str,
+) -> impl Iterator<Item = (&'a str, &'a Posted)> {
+    board.iter().filter_map(move |(key, posted)| {
+        Some((key.strip_prefix(pipeline)?.strip_prefix('/')?, posted))
+    })
+}

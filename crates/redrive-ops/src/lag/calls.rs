@@ -1,0 +1,171 @@
+//! Recent handler calls: the history that a worker keeps for its heartbeat, and the sum over the workers of a pipeline.
+//!
+//! Failures do not age out while nothing replaces them. The cause therefore stays visible after a backlog has been
+//! dead-lettered, and between the probes of an open circuit breaker.
+
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::lag::heartbeat::{CallNews, FailureNews};
+use crate::lag::report::{RecentCalls, RecentFailure};
+use redrive_core::calls::{CallCounts, FailureKind, Failures};
+use redrive_core::time::Monotonic;
+use redrive_telemetry::cause;
+
+/// Calls within this time are recent.
+const WINDOW: Duration = Duration::from_secs(30);
+
+/// A heartbeat is written every second, so it has only the most frequent kinds, and their details are truncated.
+const MAX_KINDS: usize = 3;
+const MAX_DETAIL_CHARS: usize = 300;
+
+/// The recent calls of one worker, oldest first.
+#[derive(Debug, Default)]
+pub struct CallHistory {
+    /// The last [`WINDOW`]. If the latest sample has only failures, the window ends there and not at the present.
+    samples: VecDeque<Sample>,
+    /// The [`WINDOW`] that ends at the latest failure.
+    failures: VecDeque<(Monotonic, BTreeMap<FailureKind, Failures>)>,
+    consecutive_failures: u64,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct Sample {
+    at: Monotonic,
+    succeeded: u64,
+    failed: u64,
+}
+
+impl CallHistory {
+    /// Takes the calls since the previous sample.
+    pub fn record(&mut self, counts: CallCounts, now: Monotonic) {
+        let (succeeded, failed) = (
+            counts.succeeded,
+            sum(counts.failed.values().map(|it| it.count)),
+        );
+        if succeeded > 0 || failed > 0 {
+            self.samples.push_back(Sample {
+                at: now,
+                succeeded,
+                failed,
+            });
+            self.consecutive_failures = if succeeded > 0 {
+                0
+            } else {
+                self.consecutive_failures.saturating_add(failed)
+            };
+        }
+        let end = self
+            .samples
+            .back()
+            .filter(|last| last.succeeded == 0)
+            .map_or(now, |last| last.at);
+        self.samples.retain(|sample| end.since(sample.at) < WINDOW);
+        if failed > 0 {
+            self.failures.retain(|(at, _)| now.since(*at) < WINDOW);
+            self.failures.push_back((now, counts.failed));
+        }
+    }
+
+    /// The part of a heartbeat that reports calls. `url` must be redacted.
+    pub fn news(&self, url: Option<&str>, now: Monotonic) -> CallNews {
+        let age = |at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX);
+        let mut kinds = BTreeMap::new();
+        for (at, failed) in self.failures.iter().rev() {
+            for (kind, failures) in failed {
+                let (count, ..) = kinds.entry(kind).or_insert((0_u64, *at, &failures.detail));
+                *count = count.saturating_add(failures.count);
+            }
+        }
+        let mut kinds = Vec::from_iter(kinds);
+        kinds.sort_by_key(|(_, (count, at, _))| Reverse((*count, *at)));
+        let failures = kinds
+            .into_iter()
+            .take(MAX_KINDS)
+            .map(|(kind, (count, at, detail))| FailureNews {
+                class: kind.class.as_str().to_owned(),
+                reason: kind.reason.to_string(),
+                status: kind.status,
+                count,
+                age: age(at),
+                detail: detail.chars().take(MAX_DETAIL_CHARS).collect(),
+                url: url
+                    .filter(|_| cause::is_from_handler(&kind.reason))
+                    .map(str::to_owned),
+            });
+        CallNews {
+            succeeded: sum(self.samples.iter().map(|sample| sample.succeeded)),
+            failed: sum(self.samples.iter().map(|sample| sample.failed)),
+            consecutive_failures: self.consecutive_failures,
+            age: self.samples.back().map(|last| age(last.at)),
+            failures: failures.collect(),
+        }
+    }
+}
+
+/// The calls of all workers; `None` if no worker reports any, as with workers of an older version.
+pub(super) fn total(workers: &[&CallNews]) -> Option<RecentCalls> {
+    let active = latest(
+        workers
+            .iter()
+            .filter_map(|news| Some((news.age?, *news)))
+            .collect(),
+    );
+    let of = |count: fn(&CallNews) -> u64| sum(active.iter().map(|(_, news)| count(news)));
+    let all_fail = active.iter().all(|(_, news)| news.consecutive_failures > 0);
+    (!workers.is_empty()).then(|| RecentCalls {
+        succeeded: of(|news| news.succeeded),
+        failed: of(|news| news.failed),
+        consecutive_failures: if all_fail {
+            of(|news| news.consecutive_failures)
+        } else {
+            0
+        },
+        age_seconds: active
+            .first()
+            .map(|(age, _)| Duration::from_millis(*age).as_secs_f64()),
+    })
+}
+
+/// The most frequent kind among the latest failures of all workers.
+pub(super) fn most_frequent(workers: &[&CallNews]) -> Option<RecentFailure> {
+    let all = workers.iter().flat_map(|news| &news.failures);
+    let mut kinds = BTreeMap::new();
+    for (_, failure) in latest(all.map(|failure| (failure.age, failure)).collect()) {
+        let kind = (&failure.class, &failure.reason, failure.status);
+        let (count, _) = kinds.entry(kind).or_insert((0_u64, failure));
+        *count = count.saturating_add(failure.count);
+    }
+    let (count, last) = kinds
+        .into_values()
+        .max_by_key(|(count, last)| (*count, Reverse(last.age)))?;
+    Some(RecentFailure {
+        class: last.class.clone(),
+        reason: last.reason.clone(),
+        status: last.status,
+        count,
+        age_seconds: Duration::from_millis(last.age).as_secs_f64(),
+        summary: cause::describe(&last.class, &last.reason, last.status),
+        hint: last
+            .reason
+            .parse()
+            .ok()
+            .and_then(|reason| cause::hint(&reason, last.status)),
+        detail: Some(last.detail.clone()).filter(|detail| !detail.is_empty()),
+        url: last.url.clone(),
+    })
+}
+
+/// Keeps the items whose age in milliseconds is within [`WINDOW`] of the newest, newest first. The old failures of an idle
+/// worker must not outweigh the present calls of another.
+fn latest<T>(mut items: Vec<(u64, T)>) -> Vec<(u64, T)> {
+    items.sort_by_key(|(age, _)| *age);
+    let newest = items.first().map_or(0, |(age, _)| *age);
+    items.retain(|(age, _)| Duration::from_millis(age - newest) < WINDOW);
+    items
+}
+
+fn sum(counts: impl Iterator<Item = u64>) -> u64 {
+    counts.fold(0, u64::saturating_add)
+}

@@ -1,0 +1,107 @@
+//! The cases of a pipeline, from what the owners of its tasks tell.
+
+use std::borrow::Cow;
+
+use crate::lag::heartbeat::CaseNews;
+use crate::lag::report::Cases;
+use crate::lag::workers::Crew;
+use redrive_core::case::State;
+use redrive_core::position::Lane;
+use redrive_core::time::Timestamp;
+use redrive_kafka::admin::offsets::{Reading, Retention};
+use redrive_topology::model::Pipeline;
+
+/// `None` unless all have: a sum of some would look like progress.
+pub(super) fn of(
+    crew: &Crew<'_>,
+    pipeline: &Pipeline,
+    reading: &Reading,
+    now: Timestamp,
+) -> Option<Cases> {
+    let news: Vec<_> = reading
+        .tasks()
+        .map(|task| crew.owner(task)?.1.cases.as_ref())
+        .collect::<Option<_>>()?;
+    let (policy, age) = (&pipeline.policy.dead_letters, |since| {
+        now.since(Timestamp::from_millis(since)).as_secs_f64()
+    });
+    let source_kept = match reading.retention.get(&Lane::Source) {
+        Some(Retention::Age(kept)) => Some(kept.as_secs_f64()),
+        Some(Retention::Size | Retention::Never) | None => None,
+    };
+    let left_of = |born| source_kept.map(|kept| kept - age(born));
+    // A full list may end before records that are about to expire: they do so no sooner than its last one.
+    let full = news
+        .iter()
+        .filter(|news| news.references.len() >= CaseNews::MOST_REFERENCES);
+    let untold = full
+        .filter_map(|news| left_of(news.references.last()?.0))
+        .reduce(f64::min);
+    let news: Vec<_> = news
+        .into_iter()
+        .map(|news| without_source(news, |born| left_of(born).is_some_and(|left| left < 0.0)))
+        .collect();
+    let mut cases = Cases {
+        owner: policy.owner.clone(),
+        runbook: policy.runbook.clone(),
+        ..Cases::default()
+    };
+    for state in State::ALL {
+        let told = || {
+            news.iter()
+                .filter_map(|news| news.states.get(state.as_str()))
+        };
+        cases.states.insert(
+            state.as_str(),
+            told().map(|(count, _)| *count).fold(0, u64::saturating_add),
+        );
+        let oldest = told()
+            .map(|(_, opened)| *opened)
+            .min()
+            .filter(|_| !state.is_finished());
+        cases
+            .oldest_seconds
+            .extend(oldest.map(|opened| (state.as_str(), age(opened))));
+    }
+    let awaiting = State::ALL
+        .into_iter()
+        .filter(|state| state.awaits_person())
+        .filter_map(|state| cases.oldest_seconds.get(state.as_str()));
+    let referred = news
+        .iter()
+        .flat_map(|news| &news.references)
+        .filter_map(|(born, ..)| left_of(*born));
+    cases.evidence_expires_seconds = awaiting
+        .map(|age| policy.retention.as_secs_f64() - age)
+        .chain(referred)
+        .chain(untold)
+        .reduce(f64::min);
+    (!news.is_empty()).then_some(cases)
+}
+
+/// What a task tells, with those cases as `evidence-lost` that await a person and refer to a source record that `is_gone`.
+fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> Cow<'_, CaseNews> {
+    let is_lost = |(born, state, _): &(i64, String, u64)| {
+        is_gone(*born) && state != State::Replaying.as_str()
+    };
+    if !news.references.iter().any(is_lost) {
+        return Cow::Borrowed(news);
+    }
+    let (lost, references) = news
+        .references
+        .iter()
+        .cloned()
+        .partition::<Vec<_>, _>(is_lost);
+    let mut states = news.states.clone();
+    for (_, state, cases) in lost {
+        let Some((count, opened)) = states.remove(&state) else {
+            continue;
+        };
+        states.extend((count > cases).then(|| (state, (count - cases, opened))));
+        let (sum, oldest) = states
+            .entry(State::EvidenceLost.as_str().to_owned())
+            .or_insert((0, opened));
+        (*sum, *oldest) = (sum.saturating_add(cases), opened.min(*oldest));
+    }
+    Cow::Owned(CaseNews { states, references })
+}

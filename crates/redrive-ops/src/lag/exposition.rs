@@ -1,0 +1,285 @@
+//! The report in Prometheus' text format.
+//!
+//! Written anew for every scrape, so no series outlives its partition; and without a registry, which would keep a set of labels
+//! for each of tens of thousands. Every label is a number, a word of redrive or a name that Kafka takes for a topic: none needs
+//! an escape.
+
+use std::borrow::Borrow;
+use std::fmt;
+
+use crate::lag::cache::Board;
+use crate::lag::incident::IncidentKind;
+use crate::lag::report::{Cases, Held, Lag, Numbers, PipelineLag};
+use crate::lag::state::State;
+use redrive_core::forecast::approximate;
+
+/// A gauge: its name, its help, and its value where it has one.
+type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
+
+const OF_PARTITION: [Family<Numbers>; 8] = [
+    (
+        "redrive_due_records",
+        "Offsets that are due and have no fate.",
+        |it| Some(approximate(it.due)),
+    ),
+    (
+        "redrive_waiting_records",
+        "Offsets that wait for their time.",
+        |it| Some(approximate(it.waiting)),
+    ),
+    (
+        "redrive_uncommitted_records",
+        "Offsets behind the first record of an open transaction.",
+        |it| Some(approximate(it.uncommitted)),
+    ),
+    (
+        "redrive_classic_lag_records",
+        "High watermark minus committed offset.",
+        |it| Some(approximate(it.classic)),
+    ),
+    (
+        "redrive_due_lag_seconds",
+        "For how long the first record without a fate has been due.",
+        |it| it.due_lag_seconds,
+    ),
+    (
+        "redrive_next_due_seconds",
+        "Until the first record is due, where any waits.",
+        |it| it.next_due_seconds,
+    ),
+    (
+        "redrive_retention_margin_offsets",
+        "Committed offset minus log start.",
+        |it| Some(signed(it.retention_margin)),
+    ),
+    (
+        "redrive_expires_in_seconds",
+        "Until retention may delete the first record without a fate.",
+        |it| it.expires_in_seconds,
+    ),
+];
+
+/// As kafka-lag-exporter names them.
+const COMPAT: [Family<Numbers>; 2] = [
+    (
+        "kafka_consumergroup_group_lag",
+        "As redrive_due_records.",
+        |it| Some(approximate(it.due)),
+    ),
+    (
+        "kafka_consumergroup_group_lag_seconds",
+        "As redrive_due_lag_seconds.",
+        |it| it.due_lag_seconds,
+    ),
+];
+
+const OF_TASK: [Family<Held>; 3] = [
+    (
+        "redrive_held_records",
+        "Records that are held behind their keys.",
+        |it| count(it.records),
+    ),
+    (
+        "redrive_held_oldest_seconds",
+        "Age of the oldest held record, by its timestamp in the source.",
+        |it| it.oldest_seconds,
+    ),
+    (
+        "redrive_version_keys",
+        "Keys of which the guard has a version.",
+        |it| count(it.version_keys?),
+    ),
+];
+
+const OF_PIPELINE: [Family<PipelineLag>; 9] = [
+    (
+        "redrive_consecutive_failures",
+        "Failed calls since the last success while a pipeline is FAILING, else 0.",
+        |it| {
+            it.recent_calls.map(|calls| {
+                if it.is_failing() {
+                    approximate(calls.consecutive_failures)
+                } else {
+                    0.0
+                }
+            })
+        },
+    ),
+    (
+        "redrive_case_evidence_expires_seconds",
+        "Until retention may delete the evidence of the first case that awaits a person.",
+        |it| it.cases.as_ref()?.evidence_expires_seconds,
+    ),
+    (
+        "redrive_unacknowledged_lost_records",
+        "Offsets that were deleted unread, until `redrive lag ack`.",
+        |it| it.total.map(|_| approximate(it.lost())),
+    ),
+    (
+        "redrive_live_workers",
+        "Workers of all processes that are heard.",
+        |it| count(it.workers.len()),
+    ),
+    (
+        "redrive_arrivals_per_second",
+        "Records that come to the source.",
+        |it| Some(it.forecast?.arrivals_per_second),
+    ),
+    (
+        "redrive_completions_per_second",
+        "Records that are handled with success.",
+        |it| Some(it.forecast?.completions_per_second),
+    ),
+    (
+        "redrive_drain_seconds",
+        "Until the backlog is gone; absent without one, or where it does not shrink.",
+        |it| it.forecast?.drain_seconds.map(approximate),
+    ),
+    (
+        "redrive_lag_refresh_seconds",
+        "How long the last look at the brokers took.",
+        |it| Some(it.took_seconds),
+    ),
+    (
+        "redrive_lag_refreshed_timestamp_seconds",
+        "When that was.",
+        |it| Some(signed(it.at) / 1000.0),
+    ),
+];
+
+/// By the place of a state among the findings.
+const OF_STATE: [Family<Option<usize>>; 2] = [
+    (
+        "redrive_pipeline_state",
+        "1 for the first state that holds, else 0.",
+        |place| Some(f64::from(*place == Some(0))),
+    ),
+    (
+        "redrive_pipeline_condition",
+        "1 for every state that holds, else 0.",
+        |place| Some(f64::from(place.is_some())),
+    ),
+];
+
+const OF_INCIDENT: [Family<bool>; 1] = [(
+    "redrive_pipeline_incident",
+    "1 for the incident that a pipeline has, else 0.",
+    |has| Some(f64::from(*has)),
+)];
+
+/// How many cases a state has, and the age of the oldest.
+const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
+    (
+        "redrive_cases",
+        "Cases of dead letters by state.",
+        |(count, _)| Some(approximate(*count)),
+    ),
+    (
+        "redrive_case_oldest_seconds",
+        "Age of the oldest case of an unfinished state.",
+        |(_, oldest)| *oldest,
+    ),
+];
+
+/// A report as it is scraped.
+pub(super) struct Exposition<'a> {
+    pub(super) lag: &'a Lag,
+    /// Where only the partitions of this process have series.
+    pub(super) own: Option<&'a Board>,
+    pub(super) compat: bool,
+}
+
+impl fmt::Display for Exposition<'_> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let (mut pipelines, mut partitions, mut compat, mut tasks, mut states) =
+            (Vec::new(), Vec::new(), Vec::new(), Vec::new(), Vec::new());
+        let (mut cases, mut incidents) = (Vec::new(), Vec::new());
+        for it in &self.lag.pipelines {
+            let of = format!(r#"app="{}",pipeline="{}""#, self.lag.app, it.pipeline);
+            let own = self.own.map(|board| board.own_tasks(&it.pipeline));
+            let is_shown = |task| own.as_ref().is_none_or(|own| own.contains(&task));
+            for lane in &it.lanes {
+                for one in lane.partitions.iter().filter(|one| is_shown(one.partition)) {
+                    let (group, topic, number) = (&it.group, &lane.topic, one.partition);
+                    partitions.push((
+                        format!(r#"{of},lane="{}",partition="{number}""#, lane.lane),
+                        &one.numbers,
+                    ));
+                    compat.extend(self.compat.then(|| {
+                        (
+                            format!(r#"group="{group}",topic="{topic}",partition="{number}""#),
+                            &one.numbers,
+                        )
+                    }));
+                }
+            }
+            let held = it.held.iter().filter(|held| is_shown(held.partition));
+            tasks
+                .extend(held.map(|held| (format!(r#"{of},partition="{}""#, held.partition), held)));
+            let place = |state| {
+                it.findings
+                    .iter()
+                    .position(|finding| finding.state == state)
+            };
+            states.extend(
+                State::ALL
+                    .map(|state| (format!(r#"{of},state="{}""#, state.as_str()), place(state))),
+            );
+            let incident = it.incident.as_ref().map(|incident| incident.kind);
+            incidents.extend(IncidentKind::ALL.map(|kind| {
+                (
+                    format!(r#"{of},kind="{}""#, kind.as_str()),
+                    incident == Some(kind),
+                )
+            }));
+            if let Some(Cases {
+                states,
+                oldest_seconds,
+                ..
+            }) = &it.cases
+            {
+                let of_state = |(state, count): (&&str, &u64)| {
+                    (
+                        format!(r#"{of},state="{state}""#),
+                        (*count, oldest_seconds.get(state).copied()),
+                    )
+                };
+                cases.extend(states.iter().map(of_state));
+            }
+            pipelines.push((of, it));
+        }
+        write(f, &OF_PARTITION, &partitions)?;
+        write(f, &COMPAT, &compat)?;
+        write(f, &OF_TASK, &tasks)?;
+        write(f, &OF_PIPELINE, &pipelines)?;
+        write(f, &OF_CASES, &cases)?;
+        write(f, &OF_INCIDENT, &incidents)?;
+        write(f, &OF_STATE, &states)
+    }
+}
+
+fn write<T>(
+    f: &mut fmt::Formatter<'_>,
+    families: &[Family<T>],
+    series: &[(String, impl Borrow<T>)],
+) -> fmt::Result {
+    for (name, help, value) in families {
+        let mut known = series
+            .iter()
+            .filter_map(|(labels, it)| Some((labels, value(it.borrow())?)))
+            .peekable();
+        if known.peek().is_some() {
+            writeln!(f, "# HELP {name} {help}\n# TYPE {name} gauge")?;
+        }
+        known.try_for_each(|(labels, value)| writeln!(f, "{name}{{{labels}}} {value}"))?;
+    }
+    Ok(())
+}
+
+fn count(count: usize) -> Option<f64> {
+    u64::try_from(count).ok().map(approximate)
+}
+
+fn signed(number: i64) -> f64 {
+    approximate(number.unsigned_abs()) * if number < 0 { -1.0 } else { 1.0 }
+}

@@ -1,0 +1,195 @@
+//! What a worker says of itself every second: JSON under the key `<pipeline>/<instance>/<thread>`, and no value when it ends.
+//!
+//! What is left out has its default, and what is not known is passed over: versions read each other. Times are milliseconds
+//! since 1970 by the worker's clock.
+
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+
+use crate::lag::report::Calls;
+
+/// Between two bulletins of a worker.
+pub const EVERY: Duration = Duration::from_secs(1);
+
+/// One worker at one moment.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Bulletin {
+    pub at: i64,
+    /// Differs after a restart, when its counts begin anew.
+    pub writer: u64,
+    pub breaker: String,
+    pub open: bool,
+    /// Whether a circuit breaker is configured. Older workers do not report it.
+    pub has_breaker: Option<bool>,
+    pub since: Option<i64>,
+    pub calls: Calls,
+    #[serde(skip_serializing_if = "is_default")]
+    pub concurrency_limit: Option<usize>,
+    /// Older workers do not report it.
+    pub recent: Option<CallNews>,
+    /// Whether its process has seen the backlog grow for five minutes: whoever looks only once cannot.
+    pub saw_growth: bool,
+    /// What blocks all of it.
+    pub blocked: Vec<String>,
+    /// In seconds by lane: the mean since the last bulletin.
+    pub lateness: BTreeMap<String, f64>,
+    pub tasks: BTreeMap<i32, TaskNews>,
+}
+
+/// The recent calls of a worker; see [`crate::lag::calls::CallHistory`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CallNews {
+    pub(crate) succeeded: u64,
+    pub(crate) failed: u64,
+    /// Failures since the last success.
+    pub(crate) consecutive_failures: u64,
+    /// Milliseconds since the last of these calls. It is an age so that clock skew does not matter.
+    pub(crate) age: Option<u64>,
+    /// The most frequent kinds among the latest failures.
+    #[serde(skip_serializing_if = "is_default")]
+    pub(crate) failures: Vec<FailureNews>,
+}
+
+/// One kind of failure.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct FailureNews {
+    pub(crate) class: String,
+    pub(crate) reason: String,
+    pub(crate) status: Option<u16>,
+    pub(crate) count: u64,
+    /// Milliseconds since the last one.
+    pub(crate) age: u64,
+    /// Masked, but may be the handler's text.
+    pub(crate) detail: String,
+    /// Without credentials and query.
+    pub(crate) url: Option<String>,
+}
+
+/// One of its tasks; see [`redrive_core::status::TaskStatus`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub struct TaskNews {
+    pub progress: Progress,
+    /// For how many milliseconds that has been the same while nothing that is known held it up.
+    pub stood: u64,
+    #[serde(skip_serializing_if = "is_default")]
+    pub restoring: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub on_trial: bool,
+    #[serde(skip_serializing_if = "is_default")]
+    pub pause: Option<PauseNews>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub blocked: Vec<String>,
+    /// What a person is to do about that.
+    #[serde(skip_serializing_if = "is_default")]
+    pub asks: Option<String>,
+    /// By lane.
+    #[serde(skip_serializing_if = "is_default")]
+    pub heads: BTreeMap<String, HeadNews>,
+    #[serde(skip_serializing_if = "is_default")]
+    pub keys: Option<KeyNews>,
+    /// Once they are read.
+    pub cases: Option<CaseNews>,
+}
+
+/// What a task has committed since it was taken over.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct Progress {
+    /// Where its source stands.
+    pub offset: i64,
+    /// Records of the source.
+    pub taken: u64,
+    pub completed: u64,
+    pub dead: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct PauseNews {
+    pub at: Option<i64>,
+    pub by: Option<String>,
+    pub ticket: Option<String>,
+}
+
+/// See [`redrive_core::status::Head`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct HeadNews {
+    pub offset: i64,
+    pub stamp: i64,
+    pub due: i64,
+    pub queued: bool,
+    /// For how many milliseconds it has been the head while nothing that is known held it up.
+    pub stood: u64,
+}
+
+/// See [`redrive_core::case::Tally`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct CaseNews {
+    /// By the word of a state: how many, and when the oldest was opened.
+    #[serde(skip_serializing_if = "is_default")]
+    pub states: BTreeMap<String, (u64, i64)>,
+    /// Of those that only refer to their source record, the oldest: its timestamp, the word of their state, and how many.
+    #[serde(skip_serializing_if = "is_default")]
+    pub references: Vec<(i64, String, u64)>,
+}
+
+impl CaseNews {
+    /// A bulletin tells of all tasks of its worker, and stays small.
+    pub const MOST_REFERENCES: usize = 16;
+}
+
+/// See [`redrive_core::status::KeyStatus`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct KeyNews {
+    pub versions: usize,
+    pub held: usize,
+    pub oldest_held: Option<i64>,
+}
+
+impl Bulletin {
+    /// Whether nothing that is known keeps a task from its records.
+    pub(crate) fn works_on(&self, task: &TaskNews) -> bool {
+        !self.open && self.blocked.is_empty() && task.blocked.is_empty() && task.pause.is_none()
+    }
+
+    /// Fills in for how long tasks and heads have stood, from the bulletin of `ago`: whoever looks only once sees a stall, too.
+    pub fn follow(&mut self, before: &Self, ago: Duration) {
+        let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
+        for (partition, task) in &mut self.tasks {
+            let Some(earlier) = before
+                .tasks
+                .get(partition)
+                .filter(|task| before.works_on(task))
+            else {
+                continue;
+            };
+            task.stood = if task.progress == earlier.progress {
+                earlier.stood.saturating_add(ago)
+            } else {
+                0
+            };
+            for (lane, head) in &mut task.heads {
+                let same = earlier
+                    .heads
+                    .get(lane)
+                    .filter(|was| was.offset == head.offset && was.due <= before.at && !was.queued);
+                head.stood = same.map_or(0, |was| was.stood.saturating_add(ago));
+            }
+        }
+    }
+}
+
+fn is_default<T: Default + PartialEq>(value: &T) -> bool {
+    *value == T::default()
+}
+
+#[cfg(test)]
+mod released;

@@ -1,0 +1,179 @@
+//! Decides whether a pipeline has an incident: most of its calls fail, or it has open dead letters.
+//!
+//! A pipeline that dead-letters every record has no lag, so its [`State`] is `OK`. An incident is reported beside the state,
+//! and changes neither the state nor the exit code.
+
+use serde::Serialize;
+
+use crate::lag::report::{Incident, PipelineLag, RecentCalls};
+use crate::lag::state::{State, span};
+use redrive_core::case;
+use redrive_core::class::Class;
+
+/// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The alert
+/// `RedriveNothingSucceeds` has the same threshold.
+const MANY_FAILURES: u64 = 10;
+
+/// Failed calls that have left no work behind stop being an incident after this many seconds without a call.
+const IDLE_SECONDS: f64 = 60.0;
+
+/// The latest failure is shown for this many seconds, and for longer during an incident.
+const FAILURE_SHOWN_SECONDS: f64 = 300.0;
+
+/// The first that applies is the incident of a pipeline.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
+#[serde(into = "&str")]
+pub enum IncidentKind {
+    Failing,
+    DeadLetters,
+}
+
+impl IncidentKind {
+    pub(super) const ALL: [Self; 2] = [Self::Failing, Self::DeadLetters];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Failing => "FAILING",
+            Self::DeadLetters => "DEAD_LETTERS",
+        }
+    }
+}
+
+impl From<IncidentKind> for &str {
+    fn from(kind: IncidentKind) -> Self {
+        kind.as_str()
+    }
+}
+
+/// Sets the incident of a report that has its state, and the fields that depend on it.
+pub(super) fn assess(lag: &mut PipelineLag) {
+    let dead_letters = open_dead_letters(lag);
+    let failing = lag
+        .recent_calls
+        .filter(|calls| is_failing(lag, calls, dead_letters));
+    lag.nothing_succeeds = match lag.recent_calls {
+        Some(_) => failing.is_some_and(|calls| all_fail(&calls)),
+        None => rates_show_no_success(lag),
+    };
+    lag.incident = find(lag, failing, dead_letters);
+    lag.needs_attention = lag.exit_code != 0 || lag.incident.is_some();
+    let Some(incident) = &lag.incident else {
+        lag.failure
+            .take_if(|failure| failure.age_seconds > FAILURE_SHOWN_SECONDS);
+        return;
+    };
+    if incident.primary {
+        lag.next.clone_from(&incident.next);
+    }
+    // For clients that show only `state` and `reason`.
+    if lag.state > State::Behind {
+        lag.reason = format!("{}; {}", lag.reason, incident.reason);
+        if let Some(finding) = lag.findings.first_mut() {
+            (finding.reason, finding.next) = (lag.reason.clone(), lag.next.clone());
+        }
+    }
+}
+
+fn find(lag: &PipelineLag, failing: Option<RecentCalls>, dead_letters: u64) -> Option<Incident> {
+    let command = |words: &str| format!("redrive {words} --pipeline {}", lag.pipeline);
+    let open = (dead_letters > 0).then(|| plural(dead_letters, "open dead letter"));
+    if failing.is_none() && !lag.nothing_succeeds {
+        return Some(Incident {
+            kind: IncidentKind::DeadLetters,
+            reason: open?,
+            next: command("dlq groups"),
+            primary: lag.state > State::Behind,
+            check_url: None,
+        });
+    }
+    let mut reason = failing.map_or_else(|| "nothing succeeds at present".to_owned(), failed_calls);
+    reason.extend(
+        lag.failure
+            .as_ref()
+            .map(|failure| format!(": {}", failure.summary)),
+    );
+    reason.extend(open.map(|open| format!("; {open}")));
+    let is_final = |class: &str| matches!(class.parse(), Ok(Class::Permanent | Class::Poison));
+    let retried = lag
+        .failure
+        .as_ref()
+        .filter(|failure| !is_final(&failure.class));
+    let check_url = retried.and_then(|failure| failure.url.clone());
+    let is_waiting = lag.total.is_some_and(|total| total.waiting > 0);
+    let next = match (&check_url, retried.is_some() || lag.failure.is_none()) {
+        // The web UI does not show the URL; this command does.
+        (Some(_), _) => format!("redrive status {}", lag.pipeline),
+        (None, true) if is_waiting => command("pending ls"),
+        (None, _) => command("dlq groups"),
+    };
+    Some(Incident {
+        kind: IncidentKind::Failing,
+        reason,
+        next,
+        primary: lag.state >= State::Behind,
+        check_url,
+    })
+}
+
+fn is_failing(lag: &PipelineLag, calls: &RecentCalls, dead_letters: u64) -> bool {
+    let is_current = calls.age_seconds.is_some_and(|age| age < IDLE_SECONDS)
+        || lag
+            .total
+            .is_none_or(|total| total.due > 0 || total.waiting > 0)
+        || dead_letters > 0 && calls.consecutive_failures >= MANY_FAILURES;
+    (calls.failed > calls.succeeded || all_fail(calls)) && is_current
+}
+
+const fn all_fail(calls: &RecentCalls) -> bool {
+    calls.consecutive_failures >= MANY_FAILURES || calls.failed > 0 && calls.succeeded == 0
+}
+
+/// For workers that do not report their calls: records arrive, none succeeds, and some are retried or dead-lettered.
+fn rates_show_no_success(lag: &PipelineLag) -> bool {
+    lag.forecast.is_some_and(|it| {
+        let some_fail =
+            it.dead_letters_per_second > 0.0 || lag.total.is_some_and(|total| total.waiting > 0);
+        it.keeps_up && it.arrivals_per_second > 0.0 && it.completions_per_second == 0.0 && some_fail
+    })
+}
+
+/// Cases that an operator has neither closed nor replayed.
+fn open_dead_letters(lag: &PipelineLag) -> u64 {
+    let states = [
+        case::State::Open,
+        case::State::Claimed,
+        case::State::EvidenceLost,
+    ];
+    let count = |state: case::State| lag.cases.as_ref()?.states.get(state.as_str()).copied();
+    states
+        .into_iter()
+        .filter_map(count)
+        .fold(0, u64::saturating_add)
+}
+
+fn failed_calls(calls: RecentCalls) -> String {
+    let RecentCalls {
+        succeeded,
+        failed,
+        consecutive_failures,
+        ..
+    } = calls;
+    let text = match consecutive_failures {
+        _ if !all_fail(&calls) => {
+            format!(
+                "{failed} of the last {} calls failed",
+                failed.saturating_add(succeeded)
+            )
+        }
+        0 | 1 => "the last call failed".to_owned(),
+        failed => format!("the last {failed} calls failed"),
+    };
+    match calls.age_seconds.filter(|age| *age >= IDLE_SECONDS) {
+        Some(age) => format!("{text}, {} ago", span(age)),
+        None => text,
+    }
+}
+
+fn plural(count: u64, noun: &str) -> String {
+    format!("{count} {noun}{}", if count == 1 { "" } else { "s" })
+}

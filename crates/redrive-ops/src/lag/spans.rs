@@ -1,0 +1,114 @@
+//! From the offsets of a partition to its counts, and from partitions to their sum.
+
+use crate::lag::report::Numbers;
+use redrive_core::position::Offset;
+use redrive_kafka::admin::offsets::Offsets;
+
+/// The offsets of a partition in rising order, which requests that are answered one after another need not be.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Spans {
+    pub(super) start: Offset,
+    /// C′: the first offset that is there and has no fate.
+    pub(super) next: Offset,
+    /// Behind what is due.
+    pub(super) due_end: Offset,
+    pub(super) stable: Offset,
+    pub(super) high: Offset,
+    /// C, which alone may lie before the start.
+    committed: Offset,
+}
+
+impl Spans {
+    /// Without a committed offset a lane stands at `unread`.
+    pub(super) fn of(offsets: &Offsets, unread: Offset) -> Self {
+        let (start, stable) = (offsets.start, offsets.stable.max(offsets.start));
+        let committed = offsets.committed.unwrap_or(unread).min(stable);
+        let next = committed.max(start);
+        let due_end = offsets.first_waiting.unwrap_or(stable).clamp(next, stable);
+        Self {
+            start,
+            next,
+            due_end,
+            stable,
+            high: offsets.high.max(stable),
+            committed,
+        }
+    }
+
+    /// Its counts; no time is known from offsets.
+    pub(super) fn numbers(&self) -> Numbers {
+        Numbers {
+            due: self.due_end.since(self.next),
+            waiting: self.stable.since(self.due_end),
+            uncommitted: self.high.since(self.stable),
+            lost: self.start.since(self.committed),
+            classic: self.high.since(self.committed),
+            retention_margin: self.committed.0.saturating_sub(self.start.0),
+            ..Numbers::default()
+        }
+    }
+}
+
+impl Numbers {
+    /// Of both together.
+    pub(super) fn and(self, other: Self) -> Self {
+        let least = |one: Option<f64>, other| one.into_iter().chain(other).reduce(f64::min);
+        Self {
+            due: self.due.saturating_add(other.due),
+            waiting: self.waiting.saturating_add(other.waiting),
+            uncommitted: self.uncommitted.saturating_add(other.uncommitted),
+            lost: self.lost.saturating_add(other.lost),
+            classic: self.classic.saturating_add(other.classic),
+            due_lag_seconds: match (self.due_lag_seconds, other.due_lag_seconds) {
+                (Some(one), Some(other)) => Some(one.max(other)),
+                // 0 would say that nothing is late.
+                (one, other) => one.or(other).filter(|lag| *lag > 0.0),
+            },
+            next_due_seconds: least(self.next_due_seconds, other.next_due_seconds),
+            retention_margin: self.retention_margin.min(other.retention_margin),
+            expires_in_seconds: least(self.expires_in_seconds, other.expires_in_seconds),
+            stalled_seconds: self.stalled_seconds.max(other.stalled_seconds),
+            pinned_seconds: self.pinned_seconds.max(other.pinned_seconds),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    fn numbers([start, committed, first_waiting, stable, high]: [i64; 5]) -> (Spans, Numbers) {
+        let [start, stable, high] = [start, stable, high].map(Offset);
+        let [committed, first_waiting] =
+            [committed, first_waiting].map(|offset| Some(Offset(offset)));
+        let spans = Spans::of(
+            &Offsets {
+                start,
+                committed,
+                first_waiting,
+                stable,
+                high,
+            },
+            start,
+        );
+        (spans, spans.numbers())
+    }
+
+    proptest! {
+        #[test]
+        fn the_spans_fill_the_log_in_whatever_order_the_answers_came(offsets in [0..20_i64, 0..20, 0..20, 0..20, 0..20]) {
+            let (spans, it) = numbers(offsets);
+            prop_assert_eq!(spans.next.since(spans.start) + it.due + it.waiting + it.uncommitted, spans.high.since(spans.start));
+            prop_assert_eq!(it.classic, it.lost + it.due + it.waiting + it.uncommitted);
+        }
+
+        #[test]
+        fn the_counts_are_those_of_the_formulas(s in 0..10_i64, c in 0..20_i64, d in 0..30_i64, l in 20..25_i64, h in 25..30_i64) {
+            let (it, next) = (numbers([s, c, d, l, h]).1, c.max(s));
+            let expected = [s - c, d.min(l) - next, l - d.max(next), h - l, h - c].map(|span| span.max(0).unsigned_abs());
+            prop_assert_eq!([it.lost, it.due, it.waiting, it.uncommitted, it.classic], expected);
+        }
+    }
+}

@@ -1,0 +1,421 @@
+//! The state of a pipeline, with its reason and the next command: a pure function of its numbers.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use crate::lag::incident;
+use crate::lag::report::{Finding, Numbers, PipelineLag};
+use crate::lag::task_list::named;
+use crate::lag::workers::NO_WORKER;
+use redrive_core::breaker::{BreakerState, Trip};
+use redrive_core::forecast::approximate;
+use redrive_core::time::lasting;
+use redrive_telemetry::blocked::BlockedBy;
+
+/// In seconds: a due lag above this is behind.
+const BEHIND: f64 = 30.0;
+/// Records are due for so long without a commit.
+const STALLED: f64 = 60.0;
+/// Kafka's default `transaction.timeout.ms`: no ordinary transaction stays open for longer.
+const PINNED: f64 = 60.0;
+/// A backlog is to be gone so long before retention may delete it.
+const SAFETY: f64 = 300.0;
+
+/// The first that holds is the state of a pipeline.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(into = "&str")]
+pub enum State {
+    Lost,
+    #[default]
+    Unknown,
+    Stopped,
+    Blocked,
+    LsoStuck,
+    Paused,
+    Stalled,
+    RetentionRisk,
+    Behind,
+    Waiting,
+    Ok,
+}
+
+impl State {
+    pub(super) const ALL: [Self; 11] = [
+        Self::Lost,
+        Self::Unknown,
+        Self::Stopped,
+        Self::Blocked,
+        Self::LsoStuck,
+        Self::Paused,
+        Self::Stalled,
+        Self::RetentionRisk,
+        Self::Behind,
+        Self::Waiting,
+        Self::Ok,
+    ];
+
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Lost => "LOST",
+            Self::Unknown => "UNKNOWN",
+            Self::Stopped => "STOPPED",
+            Self::Blocked => "BLOCKED",
+            Self::LsoStuck => "LSO_STUCK",
+            Self::Paused => "PAUSED",
+            Self::Stalled => "STALLED",
+            Self::RetentionRisk => "RETENTION_RISK",
+            Self::Behind => "BEHIND",
+            Self::Waiting => "WAITING",
+            Self::Ok => "OK",
+        }
+    }
+
+    /// `next` is what is typed behind `redrive`.
+    fn found(self, reason: String, next: &str) -> Finding {
+        Finding {
+            state: self,
+            reason,
+            needs_person: self < Self::Behind,
+            next: format!("redrive {next}"),
+        }
+    }
+}
+
+impl From<State> for &str {
+    fn from(state: State) -> Self {
+        state.as_str()
+    }
+}
+
+/// What counts beside the numbers of one moment.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Circumstances {
+    /// Why offsets or bulletins are missing.
+    pub(super) unknown: Option<String>,
+    /// Whether the backlog has grown for five minutes.
+    pub(super) has_grown: bool,
+    /// Whether tasks are known not to work: then it grows as a matter of course.
+    pub(super) is_halted: bool,
+    /// Whether retention may ever delete any of it.
+    pub(super) perishes: bool,
+    /// Whether the brokers do not say when.
+    pub(super) lacks_retention: bool,
+}
+
+/// Fills in the findings of a report, and what follows from the first.
+pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
+    let look = format!("lag {} --partitions", lag.pipeline);
+    let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
+    let caveat = if circumstances.lacks_retention {
+        "; the brokers do not tell its retention"
+    } else {
+        ""
+    };
+    let findings = [
+        lost(lag),
+        unattended(lag, circumstances),
+        blocked(lag, circumstances),
+        found(State::LsoStuck, pinned(lag)),
+        breaker(lag).or_else(|| paused(lag)),
+        found(State::Stalled, stalled(lag)),
+        found(
+            State::RetentionRisk,
+            behind(lag).and_then(|_| at_risk(lag, circumstances)),
+        ),
+        found(State::Behind, behind(lag).map(|reason| reason + caveat)),
+    ];
+    lag.findings = findings.into_iter().flatten().collect();
+    let first = lag.findings.first().cloned().unwrap_or_else(|| well(lag));
+    if lag.findings.is_empty() {
+        lag.findings.push(first.clone());
+    }
+    // What is lost stays so: whatever may lose more comes before its acknowledgement.
+    let urgent = lag
+        .findings
+        .get(1)
+        .filter(|second| !lag.losses.is_empty() && second.state < State::Behind);
+    (lag.state, lag.reason, lag.next, lag.exit_code) = (
+        first.state,
+        first.reason,
+        urgent.map_or(first.next, |second| second.next.clone()),
+        u8::from(lag.findings.iter().any(|finding| finding.needs_person)),
+    );
+    incident::assess(lag);
+}
+
+fn lost(lag: &PipelineLag) -> Option<Finding> {
+    if !lag.losses.is_empty() {
+        let tasks: Vec<i32> = lag.losses.iter().map(|loss| loss.partition).collect();
+        let what = match lag.lost() {
+            0 => "a topic was made anew, and whatever was unread in it is gone".to_owned(),
+            offsets => format!("{offsets} offsets were deleted before they were read"),
+        };
+        return Some(State::Lost.found(
+            format!("{}: {what}; the workers' logs say which", named(&tasks)),
+            &format!("lag ack {}", lag.pipeline),
+        ));
+    }
+    let (_, place) = worst(lag, |it| (it.lost > 0).then(|| approximate(it.lost)))?;
+    let reason = format!(
+        "{} offsets were deleted before their fate was committed, in {place}; what was not fetched by then is lost, which can be acknowledged once a worker has passed them",
+        lag.lost()
+    );
+    let next = if lag.workers.is_empty() {
+        "run".to_owned()
+    } else {
+        format!("status {}", lag.pipeline)
+    };
+    Some(State::Lost.found(reason, &next))
+}
+
+fn unattended(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
+    let Some(why) = &circumstances.unknown else {
+        let is_asked = lag
+            .lanes
+            .iter()
+            .any(|lane| lane.lane == "control" && lane.numbers.due > 0);
+        let asked = if is_asked {
+            "; the next one first obeys what is due in `control`, such as a pause"
+        } else {
+            ""
+        };
+        return lag
+            .workers
+            .is_empty()
+            .then(|| State::Stopped.found(format!("no worker is running{asked}"), "run"));
+    };
+    let is_told = lag.blocked.iter().any(|blocked| blocked.by != NO_WORKER);
+    let all_are_heard = lag.tasks > 0
+        && lag
+            .workers
+            .iter()
+            .map(|worker| worker.tasks.len())
+            .sum::<usize>()
+            >= lag.tasks;
+    (!is_told && !all_are_heard).then(|| State::Unknown.found(why.clone(), "topics plan"))
+}
+
+fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
+    let mut certain = lag
+        .blocked
+        .iter()
+        .filter(|blocked| blocked.by != NO_WORKER || circumstances.unknown.is_none());
+    let (first, name) = (certain.next()?, &lag.pipeline);
+    // It is pasted into a shell, and comes from whoever may write bulletins.
+    let is_plain = |text: &str| {
+        text.chars()
+            .all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it))
+    };
+    let next = match first
+        .why
+        .split_once(": redrive ")
+        .filter(|(_, asked)| is_plain(asked) && !asked.contains("--yes"))
+    {
+        Some((_, asked)) => asked.to_owned(),
+        None if first.by == BlockedBy::Held.as_str() => {
+            format!("versions ls --held --pipeline {name}")
+        }
+        None if [NO_WORKER, BlockedBy::Registry.as_str()].contains(&first.by.as_str()) => {
+            format!("status {name}")
+        }
+        None => "topics plan".to_owned(),
+    };
+    let tasks = if first.tasks.is_empty() {
+        String::new()
+    } else {
+        format!("{}: ", named(&first.tasks))
+    };
+    let more = match certain.map(|blocked| blocked.tasks.len()).sum() {
+        0_usize => String::new(),
+        more => format!(" (and {more} more blocked)"),
+    };
+    Some(State::Blocked.found(format!("{tasks}{}{more}", first.why), &next))
+}
+
+fn pinned(lag: &PipelineLag) -> Option<String> {
+    let (seconds, place) = worst(lag, |it| {
+        Some(it.pinned_seconds).filter(|open| *open >= PINNED)
+    })?;
+    Some(format!(
+        "a transaction has been open for {} in {place}: nothing behind its first record can be read",
+        span(seconds)
+    ))
+}
+
+fn breaker(lag: &PipelineLag) -> Option<Finding> {
+    // A worker without tasks holds nothing up, and sends no probe that could close it.
+    let open = || {
+        lag.workers
+            .iter()
+            .filter(|worker| worker.open && !worker.tasks.is_empty())
+            .map(|worker| worker.breaker.as_str())
+    };
+    let trips =
+        Some(Vec::from_iter(open().collect::<BTreeSet<_>>())).filter(|trips| !trips.is_empty())?;
+    // Nor does a paused task send one.
+    let waits = lag.paused_tasks() == lag.tasks
+        || trips.contains(&BreakerState::Open(Trip::Flood).as_str());
+    let (advice, next) = if waits {
+        ("put the cause right, then resume", "resume")
+    } else {
+        ("a probe that succeeds closes it", "status")
+    };
+    let reason = format!(
+        "the breaker of {} of {} workers is open: {}; {advice}",
+        open().count(),
+        lag.workers.len(),
+        trips.join(", ")
+    );
+    Some(State::Paused.found(reason, &format!("{next} {}", lag.pipeline)))
+}
+
+fn paused(lag: &PipelineLag) -> Option<Finding> {
+    let (by, name) = (
+        lag.paused.last()?.by.as_deref().unwrap_or("an operator"),
+        &lag.pipeline,
+    );
+    let (paused, all) = (lag.paused_tasks(), lag.tasks);
+    if paused == all {
+        return Some(Finding {
+            needs_person: false,
+            ..State::Paused.found(format!("by {by}"), &format!("resume {name}"))
+        });
+    }
+    let reason = format!(
+        "only partly, {paused} of {all} tasks: the others call the handler; pause again, or resume"
+    );
+    Some(State::Paused.found(reason, &format!("pause {name}")))
+}
+
+fn stalled(lag: &PipelineLag) -> Option<String> {
+    let (seconds, place) = worst(lag, |it| {
+        Some(it.stalled_seconds).filter(|stood| *stood >= STALLED)
+    })?;
+    let cause = if lag.restoring.is_empty() {
+        "a call hangs, or transactions fail".to_owned()
+    } else {
+        format!("still restoring: {}", named(&lag.restoring))
+    };
+    Some(format!(
+        "records are due in {place}, and none was committed for {}; {cause}",
+        span(seconds)
+    ))
+}
+
+fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
+    let drain = lag.forecast.and_then(|forecast| forecast.drain_seconds);
+    let needed = |it: &Numbers| match drain {
+        Some(drain) => approximate(drain) + SAFETY,
+        // Nobody knows when it goes on: half of the retention is left to see to that.
+        None if circumstances.is_halted => it.due_lag_seconds.unwrap_or_default().max(SAFETY),
+        None => SAFETY,
+    };
+    if let Some((overdue, place)) = worst(lag, |it| {
+        it.expires_in_seconds
+            .filter(|left| it.due > 0 && *left < needed(it))
+            .map(|left| -left)
+    }) {
+        let when = if overdue < 0.0 {
+            format!("in {}", span(-overdue))
+        } else {
+            "at any moment".to_owned()
+        };
+        return Some(format!(
+            "retention may delete unread records of {place} {when}{}",
+            outlook(lag)
+        ));
+    }
+    let grows = drain.is_none() && circumstances.has_grown && circumstances.perishes;
+    grows.then(|| {
+        format!(
+            "the backlog has been growing for 5m or more{}",
+            outlook(lag)
+        )
+    })
+}
+
+fn behind(lag: &PipelineLag) -> Option<String> {
+    let (seconds, place) = worst(lag, |it| it.due_lag_seconds.filter(|late| *late > BEHIND))?;
+    Some(format!(
+        "{} due, the oldest for {} in {place}{}",
+        lag.total?.due,
+        span(seconds),
+        outlook(lag)
+    ))
+}
+
+fn well(lag: &PipelineLag) -> Finding {
+    let Numbers {
+        due,
+        waiting,
+        next_due_seconds,
+        ..
+    } = lag.total.unwrap_or_default();
+    let (state, mut reason) = match (due, waiting) {
+        (0, 0) => (State::Ok, "nothing is due".to_owned()),
+        (0, _) => {
+            let next = next_due_seconds.map(|next| format!(", the next is due in {}", span(next)));
+            (
+                State::Waiting,
+                format!(
+                    "nothing is due; {waiting} waiting{}",
+                    next.unwrap_or_default()
+                ),
+            )
+        }
+        _ => (
+            State::Ok,
+            format!(
+                "{due} due, none known to be late by more than {}",
+                span(BEHIND)
+            ),
+        ),
+    };
+    reason.extend(
+        (lag.held_records() > 0)
+            .then(|| format!("; {} held behind their keys", lag.held_records())),
+    );
+    reason.extend(
+        (!lag.restoring.is_empty()).then(|| format!("; restoring {}", named(&lag.restoring))),
+    );
+    state.found(reason, &format!("lag {} --watch", lag.pipeline))
+}
+
+fn outlook(lag: &PipelineLag) -> String {
+    match lag
+        .forecast
+        .filter(|forecast| !forecast.keeps_up)
+        .map(|forecast| forecast.drain_seconds)
+    {
+        None => String::new(),
+        Some(None) => "; it does not drain at this pace".to_owned(),
+        Some(Some(seconds)) => format!("; drained in about {}", span(approximate(seconds))),
+    }
+}
+
+/// The highest measure of the partitions that have one, and where that is.
+fn worst(lag: &PipelineLag, measure: impl Fn(&Numbers) -> Option<f64>) -> Option<(f64, String)> {
+    let all = lag
+        .lanes
+        .iter()
+        .flat_map(|lane| lane.partitions.iter().map(move |it| (&lane.lane, it)));
+    let measured: Vec<_> = all
+        .filter_map(|(lane, it)| Some((measure(&it.numbers)?, lane, it.partition)))
+        .collect();
+    let (most, lane, partition) = measured
+        .iter()
+        .min_by(|one, other| other.0.total_cmp(&one.0))?;
+    let more = if measured.len() > 1 {
+        format!(" (and {} more)", measured.len() - 1)
+    } else {
+        String::new()
+    };
+    Some((*most, format!("{lane} partition {partition}{more}")))
+}
+
+/// Seconds for people.
+pub fn span(seconds: f64) -> String {
+    lasting(Duration::try_from_secs_f64(seconds).unwrap_or_default())
+}

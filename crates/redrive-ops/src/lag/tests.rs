@@ -1,0 +1,213 @@
+//! States over time, and what is shown of them.
+
+use std::sync::Arc;
+
+use serde_json::Value;
+
+use super::cache::Board;
+use super::exposition::Exposition;
+use super::heartbeat::{Bulletin, TaskNews};
+use super::report::{Forecast, Lag, Numbers};
+use super::state::{Circumstances, State, judge};
+use redrive_core::position::Partition;
+use redrive_core::time::Monotonic;
+
+mod cases;
+mod incidents;
+mod world;
+
+use world::World;
+
+fn after(steps: &str) -> World {
+    let mut world = World::new();
+    world.play(steps);
+    world
+}
+
+#[test]
+fn every_timeline_has_its_states() {
+    let (mut count, mut wrong) = (0, Vec::new());
+    for timeline in include_str!("../../../../tests/cases/lag-timelines.txt")
+        .split("\n\n")
+        .filter(|text| !text.starts_with('#'))
+    {
+        let ((name, lines), mut world) = (timeline.split_once('\n').unwrap(), World::new());
+        for (steps, expected) in lines.lines().map(|line| line.split_once(" => ").unwrap()) {
+            world.play(steps);
+            let lag = &world.lag;
+            let states: Vec<_> = lag
+                .findings
+                .iter()
+                .map(|finding| finding.state.as_str())
+                .collect();
+            let (states, words) = (
+                format!("{} {}", states.join("+"), lag.exit_code),
+                format!("{}. {}", lag.reason, lag.next),
+            );
+            let (expected, said) = expected.split_once(": ").unwrap_or((expected, ""));
+            wrong.extend(
+                (states != expected || !words.contains(said))
+                    .then(|| format!("{name}\n{steps} => {states}: {words}")),
+            );
+        }
+        count += 1;
+    }
+    assert!(
+        wrong.is_empty() && count >= 40,
+        "of {count}:\n{}",
+        wrong.join("\n")
+    );
+}
+
+#[test]
+fn a_day_of_waiting_is_never_anything_else_and_reads_no_record() {
+    let mut world = after("write retry.2d 100000 0, end retry.2d");
+    for _ in 0..43_200 {
+        world.play("wait 2");
+        let total = world.lag.total.unwrap();
+        assert_eq!(
+            (world.lag.state, total.due, total.due_lag_seconds),
+            (State::Waiting, 0, Some(0.0))
+        );
+    }
+    assert_eq!(
+        (world.lag.total.unwrap().next_due_seconds, world.peeks),
+        (Some(86_400.0), 0)
+    );
+}
+
+#[test]
+fn a_record_is_fetched_only_where_no_worker_tells_its_time_and_then_once() {
+    let mut world = after("arrive 200, wait 60");
+    assert_eq!(world.peeks, 0);
+    world.play("stop, wait 60");
+    assert_eq!(
+        (world.peeks, world.lag.total.unwrap().due_lag_seconds),
+        (1, Some(89.0))
+    );
+}
+
+#[test]
+fn the_replay_lane_stands_between_the_tiers_and_the_control_lane() {
+    let lanes: Vec<_> = after("wait 2")
+        .lag
+        .lanes
+        .into_iter()
+        .map(|lane| lane.lane)
+        .collect();
+    assert_eq!(
+        lanes,
+        ["source", "retry.1m", "retry.2d", "replay", "control"]
+    );
+}
+
+#[test]
+fn a_pause_ends_the_forecast_at_once() {
+    assert_eq!(
+        after("write source 9000 0, wait 40, pause 0, wait 2")
+            .lag
+            .forecast
+            .unwrap()
+            .drain_seconds,
+        None
+    );
+}
+
+#[test]
+fn retention_risk_is_that_of_the_vectors() {
+    let all: Value =
+        serde_json::from_str(include_str!("../../../../tests/cases/backlog.json")).unwrap();
+    for case in all["retention"]
+        .as_array()
+        .filter(|cases| cases.len() == 6)
+        .unwrap()
+    {
+        let [late, age, kept] =
+            ["due_lag_s", "oldest_age_s", "retention_s"].map(|name| case[name].as_f64().unwrap());
+        let (due, waiting) = (u64::from(late > 0.0), case["waiting"].as_u64().unwrap_or(0));
+        let numbers = Numbers {
+            due,
+            waiting,
+            due_lag_seconds: Some(late),
+            expires_in_seconds: Some(kept - age),
+            ..Numbers::default()
+        };
+        let mut lag = after("wait 2").lag;
+        (lag.total, lag.lanes[0].partitions[0].numbers) = (Some(numbers), numbers);
+        lag.forecast = Some(Forecast {
+            drain_seconds: case["drain_s"].as_u64(),
+            ..Forecast::default()
+        });
+        judge(
+            &mut lag,
+            &Circumstances {
+                has_grown: case["growing"] == true,
+                perishes: true,
+                ..Circumstances::default()
+            },
+        );
+        assert_eq!(case["state"], lag.state.as_str(), "{case}");
+    }
+}
+
+#[test]
+fn a_task_that_left_has_no_series_though_the_report_is_the_same() {
+    let lag = Lag {
+        app: "shop".to_owned(),
+        refresh_seconds: 2.0,
+        pipelines: vec![after("stop, write source 7 0, wait 2").lag],
+    };
+    let (board, tasks) = (Board::default(), [(0, TaskNews::default())].into());
+    board.post(
+        "pay/0/0",
+        Arc::new(Bulletin {
+            tasks,
+            ..Bulletin::default()
+        }),
+        Monotonic::default(),
+    );
+    let text = || {
+        Exposition {
+            lag: &lag,
+            own: Some(&board),
+            compat: true,
+        }
+        .to_string()
+    };
+    assert!(text().contains(
+        "redrive_due_records{app=\"shop\",pipeline=\"pay\",lane=\"source\",partition=\"0\"} 7\n"
+    ));
+    board.withdraw("pay/0/0", Partition(0));
+    // Its own bulletin from before comes back through Kafka.
+    board.hear(
+        b"pay/0/0",
+        Some(br#"{"tasks":{"0":{}}}"#),
+        Monotonic::default(),
+    );
+    assert!(
+        !text().contains("partition=") && text().contains("state=\"STOPPED\"} 1\n"),
+        "{}",
+        text()
+    );
+}
+
+#[test]
+fn bulletins_of_other_versions_are_read_and_other_bytes_are_passed_over() {
+    let (board, now) = (Board::default(), Monotonic::default());
+    board.hear(
+        b"pay/7/0",
+        Some(br#"{"later":1,"tasks":{"3":{"restoring":true,"later":[]}}}"#),
+        now,
+    );
+    for (key, value) in [
+        (&b"pay/7/0"[..], &b"\xff"[..]),
+        (b"\xff", b"{}"),
+        (b"payments/0/0", b"{}"),
+    ] {
+        board.hear(key, Some(value), now);
+    }
+    let [(name, bulletin)] = &board.live("pay", now)[..] else {
+        panic!()
+    };
+    assert_eq!((name.as_str(), bulletin.tasks[&3].restoring), ("7/0", true));
+}

@@ -1,0 +1,275 @@
+//! Incidents, from the calls that workers count to the report.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::json;
+
+use super::after;
+use crate::lag::calls::{CallHistory, most_frequent, total};
+use crate::lag::exposition::Exposition;
+use crate::lag::heartbeat::{Bulletin, CallNews};
+use crate::lag::incident::IncidentKind;
+use crate::lag::report::{Cases, Lag, PipelineLag};
+use crate::lag::state::{Circumstances, State, judge};
+use crate::lag::workers::Crew;
+use redrive_core::calls::{CallCounts, FailureKind, Failures};
+use redrive_core::class::{Class, Reason};
+use redrive_core::time::{Monotonic, Timestamp};
+use redrive_kafka::admin::offsets::Reading;
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
+
+const URL: &str = "http://billing/pay";
+const REJECTED: FailureKind = FailureKind {
+    class: Class::Permanent,
+    reason: Reason::Http(422),
+    status: Some(422),
+};
+const DOWN: FailureKind = FailureKind {
+    class: Class::Transient,
+    reason: Reason::Connect,
+    status: None,
+};
+
+/// For this many seconds, this many successes and failures per second.
+type Phase = (u64, u64, u64, FailureKind);
+
+const fn idle(seconds: u64) -> Phase {
+    (seconds, 0, 0, DOWN)
+}
+
+/// What a worker reports after these phases.
+fn worker(phases: &[Phase]) -> CallNews {
+    let (mut history, mut now) = (CallHistory::default(), Monotonic::default());
+    for (seconds, succeeded, count, kind) in phases {
+        for _ in 0..*seconds {
+            now = now.plus(Duration::from_secs(1));
+            let failures = Failures {
+                count: *count,
+                detail: "no tax rate".to_owned(),
+            };
+            let failed = (*count > 0)
+                .then(|| (kind.clone(), failures))
+                .into_iter()
+                .collect();
+            history.record(
+                CallCounts {
+                    succeeded: *succeeded,
+                    failed,
+                },
+                now,
+            );
+        }
+    }
+    history.news(Some(URL), now)
+}
+
+/// The report after the `steps` of a timeline, with these workers and this many open dead letters.
+fn report(steps: &str, workers: &[CallNews], open: u64) -> PipelineLag {
+    let (mut lag, workers) = (after(steps).lag, Vec::from_iter(workers));
+    (lag.recent_calls, lag.failure) = (total(&workers), most_frequent(&workers));
+    lag.cases = Some(Cases {
+        states: [("open", open), ("recovered", 5)].into(),
+        ..Cases::default()
+    });
+    judge(&mut lag, &Circumstances::default());
+    lag
+}
+
+fn kind(lag: &PipelineLag) -> Option<IncidentKind> {
+    lag.incident.as_ref().map(|incident| incident.kind)
+}
+
+fn scrape(lag: PipelineLag) -> String {
+    let lag = Lag {
+        app: "shop".to_owned(),
+        refresh_seconds: 2.0,
+        pipelines: vec![lag],
+    };
+    Exposition {
+        lag: &lag,
+        own: None,
+        compat: false,
+    }
+    .to_string()
+}
+
+#[test]
+fn a_dead_lettered_backlog_is_failing_with_its_cause_long_after_the_last_call() {
+    let lag = report(
+        "wait 2",
+        &[worker(&[(2, 0, 1_000, REJECTED), idle(3_600)])],
+        2_000,
+    );
+    let incident = lag.incident.as_ref().unwrap();
+    assert_eq!(
+        incident.reason,
+        "the last 2000 calls failed, 1h ago: http-422 (permanent); 2000 open dead letters"
+    );
+    assert!(incident.primary && lag.needs_attention && lag.nothing_succeeds);
+    assert_eq!(
+        (lag.state, lag.exit_code),
+        (State::Ok, 0),
+        "released values keep their meaning"
+    );
+    assert_eq!(lag.next, "redrive dlq groups --pipeline pay");
+    assert!(lag.reason.ends_with(&incident.reason), "{}", lag.reason);
+    let scrape = scrape(lag);
+    assert!(
+        scrape.contains("kind=\"FAILING\"} 1\n") && scrape.contains("kind=\"DEAD_LETTERS\"} 0\n")
+    );
+    assert!(scrape.contains("redrive_consecutive_failures{app=\"shop\",pipeline=\"pay\"} 2000\n"));
+}
+
+#[test]
+fn the_incident_ends_when_the_dead_letters_are_closed() {
+    let lag = report(
+        "wait 2",
+        &[worker(&[(2, 0, 1_000, REJECTED), idle(3_600)])],
+        0,
+    );
+    assert_eq!(
+        (kind(&lag), lag.needs_attention, &lag.failure),
+        (None, false, &None)
+    );
+    assert!(
+        scrape(lag).contains("redrive_consecutive_failures{app=\"shop\",pipeline=\"pay\"} 0\n")
+    );
+}
+
+#[test]
+fn open_dead_letters_remain_an_incident_with_their_cause_after_calls_recover() {
+    let lag = report(
+        "wait 2",
+        &[worker(&[(2, 0, 1_000, REJECTED), (600, 5, 0, DOWN)])],
+        2_000,
+    );
+    assert_eq!(
+        (kind(&lag), lag.nothing_succeeds),
+        (Some(IncidentKind::DeadLetters), false)
+    );
+    assert_eq!(lag.next, "redrive dlq groups --pipeline pay");
+    assert_eq!(
+        lag.failure.map(|failure| (failure.status, failure.count)),
+        Some((Some(422), 2_000))
+    );
+}
+
+#[test]
+fn a_few_failures_are_shown_and_are_no_incident() {
+    let lag = report("wait 2", &[worker(&[(60, 97, 3, DOWN)])], 0);
+    assert_eq!(
+        (kind(&lag), lag.failure.unwrap().summary.as_str()),
+        (None, "connect (transient)")
+    );
+}
+
+#[test]
+fn a_majority_of_failures_is_failing_although_some_calls_succeed() {
+    let lag = report("wait 2", &[worker(&[(60, 4, 6, DOWN)])], 0);
+    assert!(!lag.nothing_succeeds);
+    assert_eq!(
+        lag.incident.unwrap().reason,
+        "180 of the last 300 calls failed: connect (transient)"
+    );
+}
+
+#[test]
+fn earlier_successes_do_not_hide_the_start_of_an_outage() {
+    let lag = report(
+        "wait 2",
+        &[worker(&[(60, 5_000, 0, DOWN), (1, 0, 64, DOWN)])],
+        3,
+    );
+    let incident = lag.incident.unwrap();
+    assert_eq!(
+        incident.reason,
+        "the last 64 calls failed: connect (transient); 3 open dead letters"
+    );
+    assert_eq!(
+        (incident.check_url.as_deref(), lag.next.as_str()),
+        (Some(URL), "redrive status pay")
+    );
+}
+
+#[test]
+fn the_cause_stays_visible_between_the_probes_of_an_open_breaker() {
+    let probes = worker(&[(1, 0, 64, DOWN), idle(299), (1, 0, 1, DOWN), idle(299)]);
+    let lag = report("trip failing, write source 9 0, wait 2", &[probes], 0);
+    let incident = lag.incident.unwrap();
+    assert_eq!(
+        (lag.state, incident.kind, incident.primary),
+        (State::Paused, IncidentKind::Failing, false)
+    );
+    assert_eq!(lag.failure.unwrap().reason, "connect");
+}
+
+#[test]
+fn the_old_failures_of_an_idle_worker_do_not_outweigh_the_calls_of_another() {
+    let workers = [
+        worker(&[(1, 0, 9_000, REJECTED), idle(120)]),
+        worker(&[(60, 9, 1, DOWN)]),
+    ];
+    let lag = report("write retry.2d 5 0, wait 2", &workers, 0);
+    assert_eq!(
+        (kind(&lag), lag.failure.unwrap().reason.as_str()),
+        (None, "connect")
+    );
+}
+
+#[test]
+fn the_most_frequent_failure_is_that_of_all_workers_together() {
+    let (both, one) = (
+        worker(&[(1, 0, 5, DOWN), (1, 0, 4, REJECTED)]),
+        worker(&[(1, 0, 3, REJECTED)]),
+    );
+    let failure = most_frequent(&[&both, &one]).unwrap();
+    assert_eq!((failure.reason.as_str(), failure.count), ("http-422", 7));
+}
+
+#[test]
+fn a_redacted_report_has_neither_the_text_nor_the_url_of_the_handler() {
+    let pipelines = vec![report("wait 2", &[worker(&[(1, 0, 20, DOWN)])], 0)];
+    let lag = Lag {
+        app: "shop".to_owned(),
+        refresh_seconds: 2.0,
+        pipelines,
+    };
+    let has = |lag: &Lag| {
+        ["no tax rate", URL, "connect"].map(|text| json!(lag).to_string().contains(text))
+    };
+    assert_eq!(has(&lag), [true, true, true]);
+    assert_eq!(has(&lag.redacted()), [false, false, true]);
+}
+
+#[test]
+fn a_breaker_is_off_only_if_its_worker_reports_none_and_it_is_closed() {
+    let topology = Topology::compile(
+        include_str!("../../../../../topology/minimal.toml"),
+        "f",
+        &Process,
+    )
+    .unwrap();
+    let is_off = |heartbeat| {
+        let live = [(
+            "0/0".to_owned(),
+            Arc::new(serde_json::from_value::<Bulletin>(heartbeat).unwrap()),
+        )];
+        let lag = Crew::of(&live).report(
+            &topology.pipelines[0],
+            &Reading::default(),
+            Timestamp::from_millis(0),
+        );
+        lag.workers[0].breaker_off
+    };
+    assert!(is_off(json!({ "breaker": "closed", "has_breaker": false })));
+    assert!(!is_off(json!({ "breaker": "closed", "has_breaker": true })));
+    assert!(!is_off(
+        json!({ "breaker": "token-unreadable", "open": true, "has_breaker": false })
+    ));
+    assert!(
+        !is_off(json!({ "breaker": "closed" })),
+        "an older worker does not report it"
+    );
+}

@@ -1,0 +1,347 @@
+//! A pipeline of two tasks with one worker in virtual time, as brokers and bulletins show it. Records come to partition 0.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use crate::lag::cache::Board;
+use crate::lag::heartbeat::{Bulletin, EVERY, HeadNews, PauseNews, TaskNews};
+use crate::lag::report::PipelineLag;
+use crate::lag::tracker::{Sample, Tracker};
+use crate::lag::workers::Crew;
+use redrive_core::loss::Lost;
+use redrive_core::position::{CommitMark, Going, Lane, Offset, Partition};
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_kafka::admin::offsets::{Offsets, Peek, Reading, Retention};
+use redrive_kafka::consumer::reader::LaneId;
+use redrive_topology::environment::Process;
+use redrive_topology::model::{Pipeline, Topology};
+
+const TOPOLOGY: &str = "app = 'shop'\nkafka.bootstrap = ['kafka:9092']\n[pipeline.pay]\nsource = 'in'\nstart = 'earliest'\n\
+                        handler.passthrough = {}\nretry = { tiers = ['1m', '2d'], deadline = '7d' }\norder.while-retrying = 'park'";
+
+#[derive(Default)]
+struct Log {
+    /// The timestamp of each offset, and whether it is a record.
+    entries: Vec<(Timestamp, bool)>,
+    start: usize,
+    committed: usize,
+    open: Option<usize>,
+}
+
+impl Log {
+    fn stable(&self) -> usize {
+        self.open.unwrap_or(self.entries.len())
+    }
+
+    fn first(&self, from: usize) -> Option<(Offset, Timestamp)> {
+        let (place, (stamp, _)) = self
+            .entries
+            .iter()
+            .enumerate()
+            .skip(from)
+            .find(|(_, (_, is_record))| *is_record)?;
+        Some((offset(place), *stamp))
+    }
+}
+
+fn offset(place: usize) -> Offset {
+    Offset(place.try_into().unwrap())
+}
+
+pub(super) struct World {
+    pipeline: Pipeline,
+    time: Duration,
+    logs: BTreeMap<Lane, Log>,
+    mark: CommitMark,
+    retention: Retention,
+    /// Per second.
+    arrive: usize,
+    handle: usize,
+    switches: BTreeSet<String>,
+    worker: Bulletin,
+    board: Board,
+    tracker: Tracker,
+    pub(super) peeks: usize,
+    pub(super) lag: PipelineLag,
+}
+
+impl World {
+    pub(super) fn new() -> Self {
+        let pipeline = Topology::compile(TOPOLOGY, "f", &Process)
+            .unwrap()
+            .pipelines
+            .remove(0);
+        Self {
+            logs: pipeline
+                .policy
+                .lanes()
+                .map(|lane| (lane, Log::default()))
+                .collect(),
+            pipeline,
+            time: Duration::ZERO,
+            mark: "1 seq=1 by=1 of=2".parse().unwrap(),
+            retention: Retention::Age(Duration::from_secs(7 * 86_400)),
+            arrive: 0,
+            handle: 100,
+            switches: BTreeSet::new(),
+            worker: Bulletin {
+                tasks: [0, 1].map(|task| (task, TaskNews::default())).into(),
+                ..Bulletin::default()
+            },
+            board: Board::default(),
+            tracker: Tracker::default(),
+            peeks: 0,
+            lag: PipelineLag::default(),
+        }
+    }
+
+    fn now(&self) -> Now {
+        Now {
+            wall: Timestamp::from_millis(1_700_000_000_000).plus(self.time),
+            mono: Monotonic::from_start(self.time),
+        }
+    }
+
+    fn is(&self, switch: &str) -> bool {
+        self.switches.contains(switch)
+    }
+
+    fn lane(&self, word: &str) -> Lane {
+        self.pipeline
+            .policy
+            .lanes()
+            .find(|lane| self.pipeline.lane_label(*lane) == word)
+            .unwrap()
+    }
+
+    fn log(&mut self, word: &str) -> &mut Log {
+        self.logs.get_mut(&self.lane(word)).unwrap()
+    }
+
+    fn task(&mut self, number: &str) -> &mut TaskNews {
+        self.worker.tasks.get_mut(&number.parse().unwrap()).unwrap()
+    }
+
+    /// Does steps of a timeline; its file says what they are.
+    pub(super) fn play(&mut self, steps: &str) {
+        for step in steps.split(',') {
+            let (now, count) = (self.now(), |word: &str| word.parse::<usize>().unwrap());
+            let ago = |word: &str| {
+                Timestamp::from_millis(now.wall.as_millis() - 1000 * word.parse::<i64>().unwrap())
+            };
+            match step.split_whitespace().collect::<Vec<_>>()[..] {
+                ["wait", seconds] => (0..count(seconds)).for_each(|_| self.second()),
+                ["arrive", rate] => self.arrive = count(rate),
+                ["handle", rate] => self.handle = count(rate),
+                ["write", lane, records, age] => {
+                    self.log(lane)
+                        .entries
+                        .extend(vec![(ago(age), true); count(records)])
+                }
+                ["open", lane] => self.log(lane).open = Some(self.log(lane).entries.len()),
+                ["end", lane] => {
+                    self.log(lane).open = None;
+                    self.log(lane).entries.push((now.wall, false));
+                }
+                ["delete", lane, records] => self.log(lane).start += count(records),
+                ["drop", lane] => drop(self.logs.remove(&self.lane(lane))),
+                ["retention", "never"] => self.retention = Retention::Never,
+                ["retention", "size"] => self.retention = Retention::Size,
+                ["retention", seconds] => {
+                    self.retention = Retention::Age(now.wall.since(ago(seconds)))
+                }
+                ["hold", records] => self.mark.going = Going::Holding(count(records)),
+                ["ack"] => self.mark.lost = None,
+                ["pause", task] => {
+                    self.task(task).pause = Some(PauseNews {
+                        by: Some("ada".to_owned()),
+                        ..PauseNews::default()
+                    })
+                }
+                ["block", by] => self.task("0").blocked = vec![by.to_owned()],
+                ["ask", ref words @ ..] => self.task("0").asks = Some(words.join(" ")),
+                ["block-all", by] => self.worker.blocked = vec![by.to_owned()],
+                ["trip", why] => (self.worker.open, self.worker.breaker) = (true, why.to_owned()),
+                ["restore"] => self.task("0").restoring = true,
+                ["revoke"] => drop(self.worker.tasks.remove(&1)),
+                ["go-on"] => {
+                    self.worker = Bulletin {
+                        writer: self.worker.writer + 1,
+                        ..Self::new().worker
+                    };
+                    self.switches.clear();
+                }
+                ["stop"] => {
+                    self.board.hear(b"pay/0/0", None, now.mono);
+                    self.play("killed");
+                }
+                ["look-anew"] => self
+                    .board
+                    .note_growth("pay", std::mem::take(&mut self.tracker).saw_growth),
+                [
+                    switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited"
+                    | "unfetched" | "transactional" | "grown" | "leaderless" | "ahead"),
+                ] => drop(self.switches.insert(switch.to_owned())),
+                _ => panic!("`{step}` is no step"),
+            }
+        }
+    }
+
+    fn second(&mut self) {
+        self.time += EVERY;
+        let now = self.now();
+        let written =
+            &[(now.wall, true), (now.wall, false)][..=usize::from(self.is("transactional"))];
+        self.logs
+            .entry(Lane::Source)
+            .and_modify(|log| log.entries.extend(written.repeat(self.arrive)));
+        if !self.is("killed") {
+            let before = self.worker.clone();
+            self.work(
+                now.wall
+                    .plus(Duration::from_secs(if self.is("ahead") { 600 } else { 0 })),
+            );
+            self.worker.follow(&before, EVERY);
+            if !self.is("mute") && !self.is("deaf") {
+                self.board.hear(
+                    b"pay/0/0",
+                    Some(&serde_json::to_vec(&self.worker).unwrap()),
+                    now.mono,
+                );
+            }
+        }
+        if self.time.as_secs().is_multiple_of(2) {
+            self.refresh(now);
+        }
+    }
+
+    fn work(&mut self, now: Timestamp) {
+        (self.worker.at, self.worker.saw_growth) =
+            (now.as_millis(), self.board.saw_growth("pay/0/0"));
+        let works =
+            self.worker.works_on(&self.worker.tasks[&0]) && !self.worker.tasks[&0].restoring;
+        let (succeeds, queued, fetches) = (
+            !self.is("failing"),
+            self.is("limited"),
+            works && !self.is("unfetched"),
+        );
+        let task = self.worker.tasks.get_mut(&0).unwrap();
+        task.heads.clear();
+        for (lane, log) in self.logs.iter_mut().filter(|_| fetches) {
+            if log.committed < log.start {
+                self.mark.lost = Some(Lost::after(
+                    self.mark.lost,
+                    offset(log.start).since(offset(log.committed)),
+                    now,
+                ));
+                log.committed = log.start;
+            }
+            for left in (0..=self.handle).rev() {
+                let Some((at, stamp)) = log
+                    .first(log.committed)
+                    .filter(|(at, _)| *at < offset(log.stable()))
+                else {
+                    log.committed = log.stable();
+                    break;
+                };
+                let due = self
+                    .pipeline
+                    .policy
+                    .lane_delay(*lane)
+                    .map_or(stamp.min(now), |delay| stamp.plus(delay));
+                if left == 0 || due > now {
+                    let head = HeadNews {
+                        offset: at.0,
+                        stamp: stamp.as_millis(),
+                        due: due.as_millis(),
+                        queued,
+                        stood: 0,
+                    };
+                    task.heads
+                        .insert(self.pipeline.lane_label(*lane).to_owned(), head);
+                    break;
+                }
+                (log.committed, self.mark.sequence) =
+                    (at.next().0.try_into().unwrap(), self.mark.sequence.next());
+                task.progress.completed += u64::from(succeeds);
+                if *lane == Lane::Source {
+                    (task.progress.offset, task.progress.taken) =
+                        (at.next().0, task.progress.taken + 1);
+                }
+            }
+        }
+    }
+
+    fn reading(&self, now: Timestamp) -> Reading {
+        let mut reading = Reading {
+            marks: [(Partition(0), self.mark)].into(),
+            ..Reading::default()
+        };
+        for (&lane, log) in &self.logs {
+            let partitions = if self.is("grown") && lane != Lane::Source {
+                1
+            } else {
+                2
+            };
+            reading.partitions.insert(lane, partitions);
+            reading.retention.insert(lane, self.retention);
+            let led = if self.is("leaderless") { 1 } else { partitions };
+            for (partition, log) in (0..).map(Partition).zip([log, &Log::default()]).take(led) {
+                let waits = |delay| {
+                    log.entries
+                        .iter()
+                        .position(|(stamp, _)| stamp.plus(delay) >= now)
+                };
+                let [start, committed, stable, high] =
+                    [log.start, log.committed, log.stable(), log.entries.len()].map(offset);
+                let first_waiting = self
+                    .pipeline
+                    .policy
+                    .lane_delay(lane)
+                    .and_then(waits)
+                    .map(offset);
+                reading.offsets.insert(
+                    LaneId { partition, lane },
+                    Offsets {
+                        start,
+                        committed: Some(committed),
+                        first_waiting,
+                        stable,
+                        high,
+                    },
+                );
+            }
+        }
+        reading
+    }
+
+    fn refresh(&mut self, now: Now) {
+        let reading = &if self.is("outage") {
+            Reading::default()
+        } else {
+            self.reading(now.wall)
+        };
+        let trouble = ["outage", "deaf"]
+            .into_iter()
+            .find(|switch| self.is(switch))
+            .map(str::to_owned);
+        let live = self.board.live("pay", now.mono);
+        let sample = Sample {
+            pipeline: &self.pipeline,
+            now,
+            reading,
+            crew: Crew::of(&live),
+            trouble,
+        };
+        let fetch = |peek: Peek| {
+            self.peeks += 1;
+            (
+                peek,
+                self.logs[&peek.id.lane].first(peek.from.0.try_into().unwrap()),
+            )
+        };
+        self.lag = self
+            .tracker
+            .assess(&sample, |wanted| wanted.into_iter().map(fetch).collect());
+    }
+}

@@ -1,0 +1,507 @@
+//! The one function for all numbers: from offsets, bulletins and what was seen before to the report of a pipeline.
+//!
+//! Pure: time comes with each [`Sample`], and the times of records that it lacks are asked of the caller.
+
+use std::cmp::Reverse;
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+use crate::lag::cache::SILENCE;
+use crate::lag::heartbeat::HeadNews;
+use crate::lag::report::{LaneLag, Loss, Numbers, PartitionLag, PipelineLag};
+use crate::lag::spans::Spans;
+use crate::lag::state::{self, Circumstances};
+use crate::lag::trend::{TaskBacklog, Trend};
+use crate::lag::workers::Crew;
+use redrive_core::position::{Lane, Offset, Partition, Sequence};
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_kafka::admin::offsets::{Isolation, Offsets, Peek, Peeked, Reading, Retention};
+use redrive_kafka::consumer::reader::LaneId;
+use redrive_topology::model::{Pipeline, Start};
+
+/// So many records are fetched in one refresh, those before the largest backlogs first. Each is fetched once.
+const MOST_PEEKS: usize = 512;
+
+/// A commit shows for so long that a worker lives which is not heard.
+const UNHEARD_FOR: Duration = Duration::from_secs(60);
+
+/// All that is known of a pipeline at one moment.
+#[derive(Debug)]
+pub(super) struct Sample<'a> {
+    pub(super) pipeline: &'a Pipeline,
+    pub(super) now: Now,
+    /// Empty where the brokers could not be asked.
+    pub(super) reading: &'a Reading,
+    pub(super) crew: Crew<'a>,
+    /// Why they could not, or why workers may live that are not heard.
+    pub(super) trouble: Option<String>,
+}
+
+/// What is remembered of a pipeline between refreshes.
+#[derive(Debug, Default)]
+pub(super) struct Tracker {
+    lanes: BTreeMap<LaneId, Followed>,
+    /// How far tasks had committed of which no owner was heard.
+    unowned: BTreeMap<Partition, Sequence>,
+    /// When one of those last committed.
+    unheard: Option<Monotonic>,
+    /// They are still shown while the brokers are away.
+    losses: Vec<Loss>,
+    trend: Trend,
+    /// Whether the backlog has grown for five minutes before its own eyes.
+    pub(super) saw_growth: bool,
+    /// When offsets or bulletins could last not be read.
+    troubled: Option<Monotonic>,
+}
+
+/// One partition of a lane.
+#[derive(Clone, Copy, Debug)]
+struct Followed {
+    spans: Spans,
+    /// Whether anything is left of what was due at the refresh before.
+    is_behind: bool,
+    /// Whether its first offset was there at that refresh already.
+    has_stayed: bool,
+    /// What was fetched at that offset.
+    first: Option<Peeked>,
+    /// Since when that has been due with a worker at it.
+    stands: Option<Monotonic>,
+    /// The end of what was seen to be due, and when, until the lane has come so far.
+    owed: Option<(Offset, Monotonic)>,
+    pin: Option<Pin>,
+    /// When its first record is due.
+    first_due: Option<Timestamp>,
+}
+
+/// An open transaction at the last stable offset.
+#[derive(Clone, Copy, Debug)]
+struct Pin {
+    seen: Monotonic,
+    /// How old it was then. Of one that was open at the very first look only its first record can tell.
+    age: Option<Duration>,
+}
+
+/// The first record of a partition that has no fate.
+struct First {
+    stamp: Timestamp,
+    due: Timestamp,
+    /// When it was that.
+    as_of: Timestamp,
+}
+
+impl Tracker {
+    /// The report. `peek` fetches single records; what it leaves out is not known, and asked for again next time.
+    pub(super) fn assess(
+        &mut self,
+        sample: &Sample<'_>,
+        peek: impl FnOnce(Vec<Peek>) -> BTreeMap<Peek, Peeked>,
+    ) -> PipelineLag {
+        let Sample {
+            pipeline,
+            now,
+            reading,
+            crew,
+            ..
+        } = sample;
+        let mut lag = crew.report(pipeline, reading, now.wall);
+        (lag.pipeline, lag.group) = (pipeline.name.clone(), pipeline.group.clone());
+        (lag.at, lag.tasks) = (now.wall.as_millis(), reading.tasks().count());
+        let mut circumstances = Circumstances {
+            unknown: self.trouble(sample),
+            ..Circumstances::default()
+        };
+        if lag.tasks > 0 {
+            self.follow(sample);
+            self.learn(peek(self.wanted(sample)), *now);
+            let mut backlogs = BTreeMap::new();
+            let mut lanes: Vec<Lane> = reading.partitions.keys().copied().collect();
+            lanes.sort_by_key(|lane| {
+                (
+                    *lane == Lane::Control,
+                    *lane == Lane::Replay,
+                    pipeline.policy.lane_delay(*lane),
+                )
+            });
+            for lane in lanes {
+                let found = self.lane(sample, lane, &mut backlogs);
+                circumstances.perishes |= found.numbers.due > 0
+                    && reading.retention.get(&lane) != Some(&Retention::Never);
+                circumstances.lacks_retention |=
+                    found.numbers.due > 0 && !reading.retention.contains_key(&lane);
+                lag.lanes.push(found);
+            }
+            lag.total = lag
+                .lanes
+                .iter()
+                .map(|lane| lane.numbers)
+                .reduce(Numbers::and);
+            let lost = reading.marks.iter().filter_map(|(task, mark)| {
+                Some((task.0, mark.lost.filter(|lost| lost.is_shown(now.wall))?))
+            });
+            self.losses = lost
+                .map(|(partition, lost)| Loss {
+                    partition,
+                    records: lost.records,
+                    at: lost.at.as_millis(),
+                })
+                .collect();
+            lag.forecast = self.trend.forecast(
+                now.mono,
+                backlogs,
+                crew,
+                lag.together.as_ref().and_then(|all| all.rate),
+            );
+            circumstances.is_halted = !reading.tasks().all(|task| crew.works_on(task));
+            let pace = lag
+                .forecast
+                .filter(|pace| !pace.keeps_up && !circumstances.is_halted);
+            self.saw_growth =
+                self.trend
+                    .has_grown(now.mono, lag.total.unwrap_or_default().due, pace);
+            circumstances.has_grown = self.saw_growth || pace.is_some() && crew.saw_growth();
+
+            circumstances.unknown = circumstances.unknown.or(self.unheard(sample));
+        } else if circumstances.unknown.is_none() {
+            circumstances.unknown = Some(format!("there is no topic `{}`", pipeline.source));
+        }
+        lag.losses.clone_from(&self.losses);
+        state::judge(&mut lag, &circumstances);
+        lag
+    }
+
+    /// What waits, as of the last report, and when the first record is due.
+    pub(super) fn waiting(&self) -> impl Iterator<Item = (LaneId, Spans, Option<Timestamp>)> {
+        self.lanes
+            .iter()
+            .map(|(id, lane)| (*id, lane.spans, lane.first_due))
+            .filter(|(_, spans, _)| spans.due_end < spans.stable)
+    }
+
+    fn follow(&mut self, sample: &Sample<'_>) {
+        let follow = |(id, offsets): (&LaneId, &Offsets)| {
+            // Any other `start` is resolved by the first worker; until then the whole log may be meant.
+            let skips = id.lane == Lane::Source
+                && sample.pipeline.start == Start::Latest
+                && sample.reading.marks.is_empty();
+            let spans = Spans::of(offsets, if skips { offsets.stable } else { offsets.start });
+            let before = self.lanes.get(id);
+            let stayed = before.filter(|before| {
+                before.spans.next == spans.next && spans.next < before.spans.stable
+            });
+            let same_end = before.filter(|before| before.spans.stable == spans.stable);
+            let new_pin = Pin {
+                seen: sample.now.mono,
+                age: before.map(|_| Duration::ZERO),
+            };
+            let followed = Followed {
+                spans,
+                is_behind: before.is_some_and(|before| spans.next < before.spans.due_end),
+                has_stayed: stayed.is_some(),
+                first: stayed
+                    .and_then(|before| before.first)
+                    .filter(|first| first.is_some() || same_end.is_some()),
+                owed: before
+                    .and_then(|before| before.owed)
+                    .filter(|(end, _)| spans.next < *end),
+                stands: stayed.and_then(|before| before.stands),
+                first_due: None,
+                pin: (spans.stable < spans.high)
+                    .then(|| same_end.and_then(|before| before.pin).unwrap_or(new_pin)),
+            };
+            (*id, followed)
+        };
+        self.lanes = sample.reading.offsets.iter().map(follow).collect();
+    }
+
+    fn wanted(&self, sample: &Sample<'_>) -> Vec<Peek> {
+        let mut wanted = Vec::new();
+        for (
+            &id,
+            Followed {
+                spans,
+                is_behind,
+                has_stayed,
+                first,
+                pin,
+                ..
+            },
+        ) in &self.lanes
+        {
+            // What has only just come, a worker is about to read.
+            let lies = *is_behind || *has_stayed || !sample.crew.works_on(id.partition);
+            if spans.next < spans.stable && first.is_none() && lies && sample.head(id).is_none() {
+                wanted.push((
+                    Reverse(spans.numbers().due),
+                    Peek {
+                        id,
+                        from: spans.next,
+                        isolation: Isolation::Committed,
+                    },
+                ));
+            }
+            if pin.is_some_and(|pin| pin.age.is_none() && pin.seen < sample.now.mono) {
+                wanted.push((
+                    Reverse(u64::MAX),
+                    Peek {
+                        id,
+                        from: spans.stable,
+                        isolation: Isolation::Uncommitted,
+                    },
+                ));
+            }
+        }
+        wanted.sort_unstable();
+        wanted
+            .into_iter()
+            .take(MOST_PEEKS)
+            .map(|(_, peek)| peek)
+            .collect()
+    }
+
+    fn learn(&mut self, found: BTreeMap<Peek, Peeked>, now: Now) {
+        for (peek, peeked) in found {
+            let Some(lane) = self.lanes.get_mut(&peek.id) else {
+                continue;
+            };
+            match peek.isolation {
+                Isolation::Committed => lane.first = Some(peeked),
+                Isolation::Uncommitted => {
+                    let began = peeked
+                        .map(|(_, stamp)| stamp)
+                        .filter(|stamp| is_set(*stamp));
+                    lane.pin = Some(Pin {
+                        seen: now.mono,
+                        age: Some(now.wall.since(began.unwrap_or(now.wall))),
+                    });
+                }
+            }
+        }
+    }
+
+    fn lane(
+        &mut self,
+        sample: &Sample<'_>,
+        lane: Lane,
+        backlogs: &mut BTreeMap<Partition, TaskBacklog>,
+    ) -> LaneLag {
+        let label = sample.pipeline.lane_label(lane);
+        let mut partitions = Vec::with_capacity(sample.reading.tasks().count());
+        for (id, followed) in self.lanes.iter_mut().filter(|(id, _)| id.lane == lane) {
+            let (numbers, spans) = (followed.numbers(sample, *id), followed.spans);
+            let backlog = backlogs.entry(id.partition).or_default();
+            backlog.is_behind |= followed.is_behind && numbers.due > 0 && lane != Lane::Control;
+            match lane {
+                Lane::Source => {
+                    (backlog.source_end, backlog.source_due) = (Some(spans.stable), numbers.due)
+                }
+                Lane::Replay | Lane::Tier(_) => {
+                    backlog.tiers_due = backlog.tiers_due.saturating_add(numbers.due)
+                }
+                Lane::Control | Lane::Held => {}
+            }
+            partitions.push(PartitionLag {
+                partition: id.partition.0,
+                log_start: spans.start.0,
+                committed: sample
+                    .reading
+                    .offsets
+                    .get(id)
+                    .and_then(|offsets| Some(offsets.committed?.0)),
+                last_stable: spans.stable.0,
+                high_watermark: spans.high.0,
+                numbers,
+            });
+        }
+        LaneLag {
+            lane: label.to_owned(),
+            topic: sample.pipeline.lane_topic(lane).to_string(),
+            delay_seconds: sample
+                .pipeline
+                .policy
+                .lane_delay(lane)
+                .map(|delay| delay.as_secs_f64()),
+            retention_seconds: sample.retention_seconds(lane),
+            lateness_seconds: sample.crew.lateness(label),
+            numbers: partitions
+                .iter()
+                .map(|partition| partition.numbers)
+                .reduce(Numbers::and)
+                .unwrap_or_default(),
+            partitions,
+        }
+    }
+
+    /// Workers take their time to find the brokers again, too.
+    fn trouble(&mut self, sample: &Sample<'_>) -> Option<String> {
+        self.troubled = sample
+            .trouble
+            .as_ref()
+            .map(|_| sample.now.mono)
+            .or(self.troubled);
+        let is_recent = self
+            .troubled
+            .is_some_and(|at| sample.now.mono.since(at) <= SILENCE);
+        sample.trouble.clone().or_else(|| {
+            is_recent.then(|| {
+                "the brokers are only just back, and not all workers were heard".to_owned()
+            })
+        })
+    }
+
+    /// Tasks that commit have a worker, heard or not.
+    fn unheard(&mut self, sample: &Sample<'_>) -> Option<String> {
+        let unowned = sample
+            .reading
+            .marks
+            .iter()
+            .filter(|(task, _)| sample.crew.owner(**task).is_none());
+        let before = std::mem::replace(
+            &mut self.unowned,
+            unowned.map(|(task, mark)| (*task, mark.sequence)).collect(),
+        );
+        let commits = self
+            .unowned
+            .iter()
+            .any(|(task, now)| before.get(task).is_some_and(|then| then < now));
+        let is_recent =
+            |at: &Monotonic| sample.now.mono.since(*at) < UNHEARD_FOR && !self.unowned.is_empty();
+        self.unheard = commits
+            .then_some(sample.now.mono)
+            .or(self.unheard)
+            .filter(is_recent);
+        self.unheard
+            .map(|_| "workers commit whose bulletins do not come; their logs say why".to_owned())
+    }
+}
+
+impl Followed {
+    fn numbers(&mut self, sample: &Sample<'_>, id: LaneId) -> Numbers {
+        let (now, head, first) = (sample.now, sample.head(id), self.first(sample, id));
+        self.first_due = first.as_ref().map(|first| first.due);
+        // Before a record that waits, only ends of transactions and aborted records can be older: they wait with it.
+        if id.lane != Lane::Source && self.first_due > Some(now.wall) {
+            self.spans.due_end = self.spans.next;
+        }
+        // The brokers go by timestamps, which are ahead where their writer's clock is: its own word counts for more.
+        if let Some((_, head)) =
+            head.filter(|(told, head)| *told > now.wall && head.due <= told.as_millis())
+        {
+            self.spans.due_end = self
+                .spans
+                .due_end
+                .max(Offset(head.offset).next().min(self.spans.stable));
+        }
+        let mut numbers = self.spans.numbers();
+        let has_due = numbers.due > 0 && self.first != Some(None);
+        let works = sample.crew.works_on(id.partition);
+        let stands = has_due && works && head.is_none_or(|(_, head)| !head.queued);
+        self.stands = stands.then(|| self.stands.unwrap_or(now.mono));
+        if let Some(since) = self.stands {
+            let told = match (head, &first, sample.crew.owner(id.partition)) {
+                (Some((_, head)), ..) if head.offset >= self.spans.next.0 => {
+                    Duration::from_millis(head.stood)
+                }
+                // Its owner has not even read it.
+                (None, Some(first), Some((_, task))) => {
+                    Duration::from_millis(task.stood).min(now.wall.since(first.due))
+                }
+                _ => Duration::ZERO,
+            };
+            numbers.stalled_seconds = now.mono.since(since).max(told).as_secs_f64();
+        }
+        let pinned = self.pin.map(|pin| {
+            now.mono
+                .since(pin.seen)
+                .saturating_add(pin.age.unwrap_or_default())
+        });
+        numbers.pinned_seconds = pinned.unwrap_or_default().as_secs_f64();
+        numbers.due_lag_seconds = (!has_due || works && !self.is_behind).then_some(0.0);
+        if let Some(First { stamp, due, as_of }) = first {
+            numbers.due_lag_seconds = Some(if has_due {
+                as_of.since(due).as_secs_f64()
+            } else {
+                0.0
+            });
+            numbers.next_due_seconds =
+                (numbers.waiting > 0).then(|| due.since(now.wall).as_secs_f64());
+            numbers.expires_in_seconds = sample
+                .retention_seconds(id.lane)
+                .map(|kept| kept - as_of.since(stamp).as_secs_f64());
+        }
+        // Whatever their timestamps say, which may lie ahead or be missing, records have been due since they were seen.
+        self.owed = (has_due && (head.is_some() || self.first.is_some()))
+            .then(|| self.owed.unwrap_or((self.spans.due_end, now.mono)));
+        if let Some((_, seen)) = self.owed {
+            numbers.due_lag_seconds = Some(
+                now.mono
+                    .since(seen)
+                    .as_secs_f64()
+                    .max(numbers.due_lag_seconds.unwrap_or_default()),
+            );
+        }
+        numbers
+    }
+
+    fn first(&self, sample: &Sample<'_>, id: LaneId) -> Option<First> {
+        let now = sample.now.wall;
+        let first = match sample.head(id) {
+            Some((told, head)) => {
+                // Where the lane has gone on since, it is taken to be as late as it was.
+                let as_of = if Offset(head.offset) < self.spans.next {
+                    told.min(now)
+                } else {
+                    now
+                };
+                // A tier is timed by its owner's clock, which is ahead where it tells a time that is still to come.
+                let ahead = if matches!(id.lane, Lane::Tier(_)) {
+                    told.since(now)
+                } else {
+                    Duration::ZERO
+                };
+                First {
+                    stamp: Timestamp::from_millis(head.stamp),
+                    due: Timestamp::from_millis(head.due).minus(ahead),
+                    as_of,
+                }
+            }
+            None => {
+                let (_, stamp) = self.first??;
+                First {
+                    stamp,
+                    due: stamp.plus(
+                        sample
+                            .pipeline
+                            .policy
+                            .lane_delay(id.lane)
+                            .unwrap_or_default(),
+                    ),
+                    as_of: now,
+                }
+            }
+        };
+        (self.spans.next < self.spans.stable && is_set(first.stamp)).then_some(first)
+    }
+}
+
+impl Sample<'_> {
+    /// What the owner has said of a lane, and when.
+    fn head(&self, id: LaneId) -> Option<(Timestamp, HeadNews)> {
+        let (worker, task) = self.crew.owner(id.partition)?;
+        Some((
+            Timestamp::from_millis(worker.at),
+            *task.heads.get(self.pipeline.lane_label(id.lane))?,
+        ))
+    }
+
+    fn retention_seconds(&self, lane: Lane) -> Option<f64> {
+        match self.reading.retention.get(&lane)? {
+            Retention::Age(kept) => Some(kept.as_secs_f64()),
+            Retention::Size | Retention::Never => None,
+        }
+    }
+}
+
+/// A producer need not give a record a time.
+const fn is_set(stamp: Timestamp) -> bool {
+    stamp.as_millis() > 0
+}

@@ -1,0 +1,168 @@
+//! How a backlog moves: λ and μ over the last seconds, the forecast from them, and whether it has grown for minutes.
+
+use std::collections::{BTreeMap, VecDeque};
+use std::time::Duration;
+
+use crate::lag::heartbeat::Progress;
+use crate::lag::report::Forecast;
+use crate::lag::workers::Crew;
+use redrive_core::forecast::{self, Backlog, approximate, per_second};
+use redrive_core::position::{Offset, Partition};
+use redrive_core::time::{Monotonic, Timestamp};
+
+/// Rates are taken over so long: many commits, and a changed limit shows while the person who changed it looks.
+const RATES_OVER: Duration = Duration::from_secs(10);
+
+/// A backlog grows where it is larger than so long ago.
+const GROWTH_OVER: Duration = Duration::from_secs(300);
+
+/// A backlog that stays as it is still differs by what arrives in so many seconds, between commits and bursts.
+const NOISE_SECONDS: f64 = 3.0;
+
+/// What is due of one task, in offsets.
+#[derive(Clone, Copy, Debug, Default)]
+pub(super) struct TaskBacklog {
+    pub(super) source_end: Option<Offset>,
+    pub(super) source_due: u64,
+    pub(super) tiers_due: u64,
+    /// Whether anything is left of what was due at the refresh before.
+    pub(super) is_behind: bool,
+}
+
+/// The recent past of a pipeline.
+#[derive(Debug, Default)]
+pub(super) struct Trend {
+    tasks: BTreeMap<Partition, Past<Point>>,
+    /// Since it last kept up.
+    due: Past<u64>,
+}
+
+/// Oldest first.
+type Past<T> = VecDeque<(Monotonic, T)>;
+
+#[derive(Clone, Copy, Debug)]
+struct Point {
+    source_end: Offset,
+    writer: u64,
+    told: Timestamp,
+    progress: Progress,
+}
+
+impl Trend {
+    /// `None` until the owner of every task was heard twice. No more is completed than the `rate` lets through.
+    pub(super) fn forecast(
+        &mut self,
+        now: Monotonic,
+        tasks: BTreeMap<Partition, TaskBacklog>,
+        crew: &Crew<'_>,
+        rate: Option<f64>,
+    ) -> Option<Forecast> {
+        // Every task is noted, whether or not one before it is known.
+        let paces: Vec<_> = tasks
+            .iter()
+            .map(|(task, due)| self.pace(now, *task, due, crew))
+            .collect();
+        let (mut all, mut behind) = (Forecast::default(), Vec::new());
+        for (pace, due) in paces.into_iter().zip(tasks.values()) {
+            let (backlog, dead_letters) = pace?;
+            all.arrivals_per_second += backlog.arrivals;
+            all.completions_per_second += backlog.completions;
+            all.dead_letters_per_second += dead_letters;
+            // One that keeps up completes just what arrives: what it has in flight would never seem to drain.
+            behind.extend(due.is_behind.then_some(backlog));
+        }
+        // What was completed just before a pause says nothing of its end.
+        let all_work = tasks
+            .iter()
+            .all(|(task, due)| !due.is_behind || crew.works_on(*task));
+        let drain_seconds = forecast::forecast(&behind, rate)
+            .filter(|_| all_work)
+            .map(|time| time.as_secs());
+        Some(Forecast {
+            keeps_up: behind.is_empty(),
+            drain_seconds,
+            ..all
+        })
+    }
+
+    /// The backlog of a task in records, and its dead letters per second.
+    fn pace(
+        &mut self,
+        now: Monotonic,
+        task: Partition,
+        due: &TaskBacklog,
+        crew: &Crew<'_>,
+    ) -> Option<(Backlog, f64)> {
+        let (worker, news) = crew.owner(task).filter(|(_, news)| !news.restoring)?;
+        let (told, progress) = (Timestamp::from_millis(worker.at), news.progress);
+        let point = Point {
+            source_end: due.source_end?,
+            writer: worker.writer,
+            told,
+            progress,
+        };
+        let past = self.tasks.entry(task).or_default();
+        // Counts begin anew with every take-over.
+        past.retain(|(_, was)| {
+            was.writer == point.writer
+                && was.progress.taken <= progress.taken
+                && was.progress.completed <= progress.completed
+        });
+        let (then, was) = remember(past, (now, point), RATES_OVER);
+        // Where transactions write the source, it has fewer records than offsets.
+        let (records, offsets) = match (
+            progress.taken - was.progress.taken,
+            Offset(progress.offset).since(Offset(was.progress.offset)),
+        ) {
+            (0, _) | (_, 0) => (1, 1),
+            // Each has one end at most: more is a jump, which says nothing of what follows.
+            (records, offsets) => (records, offsets.min(records.saturating_mul(2))),
+        };
+        let arrivals = per_second(point.source_end.since(was.source_end), now.since(then))?;
+        let backlog = Backlog {
+            records: due
+                .source_due
+                .saturating_mul(records)
+                .div_ceil(offsets)
+                .saturating_add(due.tiers_due),
+            arrivals: arrivals * approximate(records) / approximate(offsets),
+            completions: per_second(
+                progress.completed - was.progress.completed,
+                told.since(was.told),
+            )?,
+        };
+        Some((
+            backlog,
+            per_second(
+                progress.dead.saturating_sub(was.progress.dead),
+                told.since(was.told),
+            )?,
+        ))
+    }
+
+    /// Whether a backlog has been worked on at some `pace` for five minutes, and is larger than it was then.
+    pub(super) fn has_grown(&mut self, now: Monotonic, due: u64, pace: Option<Forecast>) -> bool {
+        if pace.is_none() {
+            self.due.clear();
+        }
+        let (then, was) = remember(&mut self.due, (now, due), GROWTH_OVER);
+        let noise = pace.unwrap_or_default().arrivals_per_second * NOISE_SECONDS;
+        now.since(then) >= GROWTH_OVER && approximate(due.saturating_sub(was)) > noise
+    }
+}
+
+/// Adds the present, and gives the last that is `over` old, or else the oldest.
+fn remember<T: Copy>(
+    past: &mut Past<T>,
+    present: (Monotonic, T),
+    over: Duration,
+) -> (Monotonic, T) {
+    past.push_back(present);
+    while past
+        .get(1)
+        .is_some_and(|(then, _)| present.0.since(*then) >= over)
+    {
+        past.pop_front();
+    }
+    past.front().copied().unwrap_or(present)
+}

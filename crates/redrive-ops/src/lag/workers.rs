@@ -1,0 +1,299 @@
+//! The workers of a pipeline that live, and what they say: who has which task, pauses, blocks, breakers, held records.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::lag::heartbeat::{Bulletin, PauseNews, TaskNews};
+use crate::lag::report::{Blocked, Calls, Held, Paused, PipelineLag, Worker};
+use crate::lag::task_list::grouped;
+use crate::lag::{calls, cases};
+use redrive_core::breaker::BreakerState;
+use redrive_core::position::{Going, Lane, Partition};
+use redrive_core::time::Timestamp;
+use redrive_kafka::admin::offsets::Reading;
+use redrive_kafka::consumer::reader::LaneId;
+use redrive_telemetry::blocked::{BlockedBy, unread};
+use redrive_topology::model::Pipeline;
+
+/// [`Blocked::by`] of tasks that nobody has while others run.
+pub(super) const NO_WORKER: &str = "no-worker";
+
+/// Workers by name, and the owner of each task.
+#[derive(Debug)]
+pub(super) struct Crew<'a> {
+    workers: BTreeMap<&'a str, &'a Bulletin>,
+    owners: BTreeMap<i32, &'a str>,
+}
+
+impl<'a> Crew<'a> {
+    /// Of two that name a task, the one that was heard last has it.
+    pub(super) fn of(live: &'a [(String, Arc<Bulletin>)]) -> Self {
+        let named = live
+            .iter()
+            .map(|(name, bulletin)| (name.as_str(), &**bulletin));
+        let owners = named
+            .clone()
+            .flat_map(|(name, bulletin)| bulletin.tasks.keys().map(move |task| (*task, name)));
+        Self {
+            owners: owners.collect(),
+            workers: named.collect(),
+        }
+    }
+
+    pub(super) fn owner(&self, task: Partition) -> Option<(&'a Bulletin, &'a TaskNews)> {
+        let bulletin = self.workers.get(self.owners.get(&task.0)?)?;
+        Some((bulletin, bulletin.tasks.get(&task.0)?))
+    }
+
+    pub(super) fn works_on(&self, task: Partition) -> bool {
+        self.owner(task)
+            .is_some_and(|(worker, task)| worker.works_on(task))
+    }
+
+    /// Whether a worker reads a lane that this topology does not know of.
+    pub(super) fn reads_beyond(&self, pipeline: &Pipeline) -> bool {
+        let mut read = self
+            .workers
+            .values()
+            .flat_map(|worker| worker.tasks.values())
+            .flat_map(|task| task.heads.keys());
+        read.any(|word| {
+            pipeline
+                .policy
+                .lanes()
+                .all(|lane| pipeline.lane_label(lane) != word)
+        })
+    }
+
+    pub(super) fn saw_growth(&self) -> bool {
+        self.workers.values().any(|worker| worker.saw_growth)
+    }
+
+    pub(super) fn lateness(&self, lane: &str) -> Option<f64> {
+        self.workers
+            .values()
+            .filter_map(|worker| worker.lateness.get(lane).copied())
+            .reduce(f64::max)
+    }
+
+    /// The part of a report that is not about lanes. Of a task without an owner its last mark speaks.
+    pub(super) fn report(
+        &self,
+        pipeline: &Pipeline,
+        reading: &Reading,
+        now: Timestamp,
+    ) -> PipelineLag {
+        let owned = || {
+            self.owners
+                .keys()
+                .filter_map(|task| Some((*task, self.owner(Partition(*task))?.1)))
+        };
+        let those = |is: fn(&TaskNews) -> bool| {
+            owned()
+                .filter(|(_, news)| is(news))
+                .map(|(task, _)| task)
+                .collect()
+        };
+        let pause = |task| match self.owner(task).filter(|(_, news)| !news.restoring) {
+            Some((_, news)) => news.pause.clone(),
+            None => reading.marks.get(&task)?.paused.then(PauseNews::default),
+        };
+        let paused = grouped(
+            reading
+                .tasks()
+                .filter_map(|task| Some((task.0, pause(task)?))),
+        );
+        let mut tasks = grouped(self.owners.clone());
+        let worker = |(name, bulletin): (&&'a str, &&Bulletin)| Worker {
+            name: (*name).to_owned(),
+            tasks: tasks.remove(name).unwrap_or_default(),
+            breaker: bulletin.breaker.clone(),
+            open: bulletin.open,
+            // An unreadable token opens the breaker even if none is configured.
+            breaker_off: bulletin.has_breaker == Some(false)
+                && bulletin.breaker == BreakerState::Closed.as_str(),
+            since: bulletin.since,
+            concurrency_limit: bulletin.concurrency_limit,
+            calls: bulletin.calls.clone(),
+        };
+        let keeping = reading
+            .tasks()
+            .filter(|_| pipeline.policy.order.keeps_state());
+        let recent: Vec<_> = self
+            .workers
+            .values()
+            .filter_map(|worker| worker.recent.as_ref())
+            .collect();
+        PipelineLag {
+            recent_calls: calls::total(&recent),
+            failure: calls::most_frequent(&recent),
+            held: keeping.map(|task| self.held(task, reading, now)).collect(),
+            paused: paused
+                .into_iter()
+                .map(|(PauseNews { at, by, ticket }, tasks)| Paused {
+                    tasks,
+                    by,
+                    at,
+                    ticket,
+                })
+                .collect(),
+            blocked: self.blocked(pipeline, reading),
+            cases: cases::of(self, pipeline, reading, now),
+            restoring: those(|news| news.restoring),
+            on_trial: those(|news| news.on_trial),
+            workers: self.workers.iter().map(worker).collect(),
+            together: self
+                .workers
+                .values()
+                .map(|worker| worker.calls.clone())
+                .reduce(together),
+            ..PipelineLag::default()
+        }
+    }
+
+    fn held(&self, task: Partition, reading: &Reading, now: Timestamp) -> Held {
+        let keys = self.owner(task).and_then(|(_, news)| news.keys);
+        let committed = match reading.marks.get(&task).map(|mark| mark.going) {
+            Some(Going::Holding(records)) => records,
+            Some(Going::On | Going::Stale) | None => 0,
+        };
+        Held {
+            partition: task.0,
+            records: keys.map_or(committed, |keys| keys.held),
+            oldest_seconds: keys.map(|keys| {
+                now.since(keys.oldest_held.map_or(now, Timestamp::from_millis))
+                    .as_secs_f64()
+            }),
+            version_keys: keys.map(|keys| keys.versions),
+        }
+    }
+
+    fn blocked(&self, pipeline: &Pipeline, reading: &Reading) -> Vec<Blocked> {
+        let seen = |task| {
+            let (by, why) = pipeline.policy.lanes().find_map(|lane| {
+                Self::obstacle(
+                    pipeline,
+                    reading,
+                    LaneId {
+                        partition: task,
+                        lane,
+                    },
+                )
+            })?;
+            Some((by.as_str(), why))
+        };
+        let said = |task| {
+            let Some((worker, news)) = self.owner(task) else {
+                return (!self.workers.is_empty()).then(|| {
+                    (
+                        NO_WORKER,
+                        "no worker has them: one is gone or starting, or the group rebalances"
+                            .to_owned(),
+                    )
+                });
+            };
+            let by = worker.blocked.first().or(news.blocked.first())?;
+            let known = BlockedBy::ALL
+                .into_iter()
+                .find(|known| known.as_str() == by);
+            let why = known.map_or_else(|| format!("blocked by `{by}`"), in_words);
+            Some((
+                by.as_str(),
+                news.asks
+                    .iter()
+                    .fold(why, |why, asks| format!("{why}: {asks}")),
+            ))
+        };
+        let mut tasks: Vec<Partition> = reading.tasks().collect();
+        // Without a broker only workers know of tasks.
+        if tasks.is_empty() {
+            tasks.extend(self.owners.keys().copied().map(Partition));
+        }
+        let causes = tasks
+            .into_iter()
+            .filter_map(|task| Some((task.0, seen(task).or_else(|| said(task))?)));
+        let mut blocked: Vec<_> = grouped(causes)
+            .into_iter()
+            .map(|((by, why), tasks)| Blocked {
+                tasks,
+                by: by.to_owned(),
+                why,
+            })
+            .collect();
+        if blocked.is_empty()
+            && let Some(by) = self.workers.values().find_map(|worker| {
+                worker
+                    .blocked
+                    .iter()
+                    .find(|by| *by == BlockedBy::Broker.as_str())
+            })
+        {
+            blocked.push(Blocked {
+                tasks: Vec::new(),
+                by: by.clone(),
+                why: in_words(BlockedBy::Broker),
+            });
+        }
+        blocked
+    }
+
+    /// What the brokers show to be in the way of a lane.
+    fn obstacle(pipeline: &Pipeline, reading: &Reading, id: LaneId) -> Option<(BlockedBy, String)> {
+        let (topic, tasks) = (
+            pipeline.lane_topic(id.lane),
+            reading.partitions.get(&Lane::Source)?,
+        );
+        let by = unread(&pipeline.policy, id.lane);
+        match (reading.partitions.get(&id.lane), reading.offsets.get(&id)) {
+            (None, _) => Some((by?, format!("there is no topic `{topic}`"))),
+            (Some(count), None) if count < tasks => Some((
+                BlockedBy::Partitions,
+                format!("`{topic}` has {count} of the source's {tasks} partitions"),
+            )),
+            (Some(_), None) => Some((
+                BlockedBy::Broker,
+                format!("their partitions of `{topic}` have no leader"),
+            )),
+            (Some(_), Some(log)) => Some((
+                by.filter(|_| log.committed > Some(log.high))?,
+                format!("the group stands behind the end of `{topic}`"),
+            )),
+        }
+    }
+}
+
+fn together(mut all: Calls, one: Calls) -> Calls {
+    for (share, used) in one.shares {
+        let sum = all.shares.entry(share).or_default();
+        (sum.calls, sum.per_second) = (
+            sum.calls.saturating_add(used.calls),
+            sum.per_second + used.per_second,
+        );
+    }
+    Calls {
+        rate: [all.rate, one.rate].into_iter().sum(),
+        tokens: [all.tokens, one.tokens].into_iter().sum(),
+        ..all
+    }
+}
+
+fn in_words(by: BlockedBy) -> String {
+    let words = match by {
+        BlockedBy::Output
+        | BlockedBy::StaleOutput
+        | BlockedBy::Tier
+        | BlockedBy::DeadLetter
+        | BlockedBy::State => return format!("their {} topic cannot be written", by.as_str()),
+        BlockedBy::Cases => "requests and dead letters wait: the cases topic cannot be written",
+        BlockedBy::Audit => "requests wait, records go on: the audit topic cannot be written",
+        BlockedBy::Source => "the source cannot be read",
+        BlockedBy::PositionsStale => "the group's offsets are gone, and repeats must be accepted",
+        BlockedBy::Partitions => "the source has more partitions than redrive's own topics",
+        BlockedBy::Broker => "a worker reaches no broker",
+        BlockedBy::MemberName => "another process has their worker's name in the group",
+        BlockedBy::Held => "as much is held as may be",
+        BlockedBy::StateUnusable => "they cannot go by their state",
+        BlockedBy::Registry => "they wait for schemas",
+    };
+    words.to_owned()
+}

@@ -1,0 +1,289 @@
+//! What keeps tasks from going on, and for how long.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use redrive_core::event::{Part, Target};
+use redrive_core::policy::Policy;
+use redrive_core::position::{Lane, Partition};
+use redrive_core::time::Monotonic;
+
+/// What keeps tasks from going on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum BlockedBy {
+    /// The output cannot be written.
+    Output,
+    /// A retry topic cannot be written, or the replay topic.
+    Tier,
+    /// The dead letter topic cannot be written.
+    DeadLetter,
+    /// The state topic cannot be written.
+    State,
+    /// The topic of cases and answers cannot be written.
+    Cases,
+    /// The topic that tells what operators did cannot be written.
+    Audit,
+    /// The source cannot be read: it has vanished, or was made anew.
+    Source,
+    /// The group's offsets are gone, and the positions in the state topic may be old: a person decides.
+    PositionsStale,
+    /// The source has more partitions than topics of redrive's own.
+    Partitions,
+    /// No broker answers.
+    Broker,
+    /// The group does not let the worker have its name yet.
+    MemberName,
+    /// The topic of stale records cannot be written.
+    StaleOutput,
+    /// As much is parked as may be: the source is read no further.
+    Held,
+    /// The state topic holds what cannot be read, or records that another order has held.
+    StateUnusable,
+    /// The schema registry is away, or does not have a schema yet.
+    Registry,
+}
+
+impl BlockedBy {
+    /// All of them.
+    pub const ALL: [Self; 15] = [
+        Self::Output,
+        Self::Tier,
+        Self::DeadLetter,
+        Self::State,
+        Self::Cases,
+        Self::Audit,
+        Self::Source,
+        Self::PositionsStale,
+        Self::Partitions,
+        Self::Broker,
+        Self::MemberName,
+        Self::StaleOutput,
+        Self::Held,
+        Self::StateUnusable,
+        Self::Registry,
+    ];
+
+    /// Its place in [`BlockedBy::ALL`].
+    pub const fn index(self) -> usize {
+        match self {
+            Self::Output => 0,
+            Self::Tier => 1,
+            Self::DeadLetter => 2,
+            Self::State => 3,
+            Self::Cases => 4,
+            Self::Audit => 5,
+            Self::Source => 6,
+            Self::PositionsStale => 7,
+            Self::Partitions => 8,
+            Self::Broker => 9,
+            Self::MemberName => 10,
+            Self::StaleOutput => 11,
+            Self::Held => 12,
+            Self::StateUnusable => 13,
+            Self::Registry => 14,
+        }
+    }
+
+    /// The word in metrics and logs.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Output => "output",
+            Self::Tier => "tier",
+            Self::DeadLetter => "dlq",
+            Self::State => "state",
+            Self::Cases => "cases",
+            Self::Audit => "audit",
+            Self::Source => "source",
+            Self::PositionsStale => "positions-stale",
+            Self::Partitions => "partitions",
+            Self::Broker => "broker",
+            Self::MemberName => "member-name",
+            Self::StaleOutput => "stale-output",
+            Self::Held => "held",
+            Self::StateUnusable => "state-unusable",
+            Self::Registry => "registry",
+        }
+    }
+}
+
+/// What keeps tasks from going on while the topic of a lane is gone. Without their control lane they go on, and without a
+/// tier that is only drained: its topic may be deleted.
+pub fn unread(policy: &Policy, lane: Lane) -> Option<BlockedBy> {
+    match lane {
+        Lane::Source => Some(BlockedBy::Source),
+        Lane::Tier(_) => policy.needs(lane).then_some(BlockedBy::Tier),
+        Lane::Control | Lane::Held | Lane::Replay => None,
+    }
+}
+
+impl From<Target> for BlockedBy {
+    fn from(target: Target) -> Self {
+        match target {
+            Target::Output | Target::Named(_) => Self::Output,
+            Target::StaleOutput => Self::StaleOutput,
+            Target::Tier(_) | Target::Replay => Self::Tier,
+            Target::DeadLetter => Self::DeadLetter,
+            Target::State => Self::State,
+            Target::Cases => Self::Cases,
+            Target::Audit => Self::Audit,
+        }
+    }
+}
+
+/// What may hold a task or its keys up anew with every commit.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Repeated {
+    Full,
+    Gap,
+}
+
+/// Measures how long tasks are blocked, by what. Whoever asks for the time gets what has passed since the last time.
+#[derive(Debug, Default)]
+pub(super) struct BlockedClock {
+    tasks: BTreeMap<(Part, BlockedBy), BTreeSet<Partition>>,
+    whole: BTreeSet<BlockedBy>,
+    at: Monotonic,
+    /// When each was last warned of.
+    told: BTreeMap<(Partition, Repeated), Monotonic>,
+}
+
+impl BlockedClock {
+    /// What was blocked since the last call, and for how long. A change comes after this call at the same moment.
+    pub(super) fn pass(&mut self, now: Monotonic) -> impl Iterator<Item = (BlockedBy, Duration)> {
+        let passed = now.since(self.at);
+        self.at = self.at.max(now);
+        let by_tasks = self
+            .tasks
+            .iter()
+            .filter(|(_, tasks)| !tasks.is_empty())
+            .map(|((_, by), _)| *by);
+        let all: BTreeSet<BlockedBy> = by_tasks.chain(self.whole.iter().copied()).collect();
+        all.into_iter().map(move |by| (by, passed))
+    }
+
+    /// This part of these tasks does not go on, whatever stopped it before.
+    pub(super) fn block(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
+        for ((stopped, before), others) in &mut self.tasks {
+            // Room and schemas come and go whatever else is in the way.
+            let is_apart = |by: &BlockedBy| matches!(by, BlockedBy::Held | BlockedBy::Registry);
+            if *stopped == part && ![by, *before].iter().any(is_apart) {
+                others.retain(|task| !tasks.contains(task));
+            }
+        }
+        self.tasks.entry((part, by)).or_default().extend(tasks);
+    }
+
+    /// It goes on.
+    pub(super) fn unblock(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
+        if let Some(stopped) = self.tasks.get_mut(&(part, by)) {
+            stopped.retain(|task| !tasks.contains(task));
+        }
+    }
+
+    /// Whether to warn of it now: once a minute.
+    pub(super) fn may_repeat(&mut self, task: Partition, what: Repeated, now: Monotonic) -> bool {
+        let tells = self
+            .told
+            .get(&(task, what))
+            .is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
+        self.told.extend(tells.then_some(((task, what), now)));
+        tells
+    }
+
+    /// Nothing of the worker goes on.
+    pub(super) fn block_whole(&mut self, by: BlockedBy) {
+        self.whole.insert(by);
+    }
+
+    /// The worker goes on.
+    pub(super) fn unblock_whole(&mut self, by: BlockedBy) {
+        self.whole.remove(&by);
+    }
+
+    /// This task is somebody else's now.
+    pub(super) fn forget(&mut self, task: Partition) {
+        for stopped in self.tasks.values_mut() {
+            stopped.remove(&task);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn at(seconds: u64) -> Monotonic {
+        Monotonic::from_start(Duration::from_secs(seconds))
+    }
+
+    fn passed(clock: &mut BlockedClock, seconds: u64) -> Vec<(BlockedBy, u64)> {
+        clock
+            .pass(at(seconds))
+            .map(|(by, time)| (by, time.as_secs()))
+            .collect()
+    }
+
+    #[test]
+    fn time_counts_once_per_cause_while_any_task_is_blocked() {
+        let mut clock = BlockedClock::default();
+        assert_eq!(passed(&mut clock, 10), []);
+        clock.block(
+            Part::Records,
+            BlockedBy::Tier,
+            &[Partition(1), Partition(2)],
+        );
+        clock.block_whole(BlockedBy::Broker);
+        assert_eq!(
+            passed(&mut clock, 13),
+            [(BlockedBy::Tier, 3), (BlockedBy::Broker, 3)]
+        );
+        clock.unblock(Part::Records, BlockedBy::Tier, &[Partition(1)]);
+        clock.unblock_whole(BlockedBy::Broker);
+        assert_eq!(passed(&mut clock, 14), [(BlockedBy::Tier, 1)]);
+        clock.unblock(Part::Records, BlockedBy::Tier, &[Partition(2)]);
+        assert_eq!(passed(&mut clock, 20), []);
+    }
+
+    #[test]
+    fn a_task_is_blocked_by_what_stopped_it_last() {
+        let mut clock = BlockedClock::default();
+        clock.block(Part::Records, BlockedBy::Tier, &[Partition(1)]);
+        clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
+        assert_eq!(passed(&mut clock, 3), [(BlockedBy::DeadLetter, 3)]);
+        clock.unblock(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
+        assert_eq!(passed(&mut clock, 5), []);
+    }
+
+    #[test]
+    fn requests_without_an_answer_count_apart_from_records_that_wait() {
+        let mut clock = BlockedClock::default();
+        clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
+        clock.block(Part::Requests, BlockedBy::Audit, &[Partition(1)]);
+        assert_eq!(
+            passed(&mut clock, 3),
+            [(BlockedBy::DeadLetter, 3), (BlockedBy::Audit, 3)]
+        );
+        clock.block(Part::Requests, BlockedBy::Cases, &[Partition(1)]);
+        clock.unblock(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
+        assert_eq!(passed(&mut clock, 5), [(BlockedBy::Cases, 2)]);
+        clock.unblock(Part::Requests, BlockedBy::Cases, &[Partition(1)]);
+        assert_eq!(passed(&mut clock, 9), []);
+    }
+
+    #[test]
+    fn a_task_that_left_blocks_nothing_here() {
+        let mut clock = BlockedClock::default();
+        clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(7)]);
+        clock.forget(Partition(7));
+        assert_eq!(passed(&mut clock, 5), []);
+    }
+
+    #[test]
+    fn time_that_seems_to_go_back_counts_nothing_twice() {
+        let mut clock = BlockedClock::default();
+        clock.block_whole(BlockedBy::Broker);
+        assert_eq!(passed(&mut clock, 5), [(BlockedBy::Broker, 5)]);
+        assert_eq!(passed(&mut clock, 4), [(BlockedBy::Broker, 0)]);
+        assert_eq!(passed(&mut clock, 6), [(BlockedBy::Broker, 1)]);
+    }
+}

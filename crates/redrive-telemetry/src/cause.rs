@@ -1,0 +1,84 @@
+//! Describes a kind of failure, in the same words for the log, the command line and the web UI.
+
+use redrive_core::class::Reason;
+
+/// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name the status.
+pub fn describe(class: &str, reason: &str, status: Option<u16>) -> String {
+    match status.filter(|status| reason != Reason::Http(*status).to_string()) {
+        Some(status) => format!("{reason} ({class}, HTTP {status})"),
+        None => format!("{reason} ({class})"),
+    }
+}
+
+/// The usual explanation of a failure. It is fixed text, so it may be shown without a login.
+pub fn hint(reason: &Reason, status: Option<u16>) -> Option<&'static str> {
+    Some(match (reason, status) {
+        (Reason::Connect, _) => {
+            "cannot connect to the handler; check that it is running at `handler.http.url`"
+        }
+        (Reason::Timeout, _) => "the handler does not respond within its timeout",
+        (Reason::Cut, _) => "the handler closed the connection before the response was complete",
+        (Reason::DecodeFailed | Reason::UnknownSchema, _) => {
+            "the records cannot be decoded; check the producer"
+        }
+        (_, Some(300..=399)) => "the handler responds with a redirect; check `handler.http.url`",
+        (_, Some(400 | 422)) => "the handler rejects the records as invalid",
+        (_, Some(401 | 403)) => "the handler denies access; check the credentials",
+        (_, Some(404 | 405)) => "the URL may be wrong; check the path in `handler.http.url`",
+        (_, Some(415)) => "the handler does not accept the content type",
+        (_, Some(429)) => "the handler is rate limiting",
+        (_, Some(502..=504)) => "the handler is unavailable or overloaded",
+        (_, Some(500..=599)) => "the handler reports an internal error; check its log",
+        _ => return None,
+    })
+}
+
+/// Whether the failure came from a handler call, and not from decoding, the guard or the broker.
+pub const fn is_from_handler(reason: &Reason) -> bool {
+    matches!(
+        reason,
+        Reason::Connect
+            | Reason::Cut
+            | Reason::Timeout
+            | Reason::Pending
+            | Reason::Http(_)
+            | Reason::Named(_)
+    )
+}
+
+/// Removes the parts of a URL that may hold secrets: credentials, query and fragment.
+pub(super) fn redact_url(url: &str) -> String {
+    let url = url.split(['?', '#']).next().unwrap_or_default();
+    let (scheme, rest) = url.split_once("://").unwrap_or(("http", url));
+    let (authority, path) = rest.split_at(rest.find('/').unwrap_or(rest.len()));
+    format!(
+        "{scheme}://{}{path}",
+        authority.rsplit('@').next().unwrap_or_default()
+    )
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_redacted_url_has_no_credentials_and_no_query() {
+        assert_eq!(
+            redact_url("https://ada:p@ss@host:8080/a@b?key=x@y#z"),
+            "https://host:8080/a@b"
+        );
+        assert_eq!(redact_url("http://host?next=/a"), "http://host");
+    }
+
+    #[test]
+    fn the_status_is_named_once() {
+        assert_eq!(
+            describe("permanent", "http-404", Some(404)),
+            "http-404 (permanent)"
+        );
+        assert_eq!(
+            describe("permanent", "no-rate", Some(422)),
+            "no-rate (permanent, HTTP 422)"
+        );
+    }
+}

@@ -1,0 +1,110 @@
+//! What the Kafka clients of a worker tell of themselves, and the metrics of that.
+
+use std::time::Duration;
+
+use prometheus::{CounterVec, IntCounterVec, IntGaugeVec, Opts, Registry};
+
+use crate::Telemetry;
+use crate::event::Happening;
+use crate::metrics::register;
+
+/// A client told its statistics.
+#[derive(Clone, Debug)]
+pub struct ClientSampled {
+    /// Which of the worker's clients.
+    pub client: &'static str,
+    /// Records that are fetched ahead, or not yet delivered.
+    pub records: i64,
+    /// Their size.
+    pub bytes: i64,
+    /// Requests that are not yet sent, or not yet answered.
+    pub requests: i64,
+    /// Since it last told.
+    pub round_trips: Vec<RoundTrips>,
+}
+
+/// The requests that one broker has answered.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct RoundTrips {
+    /// Its id, or `coordinator`.
+    pub broker: String,
+    /// How many.
+    pub count: u64,
+    /// All together.
+    pub took: Duration,
+}
+
+impl Happening for ClientSampled {
+    fn tell(self, t: &Telemetry) {
+        let (families, worker) = (&t.metrics.families().client, t.worker.to_string());
+        let labels = [t.pipeline.as_str(), &worker, self.client];
+        families
+            .records
+            .with_label_values(&labels)
+            .set(self.records);
+        families.bytes.with_label_values(&labels).set(self.bytes);
+        families
+            .requests
+            .with_label_values(&labels)
+            .set(self.requests);
+        for RoundTrips {
+            broker,
+            count,
+            took,
+        } in &self.round_trips
+        {
+            let labels = [t.pipeline.as_str(), self.client, broker];
+            families.responses.with_label_values(&labels).inc_by(*count);
+            families
+                .rtt
+                .with_label_values(&labels)
+                .inc_by(took.as_secs_f64());
+        }
+    }
+}
+
+/// Round trips are counters, so that workers add up, and a broker that is gone leaves no time standing.
+#[derive(Debug)]
+pub(super) struct ClientFamilies {
+    records: IntGaugeVec,
+    bytes: IntGaugeVec,
+    requests: IntGaugeVec,
+    responses: IntCounterVec,
+    rtt: CounterVec,
+}
+
+impl ClientFamilies {
+    pub(super) fn new(registry: &Registry) -> Self {
+        let queue = |name: &str, help: &str| {
+            register(
+                registry,
+                IntGaugeVec::new(Opts::new(name, help), &["pipeline", "worker", "client"]),
+            )
+        };
+        let by_broker = ["pipeline", "client", "broker"];
+        let responses = Opts::new(
+            "client_responses_total",
+            "Requests that a broker has answered.",
+        );
+        let rtt = Opts::new(
+            "client_rtt_seconds_total",
+            "The round trips of answered requests, added up.",
+        );
+        Self {
+            records: queue(
+                "client_queued_records",
+                "Records fetched ahead, or not yet delivered.",
+            ),
+            bytes: queue(
+                "client_queued_bytes",
+                "Bytes of values fetched ahead, or not yet delivered.",
+            ),
+            requests: queue(
+                "client_queued_requests",
+                "Requests not yet sent, or not yet answered.",
+            ),
+            responses: register(registry, IntCounterVec::new(responses, &by_broker)),
+            rtt: register(registry, CounterVec::new(rtt, &by_broker)),
+        }
+    }
+}

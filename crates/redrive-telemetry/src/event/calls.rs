@@ -1,0 +1,96 @@
+//! Failed calls, and the limits that a worker's calls run under.
+
+use std::cmp::Reverse;
+
+use tracing::{info, warn};
+
+use crate::Telemetry;
+use crate::cause;
+use crate::event::Happening;
+use crate::failure_log::Entry;
+use redrive_core::time::lasting;
+
+// A `detail` is the handler's text. As a string field, its control characters are escaped in both log formats.
+impl Happening for Entry {
+    fn tell(self, t: &Telemetry) {
+        match self {
+            Self::First(kind, failures) => {
+                let from_handler = cause::is_from_handler(&kind.reason);
+                warn!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    class = kind.class.as_str(),
+                    reason = kind.reason.to_string(),
+                    status = kind.status,
+                    count = failures.count,
+                    url = t.handler_url().filter(|_| from_handler),
+                    detail = failures.detail,
+                    hint = cause::hint(&kind.reason, kind.status),
+                    "{}",
+                    if from_handler {
+                        "handler call failed"
+                    } else {
+                        "record could not be processed"
+                    }
+                );
+            }
+            Self::Summary { tally, period } => {
+                let mut kinds: Vec<_> = tally.kinds.iter().collect();
+                kinds.sort_by_key(|(_, failures)| Reverse(failures.count));
+                let causes = kinds.iter().map(|(kind, failures)| {
+                    let cause =
+                        cause::describe(kind.class.as_str(), &kind.reason.to_string(), kind.status);
+                    format!("{cause}: {}", failures.count)
+                });
+                let Some((kind, most_frequent)) = kinds.first() else {
+                    return;
+                };
+                warn!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    failed = tally.failed,
+                    succeeded = tally.succeeded,
+                    period = lasting(period),
+                    causes = causes.collect::<Vec<_>>().join(", "),
+                    url = t
+                        .handler_url()
+                        .filter(|_| cause::is_from_handler(&kind.reason)),
+                    detail = most_frequent.detail,
+                    "failure summary"
+                );
+            }
+            Self::Recovered { failed, lasted } => info!(
+                pipeline = t.pipeline,
+                worker = t.worker,
+                failed,
+                lasted = lasting(lasted),
+                "recovered: calls succeed again"
+            ),
+        }
+    }
+}
+
+/// The limits of a worker, sampled about once a second.
+#[derive(Clone, Copy, Debug)]
+pub struct LimitsSampled {
+    /// `None` if the handler has no limit.
+    pub concurrency: Option<usize>,
+    pub has_breaker: bool,
+}
+
+impl Happening for LimitsSampled {
+    fn tell(self, t: &Telemetry) {
+        let (families, worker) = (t.metrics.families(), t.worker.to_string());
+        let labels = [t.pipeline.as_str(), &worker];
+        families
+            .breaker_configured
+            .with_label_values(&labels)
+            .set(i64::from(self.has_breaker));
+        if let Some(limit) = self.concurrency {
+            families
+                .concurrency
+                .with_label_values(&labels)
+                .set(i64::try_from(limit).unwrap_or(i64::MAX));
+        }
+    }
+}

@@ -1,0 +1,69 @@
+//! Calls of the handler.
+
+use std::time::Duration;
+
+use tracing::debug;
+
+use crate::Telemetry;
+use crate::event::Happening;
+use redrive_core::event::Delivery;
+use redrive_core::outcome::Outcome;
+use redrive_core::trace::TraceContext;
+
+/// The handler is called for a delivery.
+#[derive(Clone, Copy, Debug)]
+pub struct ExecutionStarted<'a> {
+    /// The delivery.
+    pub delivery: &'a Delivery,
+}
+
+impl Happening for ExecutionStarted<'_> {
+    fn tell(self, t: &Telemetry) {
+        if let (Some(late), Some(lane)) = (self.delivery.lateness, t.lane(self.delivery.id.lane)) {
+            lane.lateness.observe(late.as_secs_f64());
+        }
+    }
+}
+
+/// The handler answered.
+#[derive(Clone, Copy, Debug)]
+pub struct ExecutionEnded<'a> {
+    /// The delivery.
+    pub delivery: &'a Delivery,
+    /// The answer.
+    pub outcome: &'a Outcome,
+    /// Since the call.
+    pub took: Duration,
+}
+
+impl Happening for ExecutionEnded<'_> {
+    fn tell(self, t: &Telemetry) {
+        t.series
+            .executions
+            .of(self.outcome)
+            .observe(self.took.as_secs_f64());
+        let Outcome::Failed(failure) = self.outcome else {
+            return;
+        };
+        let envelope = &self.delivery.envelope;
+        let scrubbed = |text| {
+            t.mask
+                .secrets(envelope.value.as_deref(), &envelope.foreign)
+                .scrub_cut(text)
+        };
+        let context = || TraceContext::of(&self.delivery.envelope.foreign);
+        debug!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            origin = %self.delivery.envelope.origin,
+            trace_id = context().map(|context| format!("{:032x}", context.trace_id)),
+            span_id = context().map(|context| format!("{:016x}", context.span_id)),
+            attempt = self.delivery.attempt,
+            execution = self.delivery.execution,
+            took = ?self.took,
+            cause = scrubbed(format!("{:?}", failure.cause)),
+            detail = scrubbed(failure.detail.clone()),
+            "execution failed"
+        );
+    }
+}

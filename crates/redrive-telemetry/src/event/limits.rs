@@ -1,0 +1,168 @@
+//! Limits: how a worker stands within them, and what became of a file with new ones.
+
+use std::collections::BTreeSet;
+
+use tracing::error;
+use tracing::{info, warn};
+
+use crate::Telemetry;
+use crate::event::Happening;
+use redrive_core::breaker::BreakerState;
+use redrive_core::limits::Share;
+use redrive_core::status::WorkerStatus;
+use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
+use redrive_topology::model::Pipeline;
+
+/// How a worker is; told about once a second.
+#[derive(Clone, Copy, Debug)]
+pub struct WorkerSampled<'a>(pub &'a WorkerStatus);
+
+impl Happening for WorkerSampled<'_> {
+    fn tell(self, t: &Telemetry) {
+        let (Self(status), families, worker) = (self, t.metrics.families(), t.worker.to_string());
+        let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];
+        for state in BreakerState::ALL {
+            let gauge = families
+                .breaker
+                .with_label_values(&[pipeline, worker, state.as_str()]);
+            gauge.set(i64::from(state == status.breaker));
+        }
+        for share in Share::ALL {
+            let used = families
+                .share_used
+                .with_label_values(&[pipeline, worker, share.as_str()]);
+            used.inc_by(status.calls.of(share).saturating_sub(used.get()));
+        }
+        families
+            .paused
+            .with_label_values(&labels)
+            .set(i64::try_from(status.paused).unwrap_or(i64::MAX));
+        match status.rate {
+            Some(_) => families
+                .tokens
+                .with_label_values(&labels)
+                .set(status.tokens),
+            // 0 would say that the rate is used up.
+            None => drop(families.tokens.remove_label_values(&labels)),
+        }
+    }
+}
+
+/// The topology file was read again. That happens to the process, not to one of its workers.
+#[derive(Clone, Debug)]
+pub enum Reloaded<'a> {
+    /// It compiles.
+    Read {
+        /// The pipelines that have other limits from now on.
+        limited: Vec<&'a Pipeline>,
+        /// The keys whose change is not applied.
+        needs_restart: BTreeSet<&'a str>,
+    },
+    /// It does not.
+    Refused(&'a Diagnostics),
+}
+
+impl Reloaded<'_> {
+    /// Logs it.
+    pub fn tell(self) {
+        match self {
+            Self::Read {
+                limited,
+                needs_restart,
+            } => {
+                for pipeline in &limited {
+                    let rate = pipeline
+                        .policy
+                        .limits
+                        .rate
+                        .map_or_else(|| "none".to_owned(), |rate| rate.to_string());
+                    info!(
+                        pipeline = pipeline.name,
+                        rate, "new limits hold from now on"
+                    );
+                }
+                for key in &needs_restart {
+                    warn!(
+                        key,
+                        "this change of the topology needs a restart and is not applied"
+                    );
+                }
+                info!(
+                    new_limits = limited.len(),
+                    not_applied = needs_restart.len(),
+                    "the topology file is reloaded"
+                );
+            }
+            Self::Refused(diagnostics) => {
+                // Without the line of the file: in a broken one nobody can tell what is a secret.
+                for Diagnostic {
+                    code,
+                    file,
+                    line,
+                    column,
+                    message,
+                    hint,
+                    ..
+                } in diagnostics
+                {
+                    let place = format!("{file}:{line}:{column}");
+                    error!(%code, place, detail = message, hint, "the topology file has a problem");
+                }
+                error!(
+                    hint = "correct it until `redrive check` takes it, then send SIGHUP again",
+                    "the topology file is not reloaded: everything goes on as it was"
+                );
+            }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::metrics::Metrics;
+    use redrive_core::breaker::Trip;
+    use redrive_topology::environment::Process;
+    use redrive_topology::model::Topology;
+
+    #[test]
+    fn the_metrics_follow_the_last_sample() {
+        let topology = Topology::compile(
+            include_str!("../../../../topology/minimal.toml"),
+            "f",
+            &Process,
+        )
+        .unwrap();
+        let metrics = Metrics::new("shop");
+        let telemetry = Telemetry::new(&metrics, &topology.pipelines[0], 0);
+        let after = |status: &WorkerStatus| {
+            telemetry.emit(WorkerSampled(status));
+            let text = metrics.text();
+            let value = |part| {
+                text.lines()
+                    .find(|line| line.contains(part))?
+                    .rsplit(' ')
+                    .next()
+            };
+            let parts = [
+                "\"closed\"",
+                "\"dead-letter-flood\"",
+                "share=\"retry\"",
+                "rate_tokens{",
+                "paused_tasks{",
+            ];
+            parts.map(|part| value(part).unwrap_or("-")).join(" ")
+        };
+        let mut status = WorkerStatus {
+            rate: Some(10.0),
+            tokens: 2.5,
+            paused: 3,
+            ..WorkerStatus::default()
+        };
+        status.calls.retry = 4;
+        assert_eq!(after(&status), "1 0 4 2.5 3");
+        (status.breaker, status.calls.retry, status.rate) =
+            (BreakerState::Open(Trip::Flood), 9, None);
+        assert_eq!(after(&status), "0 1 9 - 3");
+    }
+}

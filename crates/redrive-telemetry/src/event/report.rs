@@ -1,0 +1,392 @@
+//! What the core reports: fates, stops, breaches.
+
+use tracing::error;
+use tracing::{debug, info, warn};
+
+use crate::Telemetry;
+use crate::blocked::{BlockedBy, Repeated};
+use crate::event::{Happening, Partitions};
+use redrive_core::breaker::{BreakerState, Trip};
+use redrive_core::class::Reason;
+use redrive_core::control::{Reply, RequestId};
+use redrive_core::event::{Fate, FateKind, Part, Report, Target};
+use redrive_core::outcome::Verdict;
+use redrive_core::position::{Lane, Partition};
+use redrive_core::recovery::Charge;
+use redrive_core::time::Monotonic;
+
+/// So many records are named in one line.
+const NAMED: usize = 20;
+
+/// A report of the core.
+#[derive(Clone, Copy, Debug)]
+pub struct Reported<'a> {
+    /// The report.
+    pub report: &'a Report,
+    /// When.
+    pub now: Monotonic,
+}
+
+impl Happening for Reported<'_> {
+    fn tell(self, t: &Telemetry) {
+        match self.report {
+            Report::Blocked {
+                part,
+                partitions,
+                target,
+                detail,
+            } => {
+                t.pass(self.now);
+                t.blocked_clock().block(*part, (*target).into(), partitions);
+                let what = match part {
+                    Part::Records => {
+                        "tasks stopped: a topic cannot be written; nothing is skipped, and they go on when it can"
+                    }
+                    Part::Requests => {
+                        "requests wait: a topic cannot be written; records go on, and no request is skipped"
+                    }
+                };
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    partitions = %Partitions(partitions),
+                    target = target_word(t, *target),
+                    detail,
+                    "{what}"
+                );
+            }
+            Report::Unblocked {
+                part,
+                partitions,
+                target,
+            } => {
+                t.pass(self.now);
+                t.blocked_clock()
+                    .unblock(*part, (*target).into(), partitions);
+                let what = match part {
+                    Part::Records => "tasks go on",
+                    Part::Requests => "requests are answered again",
+                };
+                info!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    partitions = %Partitions(partitions),
+                    target = target_word(t, *target),
+                    "{what}"
+                );
+            }
+            Report::Stale { partition, ranges } => {
+                t.pass(self.now);
+                t.blocked_clock()
+                    .block(Part::Records, BlockedBy::PositionsStale, &[*partition]);
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    %partition,
+                    hint = t.resume_command(ranges),
+                    "positions-stale: the group's offsets are gone and the last stop was not in order: these records may \
+                     be handled once more; the task waits until that is accepted"
+                );
+            }
+            Report::RepeatsAccepted { partition } => {
+                t.pass(self.now);
+                t.blocked_clock()
+                    .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: the task goes on");
+            }
+            Report::CopiesGone { partition, origins } => {
+                let first: Vec<String> = origins
+                    .iter()
+                    .take(NAMED)
+                    .map(ToString::to_string)
+                    .collect();
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    %partition,
+                    count = origins.len(),
+                    origins = first.join(" "),
+                    hint = "unless they were handled under another order, they are lost: send them to the source again",
+                    "records that their keys waited for are in no tier: those keys go on without them"
+                );
+            }
+            Report::HeldLost { partition, count } => {
+                t.count_lost(
+                    Lane::Held,
+                    *partition,
+                    u64::try_from(*count).unwrap_or(u64::MAX),
+                );
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    %partition,
+                    count,
+                    hint = "the state topic was cut or made anew, and versions may be gone too; send the records to the source again",
+                    "held records are lost: the task goes on without them"
+                );
+            }
+            Report::Full { partition } => {
+                t.pass(self.now);
+                t.blocked_clock()
+                    .block(Part::Records, BlockedBy::Held, &[*partition]);
+                if t.blocked_clock()
+                    .may_repeat(*partition, Repeated::Full, self.now)
+                {
+                    warn!(
+                        pipeline = t.pipeline,
+                        worker = t.worker,
+                        %partition,
+                        hint = "redrive versions ls --held",
+                        "as much is held as may be: the task reads no further from its source until some is released"
+                    );
+                }
+            }
+            Report::Room { partition } => {
+                t.pass(self.now);
+                t.blocked_clock()
+                    .unblock(Part::Records, BlockedBy::Held, &[*partition]);
+            }
+            Report::Forgotten { partition, keys } => {
+                let count = u64::try_from(*keys).unwrap_or(u64::MAX);
+                t.metrics
+                    .families()
+                    .forgotten
+                    .with_label_values(&[&t.pipeline])
+                    .inc_by(count);
+                debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
+            }
+            Report::Breaker(state) => breaker(t, *state),
+            Report::Pause {
+                partition,
+                pause: Some(pause),
+            } => warn!(
+                pipeline = t.pipeline,
+                worker = t.worker,
+                %partition,
+                by = pause.by,
+                ticket = pause.ticket,
+                hint = format!("redrive resume {}", t.pipeline),
+                "the task is paused by an operator"
+            ),
+            Report::Pause {
+                partition,
+                pause: None,
+            } => {
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "the task is resumed");
+            }
+            Report::Trial {
+                partition,
+                starts,
+                charge,
+            } => trial(t, *partition, *starts, *charge),
+            Report::TrialOver { partition } => {
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "no suspect is left: the task goes on");
+            }
+            Report::Answered { partition, reply } => answered(t, *partition, reply),
+            Report::Replayed(result, count) => t
+                .metrics
+                .families()
+                .replays
+                .with_label_values(&[&t.pipeline, result.as_str()])
+                .inc_by(*count),
+            Report::Settled(fates) => {
+                for fate in fates {
+                    settled(t, fate, self.now);
+                }
+            }
+            Report::Broken(breach) => {
+                let id = breach.id.to_string();
+                t.metrics
+                    .families()
+                    .breaches
+                    .with_label_values(&[&t.pipeline, &id])
+                    .inc();
+                let detail = breach.detail.as_str();
+                error!(
+                    pipeline = t.pipeline,
+                    worker = t.worker,
+                    id,
+                    detail,
+                    "an invariant is broken"
+                );
+            }
+        }
+    }
+}
+
+/// The word of a topic that is written: `output`, `retry.5s`, `dlq`.
+fn target_word(t: &Telemetry, target: Target) -> &str {
+    match target {
+        Target::Output | Target::Named(_) => "output",
+        Target::Tier(tier) => t.lane_label(Lane::Tier(tier)),
+        Target::StaleOutput => "stale-output",
+        Target::Replay => "replay",
+        Target::DeadLetter => "dlq",
+        Target::State => "state",
+        Target::Cases => "cases",
+        Target::Audit => "audit",
+    }
+}
+
+fn breaker(t: &Telemetry, state: BreakerState) {
+    let BreakerState::Open(trip) = state else {
+        return info!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            "the breaker is {}",
+            state.as_str()
+        );
+    };
+    let hint = match trip {
+        Trip::Failing => {
+            "look at what the handler calls; the first probe that succeeds closes it".to_owned()
+        }
+        Trip::Flood => {
+            format!(
+                "the dead letters say why; put that right, then `redrive resume {}`",
+                t.pipeline
+            )
+        }
+        Trip::NoToken => "make the file of `handler.http.token` readable".to_owned(),
+    };
+    error!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        reason = state.as_str(),
+        hint,
+        "the breaker is open: records wait, and only probes go through"
+    );
+}
+
+fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<Charge>) {
+    let (offset, what) = match charge {
+        None => (
+            None,
+            "its records are handled one at a time, to find one that ends the process",
+        ),
+        Some(Charge::Accused(offset)) => (
+            Some(offset.0),
+            "the process died with this source record alone, which is tried once more",
+        ),
+        Some(Charge::Lethal(offset)) => (
+            Some(offset.0),
+            "the process died twice with this source record alone: it is a dead letter `lethal`",
+        ),
+    };
+    error!(pipeline = t.pipeline, worker = t.worker, %partition, starts, offset, "the task has reached `crash-limit`: {what}");
+}
+
+fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
+    let Reply {
+        head,
+        place,
+        answer,
+        ..
+    } = reply;
+    info!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        %partition,
+        request = head.id.as_ref().map_or("", RequestId::as_str),
+        by = head.by.as_deref().unwrap_or_default(),
+        ticket = head.ticket.as_deref().unwrap_or_default(),
+        command = head.command.as_deref().unwrap_or_default(),
+        place = %place,
+        result = answer.compliance.as_str(),
+        detail = answer.words,
+        "a request was answered"
+    );
+}
+
+fn settled(t: &Telemetry, fate: &Fate, now: Monotonic) {
+    let Some(lane) = t.lane(fate.lane) else {
+        return;
+    };
+    if let Some(guard) = &t.guard {
+        guard.count(fate);
+    }
+    match &fate.kind {
+        FateKind::Emit => {
+            lane.emitted.inc_by(fate.count);
+            lane.succeeded().inc_by(fate.count);
+        }
+        FateKind::Retry(verdict) => {
+            lane.retried.inc_by(fate.count);
+            if was_attempted(&verdict.reason) {
+                lane.failed(verdict.class).inc_by(fate.count);
+            }
+        }
+        FateKind::Hop => lane.hopped.inc_by(fate.count),
+        FateKind::Hold => lane.held.inc_by(fate.count),
+        FateKind::Obeyed => lane.obeyed.inc_by(fate.count),
+        FateKind::Drop(why) => lane.dropped(*why).inc_by(fate.count),
+        FateKind::DeadLetter(verdict) => {
+            lane.dead.inc_by(fate.count);
+            if was_attempted(&verdict.reason) {
+                lane.failed(verdict.class).inc_by(fate.count);
+            }
+            dead_letters(t, fate, verdict, now);
+        }
+    }
+}
+
+fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
+    let reason = t.metrics.reason_label(&verdict.reason);
+    let labels = [t.pipeline.as_str(), verdict.class.as_str(), reason.as_str()];
+    t.metrics
+        .families()
+        .dead_letters
+        .with_label_values(&labels)
+        .inc_by(fate.count);
+    if verdict.reason == Reason::VersionGap
+        && t.blocked_clock()
+            .may_repeat(fate.partition, Repeated::Gap, now)
+    {
+        warn!(
+            pipeline = t.pipeline,
+            worker = t.worker,
+            partition = %fate.partition,
+            hint = "the dead letters `version-gap` say what is missing: send that, or `redrive versions skip KEY --to N`",
+            "a gap has timed out: later versions of its key are dead letters until it is filled or skipped"
+        );
+    }
+    debug!(
+        pipeline = t.pipeline,
+        worker = t.worker,
+        partition = %fate.partition,
+        lane = t.lane_label(fate.lane),
+        class = verdict.class.as_str(),
+        reason = %verdict.reason,
+        count = fate.count,
+        "dead letters written"
+    );
+}
+
+/// Whether a fate of this reason ends an attempt.
+fn was_attempted(reason: &Reason) -> bool {
+    match reason {
+        Reason::NoOperationId
+        | Reason::Expired
+        | Reason::Cancelled
+        | Reason::Lethal
+        | Reason::Pending
+        | Reason::NoKey
+        | Reason::NoVersion
+        | Reason::VersionConflict
+        | Reason::VersionGap
+        | Reason::PredecessorDead
+        | Reason::DecodeFailed
+        | Reason::UnknownSchema
+        | Reason::BadControlHeader
+        | Reason::BadHeaderName => false,
+        Reason::Exhausted
+        | Reason::Deadline
+        | Reason::TooLarge
+        | Reason::Refused
+        | Reason::Connect
+        | Reason::Cut
+        | Reason::Timeout
+        | Reason::Http(_)
+        | Reason::Named(_) => true,
+    }
+}

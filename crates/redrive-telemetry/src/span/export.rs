@@ -1,0 +1,193 @@
+//! The way of spans out of the process: a bounded queue, and a thread that sends batches.
+//!
+//! No record waits for it. What finds no room or is not taken is lost, and counted.
+
+use std::sync::atomic::Ordering::Relaxed;
+use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::{Duration, SystemTime};
+
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::{
+    BatchConfigBuilder, BatchSpanProcessor, SpanData, SpanExporter, SpanProcessor,
+};
+use prometheus::IntCounter;
+use tracing::warn;
+
+use crate::metrics::Metrics;
+use crate::span::Tracer;
+use redrive_topology::model::{Pipeline, Tracing};
+
+/// How many spans may wait: about 2 KB each.
+pub(super) const ROOM: usize = 8_192;
+/// The specification's default.
+const BATCH: usize = 512;
+/// How long a batch that is not full waits: little is lost with a process that is killed.
+const DELAY: Duration = Duration::from_secs(1);
+/// How long the end of the process waits for the last spans, after everything is committed.
+const LAST_CALL: Duration = Duration::from_secs(2);
+/// Between two warnings.
+const QUIET: Duration = Duration::from_secs(60);
+
+/// The export of a process. Dropped, it sends what is left.
+#[derive(Debug)]
+pub struct Export {
+    queue: Arc<Queue>,
+    spec: Tracing,
+    now: fn() -> SystemTime,
+}
+
+impl Export {
+    /// Starts the thread that calls `exporter`.
+    pub fn start(
+        exporter: impl SpanExporter + 'static,
+        spec: &Tracing,
+        metrics: &Metrics,
+        now: fn() -> SystemTime,
+    ) -> Self {
+        let [exported, failed, dropped] = ["exported", "failed", "dropped"]
+            .map(|result| metrics.families().spans.with_label_values(&[result]));
+        let tally = Arc::new(Tally {
+            waiting: 0.into(),
+            failing: false.into(),
+            exported,
+            failed,
+            dropped,
+        });
+        let counted = Counted {
+            exporter,
+            tally: Arc::clone(&tally),
+            now,
+            warned_at: Mutex::default(),
+            told: 0.into(),
+        };
+        let config = BatchConfigBuilder::default().with_max_queue_size(ROOM);
+        let config = config
+            .with_max_export_batch_size(BATCH)
+            .with_scheduled_delay(DELAY)
+            .build();
+        let batches = BatchSpanProcessor::new(counted, config);
+        Self {
+            queue: Arc::new(Queue { batches, tally }),
+            spec: spec.clone(),
+            now,
+        }
+    }
+
+    /// For a worker of this pipeline.
+    pub fn tracer(&self, pipeline: &Arc<Pipeline>) -> Arc<Tracer> {
+        Arc::new(Tracer::new(
+            Arc::clone(&self.queue),
+            &self.spec,
+            Arc::clone(pipeline),
+            self.now,
+        ))
+    }
+}
+
+impl Drop for Export {
+    fn drop(&mut self) {
+        let patience = if self.queue.tally.failing.load(Relaxed) {
+            Duration::ZERO
+        } else {
+            LAST_CALL
+        };
+        // What is not sent by then ends with the process.
+        let _ = self.queue.batches.shutdown_with_timeout(patience);
+    }
+}
+
+/// Where spans wait.
+#[derive(Debug)]
+pub(super) struct Queue {
+    batches: BatchSpanProcessor,
+    tally: Arc<Tally>,
+}
+
+impl Queue {
+    /// Never waits. The library would drop a span without a count, and only after it was made.
+    pub(super) fn offer(&self, span: impl FnOnce() -> SpanData) {
+        match self
+            .tally
+            .waiting
+            .fetch_update(Relaxed, Relaxed, |waiting| {
+                (waiting < ROOM).then_some(waiting + 1)
+            }) {
+            Ok(_) => self.batches.on_end(span()),
+            Err(_) => self.tally.dropped.inc(),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct Tally {
+    /// Those that are being sent included.
+    waiting: AtomicUsize,
+    /// The last batch was not taken.
+    failing: AtomicBool,
+    exported: IntCounter,
+    failed: IntCounter,
+    dropped: IntCounter,
+}
+
+/// An exporter whose results are counted and logged.
+#[derive(Debug)]
+struct Counted<E> {
+    exporter: E,
+    tally: Arc<Tally>,
+    now: fn() -> SystemTime,
+    warned_at: Mutex<Option<SystemTime>>,
+    /// The lost spans that warnings have told of.
+    told: AtomicU64,
+}
+
+impl<E: SpanExporter> SpanExporter for Counted<E> {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        let (tally, count) = (&self.tally, batch.len());
+        let result = self.exporter.export(batch).await;
+        tally.waiting.fetch_sub(count, Relaxed);
+        tally.failing.store(result.is_err(), Relaxed);
+        let counter = if result.is_ok() {
+            &tally.exported
+        } else {
+            &tally.failed
+        };
+        counter.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
+        self.warn_of_loss(&result);
+        result
+    }
+}
+
+impl<E> Counted<E> {
+    fn warn_of_loss(&self, result: &OTelSdkResult) {
+        let (now, lost) = (
+            (self.now)(),
+            self.tally.failed.get() + self.tally.dropped.get(),
+        );
+        let mut warned_at = self
+            .warned_at
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner);
+        let lately =
+            warned_at.is_some_and(|at| now.duration_since(at).is_ok_and(|since| since < QUIET));
+        if lately || lost == self.told.load(Relaxed) {
+            return;
+        }
+        *warned_at = Some(now);
+        let spans = lost - self.told.swap(lost, Relaxed);
+        let (detail, hint) = match result {
+            Ok(()) => (
+                "the collector was away or too slow".to_owned(),
+                "if this goes on, lower `tracing.sample`",
+            ),
+            Err(error) => (
+                error.to_string(),
+                "does `tracing.endpoint` take OTLP over HTTP (port 4318) with these `headers`?",
+            ),
+        };
+        warn!(
+            spans,
+            detail, hint, "spans are lost; records are not affected"
+        );
+    }
+}

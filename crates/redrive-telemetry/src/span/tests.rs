@@ -1,0 +1,165 @@
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use crossbeam_channel::{Receiver, Sender, bounded, unbounded};
+use opentelemetry_sdk::error::OTelSdkResult;
+use opentelemetry_sdk::trace::SpanExporter;
+
+use super::*;
+use crate::metrics::Metrics;
+use redrive_core::envelope::{DeliveryId, Identity, Life};
+use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
+use redrive_topology::environment::Process;
+use redrive_topology::model::Topology;
+
+/// Hands spans to the test, and hangs while that has no room for them.
+#[derive(Debug)]
+struct Handing(Sender<SpanData>);
+
+impl SpanExporter for Handing {
+    async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
+        batch.into_iter().for_each(|span| drop(self.0.send(span)));
+        Ok(())
+    }
+}
+
+struct Rig {
+    tracer: Arc<Tracer>,
+    metrics: Metrics,
+    spans: Receiver<SpanData>,
+    export: Export,
+}
+
+fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> Rig {
+    let text = format!(
+        "{}\n[tracing]\nendpoint = 'http://c'\n{keys}",
+        include_str!("../../../../topology/minimal.toml")
+    );
+    let mut topology = Topology::compile(&text, "f", &Process).unwrap();
+    let (metrics, now) = (Metrics::new("shop"), || {
+        UNIX_EPOCH + Duration::from_secs(1_700_000_000)
+    });
+    let export = Export::start(Handing(sender), &topology.tracing.unwrap(), &metrics, now);
+    Rig {
+        tracer: export.tracer(&Arc::new(topology.pipelines.remove(0))),
+        metrics,
+        spans,
+        export,
+    }
+}
+
+/// Of a record whose context has these flags, or that has none.
+fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
+    let (partition, offset, mut foreign) = (Partition(0), Offset(offset), Vec::new());
+    if let Some(flags) = flags {
+        TraceContext {
+            trace_id: 7,
+            span_id: 8,
+            flags,
+            state: None,
+        }
+        .put(&mut foreign);
+    }
+    let envelope = Arc::new(Envelope {
+        origin: Origin {
+            topic: TopicName::new("in"),
+            partition,
+            offset,
+        },
+        origin_timestamp: Timestamp::from_millis(0),
+        identity: Identity::default(),
+        life: Life::default(),
+        foreign,
+        key: None,
+        value: None,
+        version: None,
+        gap_due: None,
+        schema_id: None,
+        order_key: None,
+    });
+    let id = DeliveryId {
+        partition,
+        epoch: Epoch(1),
+        lane: Lane::Source,
+        offset,
+    };
+    Delivery {
+        id,
+        envelope,
+        attempt: 1,
+        execution: 1,
+        due: None,
+        lateness: None,
+        json: None,
+    }
+}
+
+#[test]
+fn the_flag_of_a_record_goes_before_the_sample_unless_that_is_switched_off() {
+    for (keys, expected) in [
+        ("", [true, false, true]),
+        ("sample = 'off'", [false, false, true]),
+        ("parent-based = false", [true; 3]),
+        ("parent-based = false\nsample = 'off'", [false; 3]),
+    ] {
+        let rig = rig(keys, unbounded());
+        let sampled = [None, Some(0), Some(1)].map(|flags| {
+            let mut given = delivery(0, flags);
+            let span = rig.tracer.begin(Call::Execution, &mut given);
+            assert_eq!(
+                given == delivery(0, flags),
+                span.is_none(),
+                "only a span changes the context"
+            );
+            span.is_some()
+        });
+        assert_eq!(sampled, expected, "{keys}");
+    }
+}
+
+#[test]
+fn every_process_samples_the_same_part_of_the_records() {
+    let [here, there] = [(); 2].map(|()| {
+        let rig = rig("sample = '10%'", unbounded());
+        let spans = (0..5_000).filter_map(|offset| {
+            rig.tracer
+                .begin(Call::Execution, &mut delivery(offset, None))
+        });
+        spans
+            .map(|span| span.context.trace_id)
+            .collect::<BTreeSet<_>>()
+    });
+    assert_eq!(here, there);
+    assert!((430..570).contains(&here.len()), "{}", here.len());
+}
+
+#[test]
+fn a_call_that_is_given_up_has_its_span_and_the_end_of_the_export_sends_it() {
+    let rig = rig("", unbounded());
+    drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
+    drop(rig.export);
+    assert!(
+        rig.spans
+            .recv()
+            .unwrap()
+            .attributes
+            .contains(&KeyValue::new("redrive.result", "abandoned"))
+    );
+}
+
+#[test]
+fn an_exporter_that_hangs_holds_up_nothing_and_what_has_no_room_is_counted() {
+    let rig = rig("", bounded(0));
+    for _ in 0..export::ROOM + 5 {
+        drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
+    }
+    drop(rig.export);
+    assert_eq!(
+        rig.metrics
+            .families()
+            .spans
+            .with_label_values(&["dropped"])
+            .get(),
+        5
+    );
+}

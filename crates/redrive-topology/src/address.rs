@@ -1,0 +1,247 @@
+//! Addresses: brokers, the listener, the handler's URL.
+
+use std::net::{Ipv4Addr, SocketAddr};
+
+use crate::code::Code;
+use crate::parser::{Read, Reading};
+use crate::value::{From, Told};
+
+/// The values of `security.protocol`, which brokers and cloud consoles print in front of an address.
+const SECURITY_PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
+
+/// Brokers as `host:port`, separated by commas or line ends. A prefix such as `SASL_SSL://` must agree with `security_protocol`.
+pub(crate) fn brokers(
+    reading: &Reading<'_>,
+    told: &Told,
+    security_protocol: &str,
+) -> Read<Vec<String>> {
+    let refuse = |what: &str, hint: &str| {
+        reading.report_with_hint(Code::BadAddress, &told.at, format!("{told} {what}"), hint)
+    };
+    let malformed = || {
+        refuse(
+            "is not the address of a broker",
+            "`host:port`, like `localhost:9092` or `[::1]:9092`",
+        )
+    };
+    let broker = |text: &str| {
+        let (scheme, broker) = text.split_once("://").unwrap_or((security_protocol, text));
+        if !is_host_and_port(broker) {
+            return Err(malformed());
+        }
+        if scheme.eq_ignore_ascii_case(security_protocol) {
+            return Ok(broker.to_owned());
+        }
+        let named = SECURITY_PROTOCOLS
+            .into_iter()
+            .find(|known| known.eq_ignore_ascii_case(scheme));
+        let named = named.ok_or_else(malformed)?;
+        Err(refuse(
+            &format!(
+                "names the protocol `{named}`, but `security.protocol` is `{security_protocol}`"
+            ),
+            &format!(
+                "set `\"security.protocol\" = \"{named}\"` under `[kafka.properties]`, or remove the prefix"
+            ),
+        ))
+    };
+    let listed = told
+        .text
+        .split([',', '\n'])
+        .map(str::trim)
+        .filter(|text| !text.is_empty());
+    let brokers: Vec<String> = listed.map(broker).collect::<Read<_>>()?;
+    if brokers.is_empty() {
+        Err(malformed())
+    } else {
+        Ok(brokers)
+    }
+}
+
+/// The one parser of addresses to listen at: `0.0.0.0:9400`, `localhost:9400`, or `:9400` for every IPv4 interface.
+pub fn parse_listener(text: &str) -> Result<SocketAddr, &'static str> {
+    let text = text.trim();
+    let text = text
+        .strip_prefix("http://")
+        .map_or(text, |rest| rest.trim_end_matches('/'));
+    if let Ok(address) = text.parse() {
+        return Ok(address);
+    }
+    if text.parse::<u16>().is_ok() {
+        return Err("a port alone names no interface; write `:PORT` for all, or `localhost:PORT`");
+    }
+    let (host, port) = text.rsplit_once(':').ok_or("it has no port")?;
+    let port = port
+        .parse()
+        .map_err(|_| "its port is not a number from 0 to 65535")?;
+    match host.to_ascii_lowercase().as_str() {
+        "" | "*" => Ok((Ipv4Addr::UNSPECIFIED, port).into()),
+        "localhost" => Ok((Ipv4Addr::LOCALHOST, port).into()),
+        _ => Err("its host is not `localhost`, an IPv4 address, or an IPv6 address in brackets"),
+    }
+}
+
+/// Where to listen.
+pub(crate) fn listener(reading: &Reading<'_>, told: &Told) -> Read<SocketAddr> {
+    parse_listener(&told.text).map_err(|cause| {
+        let message = format!("{told} is not an address to listen at: {cause}");
+        let hint = "like `0.0.0.0:9400`, `:9400` or `localhost:9400`";
+        reading.report_with_hint(Code::BadAddress, &told.at, message, hint)
+    })
+}
+
+/// What is at a URL, in the words of diagnostics.
+pub(crate) struct Peer {
+    name: &'static str,
+    example: &'static str,
+    secrets: &'static str,
+}
+
+const HANDLER: Peer = Peer {
+    name: "a handler",
+    example: "like `http://localhost:8080/orders`",
+    secrets: "take them from outside, in `headers` or `token`",
+};
+pub(crate) const COLLECTOR: Peer = Peer {
+    name: "a collector",
+    example: "like `http://localhost:4318`: OTLP over HTTP, not gRPC",
+    secrets: "take them from outside, in `headers`",
+};
+
+pub(crate) const REGISTRY: Peer = Peer {
+    name: "a schema registry",
+    example: "like `http://localhost:8081`",
+    secrets: "take them from outside, in `auth`",
+};
+
+/// Where a handler is.
+pub(crate) fn url(reading: &Reading<'_>, told: &Told) -> Read<String> {
+    url_of(reading, told, &HANDLER)
+}
+
+/// Where to POST. A URL that may hold a password is not shown.
+pub(crate) fn url_of(reading: &Reading<'_>, told: &Told, peer: &Peer) -> Read<String> {
+    let text = told.text.as_str();
+    let rest = ["http://", "https://"]
+        .into_iter()
+        .find_map(|scheme| text.strip_prefix(scheme));
+    let authority = rest.and_then(|rest| rest.split(['/', '?', '#']).next());
+    let wrong = if authority.is_some_and(|authority| authority.contains('@')) {
+        reading.hide(&told.at);
+        (
+            "the URL holds a user or a password".to_owned(),
+            peer.secrets,
+        )
+    } else if text.contains(|c: char| c.is_whitespace() || c.is_control())
+        || !authority.is_some_and(is_authority)
+    {
+        let shown = match told.from {
+            From::Literal | From::Default(_) => told.to_string(),
+            From::Variable(ref name) => format!("the value of environment variable `{name}`"),
+            From::File(ref path) => format!("the text of file `{}`", path.display()),
+        };
+        (
+            format!("{shown} is not a URL of {}", peer.name),
+            peer.example,
+        )
+    } else if text.contains('#') {
+        (
+            format!("{told} has a fragment, which is never sent"),
+            "leave out what follows `#`",
+        )
+    } else {
+        return Ok(told.text.clone());
+    };
+    let (message, hint) = wrong;
+    Err(reading.report_with_hint(Code::BadUrl, &told.at, message, hint))
+}
+
+/// A host, with or without a port.
+fn is_authority(text: &str) -> bool {
+    is_host(text) || is_host_and_port(text)
+}
+
+fn is_host_and_port(text: &str) -> bool {
+    let port = |port: &str| {
+        port.bytes().all(|b| b.is_ascii_digit()) && port.parse::<u16>().is_ok_and(|p| p > 0)
+    };
+    text.rsplit_once(':')
+        .is_some_and(|(host, end)| is_host(host) && port(end))
+}
+
+fn is_host(text: &str) -> bool {
+    let bracketed = text
+        .strip_prefix('[')
+        .and_then(|rest| rest.strip_suffix(']'));
+    match bracketed {
+        Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
+        None => {
+            let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
+            // A name that ends in a number is an address (<https://url.spec.whatwg.org/#ends-in-a-number-checker>).
+            let last = text
+                .rsplit('.')
+                .find(|label| !label.is_empty())
+                .unwrap_or_default();
+            if last.bytes().all(|b| b.is_ascii_digit()) || last.starts_with("0x") {
+                return text.parse::<Ipv4Addr>().is_ok();
+            }
+            text.starts_with(|c: char| c.is_ascii_alphanumeric() || c == '_')
+                && text.chars().all(legal)
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_listener_is_an_ip_address_localhost_or_every_interface() {
+        for (text, address) in [
+            ("localhost:9400", "127.0.0.1:9400"),
+            ("http://127.0.0.1:9400/", "127.0.0.1:9400"),
+            (":9400", "0.0.0.0:9400"),
+            ("[::]:0", "[::]:0"),
+        ] {
+            assert_eq!(parse_listener(text), Ok(address.parse().unwrap()), "{text}");
+        }
+        for (text, cause) in [
+            ("9400", "no interface"),
+            ("localhost", "no port"),
+            (":65536", "its port"),
+            ("web:80", "its host"),
+        ] {
+            assert!(parse_listener(text).unwrap_err().contains(cause), "{text}");
+        }
+    }
+
+    #[test]
+    fn hosts_have_names_or_addresses_and_ports_in_range() {
+        for good in [
+            "localhost:9092",
+            "kafka-0.kafka:9092",
+            "10.0.0.1:1",
+            "[::1]:9092",
+            "my_host:65535",
+        ] {
+            assert!(is_host_and_port(good), "{good}");
+        }
+        for bad in [
+            "",
+            "localhost",
+            ":9092",
+            "a:",
+            "a:0",
+            "a:65536",
+            "a:+1",
+            "a b:1",
+            "::1:9092",
+            "[::1]",
+            "PLAINTEXT://a:1",
+            "10.0.0.256:1",
+            "10.1:1",
+        ] {
+            assert!(!is_host_and_port(bad), "{bad}");
+        }
+    }
+}

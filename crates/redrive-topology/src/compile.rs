@@ -1,0 +1,224 @@
+//! Text to [`Topology`], with every problem at once.
+
+use std::fmt::Display;
+use std::path::Path;
+
+use sha2::{Digest, Sha256};
+use toml::de::DeTable;
+
+use crate::code::Code;
+use crate::conflicts;
+use crate::diagnostic::{Diagnostic, Diagnostics};
+use crate::edition;
+use crate::environment::Environment;
+use crate::fixed::Fixed;
+use crate::http;
+use crate::kafka;
+use crate::keys;
+use crate::model::{Edition, Pipeline, PipelineSettings, Protocol, Topology};
+use crate::name::check_part;
+use crate::parser::{Read, Reading};
+use crate::payload::HasRegistry;
+use crate::pipeline;
+use crate::registry;
+use crate::section::Section;
+use crate::telemetry;
+use crate::text_file;
+use crate::toml_size;
+use crate::topics::{self, AppTopics};
+
+/// As much as a Kubernetes ConfigMap holds.
+const LARGEST_FILE: u64 = 1 << 20;
+/// Each pipeline has its own Kafka clients and threads, so a process runs out of those long before.
+const MOST_PIPELINES: usize = 500;
+/// In a larger file only the first syntax error is reported: a file that is no TOML has one every few bytes.
+const RECOVERED_UP_TO: usize = 64 << 10;
+
+impl Topology {
+    /// Compiles the text of a topology file; `file` is its name in diagnostics.
+    ///
+    /// # Errors
+    /// The problems that the text alone shows, sorted by place. What compiles is valid as a whole.
+    pub fn compile(
+        text: &str,
+        file: &str,
+        environment: &dyn Environment,
+    ) -> Result<Self, Diagnostics> {
+        Self::compile_as(text, file, environment, None)
+    }
+
+    fn compile_as(
+        text: &str,
+        file: &str,
+        environment: &dyn Environment,
+        edition: Option<Edition>,
+    ) -> Result<Self, Diagnostics> {
+        text_file::check_size(text.len(), LARGEST_FILE)
+            .map_err(|error| unreadable(file, &error))?;
+        toml_size::check(text).map_err(|error| unreadable(file, &error))?;
+        let mut reading = Reading::new(text, file, environment);
+        let topology = match DeTable::parse(text) {
+            // What a broken file means is anybody's guess: more problems would be made up.
+            Err(first) => {
+                if text.len() <= RECOVERED_UP_TO {
+                    for error in DeTable::parse_recoverable(text)
+                        .1
+                        .iter()
+                        .take_while(|_| !reading.is_full())
+                    {
+                        reading.report_syntax(error);
+                    }
+                }
+                Err(reading.report_syntax(&first))
+            }
+            Ok(table) => {
+                let top = Section::root(table.get_ref(), environment);
+                reading.edition = edition.unwrap_or_else(|| edition::read(&reading, &top));
+                topology(&reading, text, &top)
+            }
+        };
+        reading.finish(topology)
+    }
+
+    /// Compiles a topology file.
+    ///
+    /// # Errors
+    /// As [`Topology::compile`]; also where the file cannot be read, or is neither UTF-8 nor UTF-16.
+    pub fn load(file: &Path, environment: &dyn Environment) -> Result<Self, Diagnostics> {
+        Self::load_as(file, environment, None)
+    }
+
+    /// As [`Topology::load`]; `edition` overrides that of the file.
+    pub fn load_as(
+        file: &Path,
+        environment: &dyn Environment,
+        edition: Option<Edition>,
+    ) -> Result<Self, Diagnostics> {
+        let name = file.display().to_string();
+        let text = environment
+            .file_within(file, LARGEST_FILE)
+            .map_err(|error| unreadable(&name, &error))?;
+        Self::compile_as(&text, &name, environment, edition)
+    }
+}
+
+fn unreadable(file: &str, why: &dyn Display) -> Diagnostics {
+    let message = format!("file `{file}` cannot be read: {why}");
+    Diagnostics::new(
+        file,
+        vec![Diagnostic::of_file(Code::FileUnreadable, file, message)],
+    )
+}
+
+fn topology(reading: &Reading<'_>, text: &str, top: &Section<'_>) -> Read<Topology> {
+    top.check(reading, keys::TOP);
+    let app = top
+        .required(reading, "app", "app = \"…\"")
+        .and_then(|field| {
+            let told = field.told(reading)?;
+            check_part(reading, &told.at, "an app", &told.text)?;
+            Ok((topics::of_app(reading, &told.text, &told.at)?, told.text))
+        });
+    let (log_level, tracing) = (
+        telemetry::log_level(reading, top),
+        telemetry::tracing(reading, top),
+    );
+    let kafka = kafka::read(reading, top);
+    let http = http::read(reading, top);
+    let protocol = kafka.as_ref().ok().map(|kafka| kafka.protocol);
+    let named = app
+        .as_ref()
+        .map(|(shared, app)| (shared, app.as_str()))
+        .map_err(|reported| *reported);
+    let schema_registry = registry::read(reading, top);
+    let has_registry = if matches!(schema_registry, Ok(None)) {
+        HasRegistry::No
+    } else {
+        HasRegistry::Yes
+    };
+    let pipelines = pipelines(reading, top, named, protocol, has_registry);
+    let (
+        (
+            AppTopics {
+                audit,
+                bulletins,
+                jobs,
+            },
+            app,
+        ),
+        pipelines,
+    ) = (app?, pipelines?);
+    let fixed = Fixed::of(text, reading.environment);
+    let (pipelines, settings) = pipelines
+        .into_iter()
+        .map(|(pipeline, settings)| {
+            let name = pipeline.name.clone();
+            (pipeline, (name, settings))
+        })
+        .unzip();
+    Ok(Topology {
+        edition: reading.edition,
+        settings,
+        app,
+        kafka: kafka?,
+        http,
+        audit,
+        bulletins,
+        jobs,
+        pipelines,
+        log_level,
+        tracing: tracing?,
+        schema_registry: schema_registry?,
+        sha256: format!("{:x}", Sha256::digest(text)),
+        fixed,
+    })
+}
+
+fn pipelines(
+    reading: &Reading<'_>,
+    top: &Section<'_>,
+    app: Read<(&AppTopics, &str)>,
+    protocol: Option<Protocol>,
+    registry: HasRegistry,
+) -> Read<Vec<(Pipeline, PipelineSettings)>> {
+    let defaults = top.section(reading, "defaults", keys::DEFAULTS);
+    let section = top.open_section(reading, "pipeline");
+    section.whole?;
+    let fields = section.fields();
+    if fields.is_empty() {
+        let message = "no pipeline";
+        let hint =
+            "add a table `[pipeline.NAME]` with `source`, `start`, a handler and `retry.tiers`";
+        return Err(reading.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
+    }
+    if let Some(field) = fields.get(MOST_PIPELINES) {
+        let message = format!(
+            "the topology has {} pipelines, more than the limit of {MOST_PIPELINES}",
+            fields.len()
+        );
+        return Err(reading.report_with_hint(
+            Code::OutOfRange,
+            &field.key_at,
+            message,
+            "split it into several apps",
+        ));
+    }
+    let name = app.map(|(_, name)| name);
+    let drafts: Vec<_> = fields
+        .iter()
+        .map(|field| {
+            reading.has_room()?;
+            pipeline::read(reading, field, &defaults, name, protocol, registry)
+        })
+        .collect();
+    let complete: Read<()> = drafts
+        .iter()
+        .try_for_each(|draft| draft.as_ref().map(|_| ()).map_err(|reported| *reported));
+    let drafts: Vec<_> = drafts.into_iter().flatten().collect();
+    conflicts::check(reading, &drafts, app.ok().map(|(shared, _)| shared));
+    complete?;
+    drafts
+        .into_iter()
+        .map(|draft| Ok((draft.pipeline?, draft.settings)))
+        .collect()
+}

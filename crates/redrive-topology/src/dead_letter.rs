@@ -1,0 +1,147 @@
+//! Reads `[pipeline.NAME.dead-letter]`.
+
+use std::time::Duration;
+
+use crate::code::Code;
+use crate::keys;
+use crate::name::header;
+use crate::parser::Reading;
+use crate::section::{Field, Section};
+use crate::source::any_pointer;
+use crate::topics::CENTURY;
+use crate::value::or;
+use redrive_core::mask::Mask;
+use redrive_core::policy::DeadLetterPolicy;
+use redrive_core::record::HeaderName;
+
+/// Reads the table.
+pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
+    let (section, usual) = (
+        pipeline.section(reading, "dead-letter", keys::DEAD_LETTER),
+        DeadLetterPolicy::default(),
+    );
+    let text = |name| {
+        or(section.field(name), None, |field| {
+            field.string(reading).map(Some)
+        })
+    };
+    DeadLetterPolicy {
+        retention: or(section.field("retention"), usual.retention, |field| {
+            field.duration(reading, &(Duration::from_secs(60)..=CENTURY))
+        }),
+        owner: text("owner"),
+        runbook: text("runbook"),
+        mask: or(section.field("mask"), usual.mask, |field| {
+            field.items(reading).map(|items| mask(reading, &items))
+        }),
+        allow_edit: or(section.field("allow-edit"), usual.allow_edit, |field| {
+            field.switch(reading, false, true)
+        }),
+        max_replays: or(section.field("max-replays"), usual.max_replays, |field| {
+            field.number(reading, &(0..=1_000))
+        }),
+    }
+}
+
+/// With one of these, an entry also masks the name that follows it.
+const PREFIXES: [&str; 5] = ["header.", "header:", "headers.", "value.", "value:"];
+
+/// An entry is a JSON pointer, a JSONPath, or the name of a header or field.
+fn mask(reading: &Reading<'_>, items: &[Field<'_>]) -> Mask {
+    let mut mask = Mask::default();
+    for (item, told) in items
+        .iter()
+        .filter_map(|item| Some((item, item.told(reading).ok()?)))
+    {
+        if told.text.starts_with('/') {
+            mask.pointers.extend(any_pointer(reading, item, &told));
+        } else if let Some(path) = told.text.strip_prefix("$..").and_then(json_path_steps) {
+            mask.headers.push(HeaderName::new(&path.join(".")));
+        } else if let Some(path) = told
+            .text
+            .strip_prefix('$')
+            .filter(|path| path.starts_with(['.', '[']))
+        {
+            let escaped = |step: &str| format!("/{}", step.replace('~', "~0").replace('/', "~1"));
+            let pointer = json_path_steps(path)
+                .map(|steps| steps.into_iter().map(escaped).collect::<String>());
+            match pointer.and_then(|pointer| pointer.parse().ok()) {
+                Some(pointer) => mask.pointers.push(pointer),
+                None => {
+                    let message = format!("`{}`: the JSONPath {told} is not supported", item.path);
+                    let hint = "write a name like `card`, or a path like `/items/*/card` or `$.items[*].card`";
+                    let _reported =
+                        reading.report_with_hint(Code::BadPointer, &told.at, message, hint);
+                }
+            }
+        } else {
+            mask.headers.extend(header(reading, &told, None));
+            let unprefixed = PREFIXES
+                .iter()
+                .find_map(|prefix| told.text.strip_prefix(prefix))
+                .map(str::trim);
+            mask.headers.extend(
+                unprefixed
+                    .filter(|name| !name.is_empty())
+                    .map(HeaderName::new),
+            );
+        }
+    }
+    mask
+}
+
+/// The steps of a JSONPath after its `$`: `.name`, `['name']`, `[0]` and `[*]`. `None` for filters, slices and inner `..`.
+fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
+    let mut steps = Vec::new();
+    while !path.is_empty() {
+        let (step, rest) = if let Some(bracketed) = path.strip_prefix('[') {
+            let (inside, rest) = bracketed.split_once(']')?;
+            let unquoted = |quote| {
+                inside
+                    .strip_prefix(quote)?
+                    .strip_suffix(quote)
+                    .filter(|name| !name.contains(quote))
+            };
+            let is_index = inside == "*" || inside.parse::<usize>().is_ok();
+            (
+                unquoted('\'')
+                    .or(unquoted('"'))
+                    .or(is_index.then_some(inside))?,
+                rest,
+            )
+        } else {
+            let dotted = path.strip_prefix('.').unwrap_or(path);
+            dotted.split_at(dotted.find(['.', '[']).unwrap_or(dotted.len()))
+        };
+        steps.push(Some(step).filter(|step| !step.is_empty())?);
+        path = rest;
+    }
+    Some(steps).filter(|steps| !steps.is_empty())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_json_path_is_split_into_steps_unless_it_selects_by_a_condition() {
+        assert_eq!(
+            json_path_steps(".items[*].card"),
+            Some(vec!["items", "*", "card"])
+        );
+        assert_eq!(
+            json_path_steps("['a.b'][0][\"c\"]"),
+            Some(vec!["a.b", "0", "c"])
+        );
+        for path in [
+            ".items[?(@.card)]",
+            ".items[0:2]",
+            ".a..b",
+            ".a.",
+            "['a','b']",
+            "[0",
+        ] {
+            assert_eq!(json_path_steps(path), None, "{path}");
+        }
+    }
+}

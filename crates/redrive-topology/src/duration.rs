@@ -1,0 +1,243 @@
+//! The one parser of durations: `250ms`, `1h30m`, `1.5 s`, `7d 5s`, `PT5S`. Names use one canonical form,
+//! [`redrive_core::time::in_words`].
+
+use std::time::Duration;
+
+use jiff::{Span, SpanRelativeTo};
+
+/// The units of the canonical form, in milliseconds.
+const UNITS: [(&str, u64); 5] = [
+    ("d", 86_400_000),
+    ("h", 3_600_000),
+    ("m", 60_000),
+    ("s", 1_000),
+    ("ms", 1),
+];
+/// Units of which jiff takes no fraction, in hours.
+const LONG_UNITS: [(&[&str], u32); 2] = [
+    (&["d", "day", "days"], 24),
+    (&["w", "wk", "wks", "week", "weeks"], 7 * 24),
+];
+
+/// Why a text with a comma between digits is no number.
+pub(super) const COMMA: &str =
+    "a comma may mark decimals or thousands; use a point for decimals, and no thousands separator";
+
+/// A text that is not a duration.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("`{text}` is not a duration: {}", read(text).err().map_or("", Flaw::cause))]
+pub struct BadDuration {
+    /// The text.
+    pub text: String,
+}
+
+/// Why a text is not a duration.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Flaw {
+    Malformed,
+    NoUnit,
+    Comma,
+    Colon,
+    CapitalM,
+    Calendar,
+    Negative,
+    TooFine,
+}
+
+impl Flaw {
+    pub const fn cause(self) -> &'static str {
+        match self {
+            Self::Malformed => "expected numbers with the units w, d, h, m, s or ms, largest first",
+            Self::NoUnit => "it has no unit; add one, such as `ms` or `s`",
+            Self::Comma => COMMA,
+            Self::Colon => {
+                "with colons it may be hours, minutes or a time of day; use units, like `1h30m`"
+            }
+            Self::CapitalM => "`M` may be minutes or months; write `m` for minutes",
+            Self::Calendar => "months and years have no fixed length; use days, like `30d`",
+            Self::Negative => "it is negative",
+            Self::TooFine => "it is not a whole number of milliseconds",
+        }
+    }
+}
+
+/// Reads a duration: numbers with units, largest first, or ISO 8601. A day has 24 hours.
+///
+/// # Errors
+/// Where the text is no duration, is ambiguous, or is not a whole number of milliseconds below 2^64.
+pub fn parse(text: &str) -> Result<Duration, BadDuration> {
+    read(text).map_err(|_| BadDuration {
+        text: text.to_owned(),
+    })
+}
+
+/// As [`parse`], for a caller that must not repeat the text.
+pub fn read(text: &str) -> Result<Duration, Flaw> {
+    let text = text.trim();
+    if let Some(duration) = canonical(text) {
+        return Ok(duration);
+    }
+    if has_comma_between_digits(text) {
+        return Err(Flaw::Comma);
+    }
+    if !text.is_empty() && text.chars().all(is_decimal) {
+        return Err(Flaw::NoUnit);
+    }
+    if text.contains(':') {
+        return Err(if text.starts_with(is_decimal) {
+            Flaw::Colon
+        } else {
+            Flaw::Malformed
+        });
+    }
+    if !text.starts_with(['P', 'p'])
+        && text
+            .split(|c: char| !c.is_alphabetic())
+            .any(|unit| unit == "M")
+    {
+        return Err(Flaw::CapitalM);
+    }
+    let text = text.to_ascii_lowercase();
+    let (number, unit) = text.split_at(text.find(|c| !is_decimal(c)).unwrap_or(text.len()));
+    let duration = match LONG_UNITS
+        .iter()
+        .find(|(names, _)| names.contains(&unit.trim_start()))
+    {
+        Some((_, hours)) => span(&format!("{number}h"))?.saturating_mul(*hours),
+        None => span(&text)?,
+    };
+    if duration.subsec_nanos().is_multiple_of(1_000_000) {
+        Ok(duration)
+    } else {
+        Err(Flaw::TooFine)
+    }
+}
+
+pub(super) fn has_comma_between_digits(text: &str) -> bool {
+    text.as_bytes()
+        .windows(3)
+        .any(|three| matches!(three, [b'0'..=b'9', b',', b'0'..=b'9']))
+}
+
+pub(super) const fn is_decimal(character: char) -> bool {
+    character.is_ascii_digit() || character == '.'
+}
+
+/// One whole number and one unit. This reaches further than jiff's 20,000 years.
+fn canonical(text: &str) -> Option<Duration> {
+    let (number, unit) =
+        text.split_at_checked(text.bytes().take_while(u8::is_ascii_digit).count())?;
+    let (_, millis) = UNITS.into_iter().find(|(name, _)| *name == unit)?;
+    number
+        .parse::<u64>()
+        .ok()?
+        .checked_mul(millis)
+        .map(Duration::from_millis)
+}
+
+fn span(text: &str) -> Result<Duration, Flaw> {
+    let span: Span = text.parse().map_err(|_| Flaw::Malformed)?;
+    if span.get_years() != 0 || span.get_months() != 0 {
+        return Err(Flaw::Calendar);
+    }
+    let signed = span
+        .to_duration(SpanRelativeTo::days_are_24_hours())
+        .map_err(|_| Flaw::Malformed)?;
+    Duration::try_from(signed).map_err(|_| Flaw::Negative)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use redrive_core::time::{in_words, lasting};
+
+    #[test]
+    fn every_unit_is_read() {
+        let read = ["250ms", "5s", "1m", "2h", "14d", "0s", "007s"]
+            .map(|text| parse(text).unwrap().as_millis());
+        assert_eq!(
+            read,
+            [250, 5_000, 60_000, 7_200_000, 1_209_600_000, 0, 7_000]
+        );
+    }
+
+    #[test]
+    fn every_unambiguous_form_has_one_canonical_form() {
+        for (canonical, forms) in [
+            (
+                "90m",
+                &[
+                    "1h30m",
+                    "1h 30m",
+                    "1.5h",
+                    "1 hour, 30 minutes",
+                    "PT1H30M",
+                    "pt90m",
+                    "5400s",
+                ][..],
+            ),
+            ("1500ms", &["1.5s", "1s 500ms", "PT1.5S", "1500MS"]),
+            ("5s", &["5 s", " 5s\n", "5sec", "5 seconds", "5S", "PT5S"]),
+            ("1m", &["1min", "1 MIN", "60s"]),
+            ("7d", &["1w", "P1W", "P7D", "168h", "1 week"]),
+            ("36h", &["1.5d", "1.5 days", "P1DT12H"]),
+            ("604805s", &["7d 5s"]),
+        ] {
+            for form in forms {
+                assert_eq!(
+                    parse(form).map(in_words).as_deref(),
+                    Ok(canonical),
+                    "{form}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        for (flaw, texts) in [
+            (
+                Flaw::Malformed,
+                &["", "s", "soon", "30m1h", "٣s", "213503982335d"][..],
+            ),
+            (Flaw::NoUnit, &["5", "1.5"]),
+            (Flaw::Comma, &["1,500s", "PT1,5S"]),
+            (Flaw::Colon, &["1:30", "10:00:00"]),
+            (Flaw::CapitalM, &["1M", "1h 30M"]),
+            (Flaw::Calendar, &["1mo", "1y", "P1M"]),
+            (Flaw::Negative, &["-5s", "5s ago"]),
+            (Flaw::TooFine, &["5\u{b5}s", "1.5ms"]),
+        ] {
+            for text in texts {
+                assert_eq!(read(text), Err(flaw), "{text}");
+                assert!(
+                    parse(text).unwrap_err().to_string().ends_with(flaw.cause()),
+                    "{text}"
+                );
+            }
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn a_duration_prints_as_the_same_duration(number in 0u64..=u64::MAX / 86_400_000, unit in "ms|s|m|h|d") {
+            let time = parse(&format!("{number}{unit}")).unwrap();
+            prop_assert_eq!(parse(&in_words(time)), Ok(time));
+        }
+
+        #[test]
+        fn a_rounded_duration_is_read_as_it_is_printed(seconds in 0u64..3_200_000_000) {
+            let printed = lasting(Duration::from_secs(seconds));
+            prop_assert_eq!(parse(&printed).map(lasting), Ok(printed));
+        }
+
+        #[test]
+        fn any_text_that_is_a_duration_prints_as_the_same_duration(word in "([0-9.]{0,22}[dhmswµ ]{0,3}){1,2}") {
+            if let Ok(time) = parse(&word) {
+                prop_assert_eq!(parse(&in_words(time)), Ok(time));
+            }
+        }
+    }
+}

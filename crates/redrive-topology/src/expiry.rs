@@ -1,0 +1,55 @@
+//! Reads `order.forget-after`, and checks that nothing of a key can come back once it is forgotten.
+
+use std::time::Duration;
+
+use crate::code::Code;
+use crate::model::{Cleanup, Pipeline};
+use crate::parser::{Place, Reading};
+use crate::section::Section;
+use crate::topics::CENTURY;
+use redrive_core::time::in_words;
+
+/// The time as it was told.
+pub(crate) struct ForgetAfter {
+    pub(super) time: Duration,
+    path: String,
+    at: Place,
+}
+
+impl ForgetAfter {
+    /// `None` where keys are remembered for ever; `"never"` takes back what `defaults` say.
+    pub(super) fn read(reading: &Reading<'_>, order: &Section<'_>) -> Option<Self> {
+        let field = order
+            .field("forget-after")
+            .filter(|field| !field.is_word("never"))?;
+        let time = field
+            .duration(reading, &(Duration::from_secs(1)..=CENTURY))
+            .ok()?;
+        Some(Self {
+            time,
+            path: field.path.to_string(),
+            at: field.at,
+        })
+    }
+
+    /// Tells a time within which a retry, or the replay of a dead letter, may still come.
+    pub(super) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
+        let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else {
+            return;
+        };
+        let deadline = pipeline.policy.deadline;
+        let sum = deadline.saturating_add(retention);
+        if self.time <= sum {
+            let [time, deadline, retention, sum] =
+                [self.time, deadline, retention, sum].map(in_words);
+            let message = format!(
+                "`{}`: `{time}` does not exceed `retry.deadline`, `{deadline}`, plus `dead-letter.retention`, `{retention}`",
+                self.path
+            );
+            let hint = format!(
+                "a late retry or replay would overwrite newer state: write more than `{sum}`, or shorten those two"
+            );
+            reading.report_with_hint(Code::ForgetsTooSoon, &self.at, message, hint);
+        }
+    }
+}

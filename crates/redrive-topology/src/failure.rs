@@ -1,0 +1,208 @@
+//! Reads `[[pipeline.NAME.failure]]`: which failures have which class, reason and ladder.
+
+use std::ops::RangeInclusive;
+
+use crate::code::Code;
+use crate::handler;
+use crate::handler::http::{STATUSES, check_token};
+use crate::keys;
+use crate::parser::{Place, Read, Reading};
+use crate::retry::{self, Retry};
+use crate::section::{Field, Section};
+use crate::value::or;
+use redrive_core::class::Class;
+use redrive_core::position::TierIndex;
+use redrive_core::rule::{Condition, Rule, Stage};
+use redrive_core::time::in_words;
+
+mod reach;
+
+/// The rules that could be read, in their order.
+pub(crate) struct Rules {
+    pub(crate) list: Vec<Placed>,
+    /// They are those of `defaults`, of which not each need fit every pipeline.
+    inherited: bool,
+}
+
+/// A rule and where it begins.
+pub(crate) struct Placed {
+    pub(crate) rule: Rule,
+    pub(crate) at: Place,
+}
+
+impl Rules {
+    /// Reads the pipeline's own rules, or else those of `defaults`.
+    pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>, retry: &Retry) -> Self {
+        let items = or(pipeline.field("failure"), Vec::new(), |field| {
+            field.items(reading)
+        });
+        let placed = |item: Field<'_>| {
+            Some(Placed {
+                rule: rule(reading, &item, pipeline, retry).ok()?,
+                at: item.at,
+            })
+        };
+        Self {
+            list: items.into_iter().filter_map(placed).collect(),
+            inherited: pipeline.own_field("failure").is_none(),
+        }
+    }
+}
+
+fn rule(
+    reading: &Reading<'_>,
+    item: &Field<'_>,
+    pipeline: &Section<'_>,
+    retry: &Retry,
+) -> Read<Rule> {
+    let section = item.section(reading, keys::FAILURE)?;
+    let when = condition(reading, &section);
+    let class = section
+        .required(reading, "class", "class = \"transient\"")
+        .and_then(|field| {
+            let class = field.word(reading, &Class::ALL.map(|class| (class.as_str(), class)))?;
+            let decodes = when
+                .as_ref()
+                .is_ok_and(|when| when.stage == Some(Stage::Decode));
+            if decodes && !matches!(class, Class::Permanent | Class::Poison) {
+                let message = format!(
+                    "a value that cannot be decoded is not `{class}`: its bytes never change"
+                );
+                let hint = "write `permanent` or `poison`";
+                return Err(reading.report_with_hint(
+                    Code::DecodeIsFinal,
+                    &field.at,
+                    message,
+                    hint,
+                ));
+            }
+            Ok(class)
+        });
+    let reason = or(section.field("reason"), None, |field| {
+        handler::reason(reading, &field).map(Some)
+    });
+    let tiers = or(section.field("tiers"), None, |field| {
+        tiers(reading, &field, pipeline, retry).map(Some)
+    });
+    Ok(Rule {
+        when: when?,
+        class: class?,
+        reason,
+        tiers,
+    })
+}
+
+fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
+    let listed = |name| {
+        section
+            .field(name)
+            .map(|field| (field.one_or_more(reading), field))
+    };
+    let status = each(reading, listed("status"), |item| status(reading, item));
+    let code = each(reading, listed("code"), |item| {
+        match item.value.as_integer() {
+            Some(number) => i64::from_str_radix(number.as_str(), number.radix())
+                .map(|number| number.to_string())
+                .map_err(|_| item.wrong_type(reading, "a string or a number of 64 bits")),
+            None => item.string(reading),
+        }
+    });
+    let named = section.open_section(reading, "header");
+    let headers = named.whole.and_then(|()| {
+        each(
+            reading,
+            section.field("header").map(|field| (named.fields(), field)),
+            |field| {
+                check_token(reading, &field.key_at, field.name)?;
+                // HTTP takes the spaces around a value away (RFC 9110, section 5.5).
+                Ok((
+                    field.name.to_ascii_lowercase(),
+                    field.string(reading)?.trim().to_owned(),
+                ))
+            },
+        )
+    });
+    let stages = Stage::ALL.map(|stage| (stage.as_str(), stage));
+    let stage = section
+        .field("stage")
+        .map(|field| field.word(reading, &stages))
+        .transpose();
+    let sent = section
+        .field("sent")
+        .map(|field| field.switch(reading, false, true))
+        .transpose();
+    let when = Condition {
+        status: status?,
+        code: code?,
+        stage: stage?,
+        sent: sent?,
+        headers: headers?,
+    };
+    if when == Condition::default() {
+        let message = format!("`{}` does not say which failures it is for", section.path);
+        let hint = "add `status`, `code`, `stage`, `sent` or `header`";
+        return Err(reading.report_with_hint(
+            Code::RuleWithoutCondition,
+            &section.key_at,
+            message,
+            hint,
+        ));
+    }
+    Ok(when)
+}
+
+/// Reads every item of a part of a condition. An empty one would read as one that is left out, and match anything.
+fn each<'a, T>(
+    reading: &Reading<'_>,
+    part: Option<(Vec<Field<'a>>, Field<'a>)>,
+    read: impl Fn(&Field<'a>) -> Read<T>,
+) -> Read<Vec<T>> {
+    let Some((items, field)) = part else {
+        return Ok(Vec::new());
+    };
+    if items.is_empty() {
+        let message = format!("`{}` is empty", field.path);
+        let hint = "name at least one, or take the key out to match any";
+        return Err(reading.report_with_hint(Code::RuleNeverMatches, &field.at, message, hint));
+    }
+    let all: Vec<Read<T>> = items.iter().map(read).collect();
+    all.into_iter().collect()
+}
+
+fn status(reading: &Reading<'_>, item: &Field<'_>) -> Read<RangeInclusive<u16>> {
+    let classes = [("2xx", 200), ("3xx", 300), ("4xx", 400), ("5xx", 500)];
+    let Some((_, first)) = classes.into_iter().find(|(word, _)| item.is_word(word)) else {
+        let Some(word) = item.value.as_str().filter(|_| !item.may_be_number()) else {
+            return item
+                .number(reading, &STATUSES)
+                .map(|status| status..=status);
+        };
+        let message = format!("`{}` does not know `{word}`", item.path);
+        let hint = "a number, or one of `2xx`, `3xx`, `4xx`, `5xx`";
+        return Err(reading.report_with_hint(Code::UnknownWord, &item.at, message, hint));
+    };
+    Ok(first..=first + 99)
+}
+
+fn tiers(
+    reading: &Reading<'_>,
+    field: &Field<'_>,
+    pipeline: &Section<'_>,
+    retry: &Retry,
+) -> Read<Vec<TierIndex>> {
+    let own = retry::tiers(reading, field)?;
+    let ladder = retry.tiers.as_ref().map_err(|reported| *reported)?;
+    let found = own.iter().map(|(delay, at)| {
+        ladder
+            .iter()
+            .position(|(tier, _)| tier == delay)
+            .map(TierIndex::at)
+            .ok_or_else(|| {
+                let known: Vec<_> = ladder.iter().map(|(tier, _)| in_words(*tier)).collect();
+                let message = format!("`{}` has no tier `{}`", pipeline.path, in_words(*delay));
+                let hint = format!("a rule chooses among `retry.tiers = {known:?}`: add it there");
+                reading.report_with_hint(Code::NoSuchTier, at, message, hint)
+            })
+    });
+    found.collect::<Vec<_>>().into_iter().collect()
+}

@@ -1,0 +1,204 @@
+//! Finds rules that would never take effect in their pipeline.
+//!
+//! What matches what is not known here: the core is asked, with the barest failures that a rule could be meant for.
+
+use std::collections::BTreeSet;
+use std::slice;
+
+use crate::code::Code;
+use crate::failure::{Placed, Rules};
+use crate::model::{HandlerSpec, Pipeline};
+use crate::parser::Reading;
+use redrive_core::class::{Class, Reason};
+use redrive_core::classify::Classified;
+use redrive_core::outcome::{Cause, Verdict};
+use redrive_core::policy::Policy;
+use redrive_core::route::{self, Step};
+use redrive_core::rule::{Condition, Rule, Stage};
+use redrive_core::time::{Timestamp, in_words};
+
+/// A failure as rules see it.
+type Sample = (Stage, Option<Cause>);
+
+impl Rules {
+    /// Tells each rule that cannot do in this pipeline what it says.
+    pub(crate) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
+        for (place, placed) in self.list.iter().enumerate() {
+            let has_no_code =
+                matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
+            if has_no_code && !placed.rule.when.code.is_empty() {
+                let message = format!(
+                    "this rule matches by `code`, and pipeline `{}` does not say where an answer has one",
+                    pipeline.name
+                );
+                let hint = "add a JSON pointer like `code = \"/error/code\"` to `handler.http`";
+                reading.report_with_hint(Code::NeedsCode, &placed.at, message, hint);
+            } else if let Some((why, hint)) =
+                self.never_matches(reading, pipeline, place, &placed.rule)
+            {
+                let message = format!("this rule never matches: {why}");
+                reading.report_with_hint(Code::RuleNeverMatches, &placed.at, message, hint);
+            }
+            self.check_tiers(reading, &pipeline.policy, place, placed);
+        }
+    }
+
+    /// Why no failure gets as far as this rule, and what to do.
+    fn never_matches(
+        &self,
+        reading: &Reading<'_>,
+        pipeline: &Pipeline,
+        place: usize,
+        rule: &Rule,
+    ) -> Option<(String, &'static str)> {
+        let (mut absent, mut lines) = (None, BTreeSet::new());
+        for sample in samples(&rule.when) {
+            if let Some(hint) = cannot_happen(pipeline, rule, &sample) {
+                absent = Some(hint);
+                continue;
+            }
+            let mut before = self.list.iter().take(place);
+            let first =
+                before.find(|earlier| earlier.rule.when.matches(sample.0, sample.1.as_ref()))?;
+            lines.insert(first.at.start);
+        }
+        if !lines.is_empty() {
+            let lines: Vec<_> = lines
+                .into_iter()
+                .map(|at| reading.line(&(at..at)).to_string())
+                .collect();
+            let why = format!(
+                "all its failures are matched before, at line {}",
+                lines.join(" and ")
+            );
+            return Some((why, "the first match wins: put the narrower rule first"));
+        }
+        match absent {
+            Some(_) if self.inherited => None,
+            Some(hint) => Some((
+                format!("pipeline `{}` has no such failure", pipeline.name),
+                hint,
+            )),
+            None => Some((
+                "its conditions exclude each other".to_owned(),
+                "`status`, `code` and `header` need stage `response` or `verify`; `sent` is false only at `decode` and `connect`",
+            )),
+        }
+    }
+
+    fn check_tiers(
+        &self,
+        reading: &Reading<'_>,
+        policy: &Policy,
+        place: usize,
+        Placed { rule, at }: &Placed,
+    ) {
+        let Some(first) = rule
+            .tiers
+            .iter()
+            .flatten()
+            .find_map(|tier| policy.ladder.delay(*tier))
+        else {
+            return;
+        };
+        let verdict = Verdict {
+            class: rule.class,
+            reason: Reason::Connect,
+        };
+        let failure = Classified {
+            verdict,
+            rule: Some(place),
+            retry_after: None,
+        };
+        let now = Timestamp::from_millis(0);
+        match route::after_attempt(policy, &failure, 1, now, Some(now.plus(policy.deadline))) {
+            Step::Tier { .. } => {}
+            Step::DeadLetter(Reason::Deadline) => {
+                let [deadline, first, timeout] =
+                    [policy.deadline, first, policy.handler_timeout].map(in_words);
+                let message = format!(
+                    "deadline `{deadline}` of pipeline `{}` is shorter than this rule's first tier, `{first}` and one handler timeout, `{timeout}`",
+                    policy.name
+                );
+                let hint = "no record would ever wait: lengthen the deadline, or give the rule a shorter tier";
+                reading.report_with_hint(Code::DeadlineTooShort, at, message, hint);
+            }
+            Step::DeadLetter(_) if rule.class == Class::Unknown && self.inherited => {}
+            Step::DeadLetter(_) => {
+                let message = format!(
+                    "this rule has `tiers`, and class `{}` is a dead letter at once",
+                    rule.class
+                );
+                let hint = "take `tiers` out: they are for `transient`, `throttled`, and `unknown` with `verify` or `unknown = \"retry\"`";
+                reading.report_with_hint(Code::TiersUnused, at, message, hint);
+            }
+        }
+    }
+}
+
+/// The failures that a condition matches, with no code or header but those that it asks for.
+fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
+    let codes = when
+        .code
+        .iter()
+        .cloned()
+        .map(Some)
+        .chain(when.code.is_empty().then_some(None));
+    let answers = codes.flat_map(move |code| {
+        (200..600).map(move |status| Cause::Status {
+            status,
+            reason: None,
+            code: code.clone(),
+            headers: when.headers.clone(),
+        })
+    });
+    let named = when.code.iter().filter_map(|code| {
+        Some(Cause::Named {
+            class: Class::Transient,
+            reason: code.parse().ok()?,
+        })
+    });
+    let causes = [Cause::NotSent, Cause::Cut]
+        .into_iter()
+        .chain(named)
+        .chain(answers);
+    causes
+        .flat_map(|cause| {
+            [
+                (Stage::of(&cause), Some(cause.clone())),
+                (Stage::Verify, Some(cause)),
+            ]
+        })
+        .chain([(Stage::Decode, None)])
+        .filter(|(stage, cause)| when.matches(*stage, cause.as_ref()))
+}
+
+/// A hint, where this pipeline cannot fail in this way.
+fn cannot_happen(
+    pipeline: &Pipeline,
+    rule: &Rule,
+    (stage, cause): &Sample,
+) -> Option<&'static str> {
+    let Some(cause) = cause else {
+        return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or take the rule out");
+    };
+    if *stage == Stage::Verify {
+        let Some(verify) = pipeline.handler.verify() else {
+            return Some("add `handler.http.verify`, or take the rule out");
+        };
+        let said = verify.said(slice::from_ref(rule), cause);
+        return said.map(|_| "`verify` gives these statuses a meaning: take them out of its lists");
+    }
+    let named = matches!(cause, Cause::Named { .. });
+    let happens = match pipeline.handler {
+        HandlerSpec::Http(_) => !named,
+        HandlerSpec::Passthrough(_) => named,
+        // It may hand on what a call of its own came to.
+        HandlerSpec::Rust { .. } => {
+            named || rule.when.code.is_empty() || !rule.when.status.is_empty()
+        }
+    };
+    (!happens).then_some(
+        "its handler names its failures: match their reason, like `code = [\"no-stock\"]`",
+    )
+}

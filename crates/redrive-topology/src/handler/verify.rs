@@ -1,0 +1,135 @@
+//! Reads `[pipeline.NAME.handler.http.verify]`: where to ask whether work was done, and what the answers mean.
+
+use std::time::Duration;
+
+use crate::address;
+use crate::code::Code;
+use crate::handler::http::{STATUSES, TIMEOUTS};
+use crate::model::{Verify, VerifyMethod};
+use crate::parser::{Place, Read, Reading};
+use crate::section::{Field, Section};
+use crate::value::or;
+
+const EXAMPLE: &str = "url = \"http://localhost:8080/orders/{operation-id}\"";
+
+/// Reads the table; `timeout` is that of an execution.
+pub(super) fn read(
+    reading: &Reading<'_>,
+    section: &Section<'_>,
+    timeout: Duration,
+) -> Read<Verify> {
+    let url = section
+        .required(reading, "url", EXAMPLE)
+        .and_then(|field| url(reading, &field));
+    let method = or(section.field("method"), VerifyMethod::Get, |field| {
+        field.word(
+            reading,
+            &[VerifyMethod::Get, VerifyMethod::Post].map(|method| (method.as_str(), method)),
+        )
+    });
+    let timeout = or(section.field("timeout"), timeout, |field| {
+        field.duration(reading, &TIMEOUTS)
+    });
+    let lists = [
+        ("applied", [200, 204].as_slice()),
+        ("not-applied", &[404]),
+        ("pending", &[202]),
+    ]
+    .map(|(list, start)| statuses(reading, section, list, start));
+    check_apart(reading, lists.iter().flatten().collect());
+    let [applied, not_applied, pending] =
+        lists.map(|list| list.iter().map(|listed| listed.status).collect());
+    Ok(Verify {
+        url: url?,
+        method,
+        timeout,
+        applied,
+        not_applied,
+        pending,
+    })
+}
+
+fn url(reading: &Reading<'_>, field: &Field<'_>) -> Read<String> {
+    let url = address::url(reading, &field.told(reading)?)?;
+    let wrong = if !url.contains(Verify::PLACEHOLDER) {
+        "has no `{operation-id}`: every record would get the same answer"
+    } else if url.replace(Verify::PLACEHOLDER, "").contains(['{', '}']) {
+        "has braces other than `{operation-id}`, which nothing fills in"
+    } else {
+        return Ok(url);
+    };
+    let message = format!("`{}` {wrong}", field.path);
+    Err(reading.report_with_hint(
+        Code::BadUrl,
+        &field.at,
+        message,
+        format!("like `{EXAMPLE}`"),
+    ))
+}
+
+/// A status in one of the lists.
+struct Listed {
+    list: &'static str,
+    status: u16,
+    /// `None` for a start value.
+    at: Option<Place>,
+}
+
+fn statuses(
+    reading: &Reading<'_>,
+    section: &Section<'_>,
+    list: &'static str,
+    start: &[u16],
+) -> Vec<Listed> {
+    let Some(field) = section.field(list) else {
+        return start
+            .iter()
+            .map(|&status| Listed {
+                list,
+                status,
+                at: None,
+            })
+            .collect();
+    };
+    let items = field.one_or_more(reading);
+    if items.is_empty() && list != "pending" {
+        let message = format!("`{}` is empty: no answer could say so", field.path);
+        reading.report_with_hint(
+            Code::OutOfRange,
+            &field.at,
+            message,
+            format!("like `{list} = {start:?}`"),
+        );
+    }
+    let listed = |item: Field<'_>| {
+        Some(Listed {
+            list,
+            status: item.number(reading, &STATUSES).ok()?,
+            at: Some(item.at),
+        })
+    };
+    items.into_iter().filter_map(listed).collect()
+}
+
+fn check_apart(reading: &Reading<'_>, mut all: Vec<&Listed>) {
+    all.sort_by_key(|listed| listed.at.as_ref().map(|at| at.start));
+    for Listed { list, status, at } in &all {
+        let first = all
+            .iter()
+            .find(|first| first.status == *status)
+            .filter(|first| first.list != *list);
+        if let (Some(first), Some(at)) = (first, at) {
+            let by = if first.at.is_none() {
+                ", by default,"
+            } else {
+                ""
+            };
+            let message = format!("status `{status}` means `{list}` and{by} `{}`", first.list);
+            let hint = format!(
+                "a status has one meaning: write `{list}` or `{}` without it",
+                first.list
+            );
+            reading.report_with_hint(Code::StatusTwice, at, message, hint);
+        }
+    }
+}

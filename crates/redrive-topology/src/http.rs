@@ -1,0 +1,64 @@
+//! Reads `[http]`: where probes and metrics listen, and where operations do.
+
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::path::PathBuf;
+
+use crate::code::Code;
+use crate::model::{AdminListen, Http};
+use crate::parser::Reading;
+use crate::section::{Field, Section};
+use crate::value::or;
+use crate::{address, keys};
+
+const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400);
+const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
+
+/// Reads the table.
+pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
+    let http = top.section(reading, "http", keys::HTTP);
+    let listen = or(http.field("listen"), LISTEN, |field| {
+        field
+            .told(reading)
+            .and_then(|told| address::listener(reading, &told))
+    });
+    let tokens_file = or(http.field("tokens-file"), None, |field| {
+        field.string(reading).map(|path| Some(PathBuf::from(path)))
+    });
+    // Who leaves the one port to the system has no use for a fixed other one.
+    let usual = SocketAddr::new(
+        ADMIN_LISTEN.ip(),
+        if listen.port() == 0 {
+            0
+        } else {
+            ADMIN_LISTEN.port()
+        },
+    );
+    let given = |field: Field<'_>| {
+        let told = field.told(reading)?;
+        if field.is_off() {
+            return Ok(AdminListen::Off);
+        }
+        let address = address::listener(reading, &told)?;
+        if !address.ip().is_loopback() && http.field("tokens-file").is_none() {
+            let message = format!(
+                "`{}`: at {told} anybody could read and replay dead letters",
+                field.path
+            );
+            let hint = "name a `tokens-file`, or listen at `127.0.0.1`";
+            return Err(reading.report_with_hint(Code::NeedsTokens, &told.at, message, hint));
+        }
+        Ok(AdminListen::At(address))
+    };
+    Http {
+        listen,
+        admin_listen: or(
+            http.field("admin-listen"),
+            AdminListen::IfFree(usual),
+            given,
+        ),
+        tokens_file,
+        compat: or(http.field("compat"), false, |field| {
+            field.switch(reading, false, true)
+        }),
+    }
+}

@@ -1,0 +1,225 @@
+//! Reads `[pipeline.NAME.limits]`: the rate and its shares, the breaker, the flood guard.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use toml::de::DeValue;
+
+use crate::code::Code;
+use crate::name::check_part;
+use crate::parser::{Place, Read, Reading};
+use crate::section::{Field, Section};
+use crate::value::or;
+use crate::{keys, rate};
+use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
+use redrive_core::options::BreakerCounts;
+
+/// Limits live in the memory of a process: over more than a day they would promise what a restart breaks.
+const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
+
+/// What a pipeline says of the group whose rate it shares.
+pub(crate) struct Member {
+    pipeline: String,
+    group: String,
+    rate: Rate,
+    site_share: Fraction,
+    at: Place,
+}
+
+/// Reads the table.
+pub(crate) fn read(
+    reading: &Reading<'_>,
+    pipeline: &Section<'_>,
+) -> (Limits, BreakerCounts, Option<Member>) {
+    let section = pipeline.section(reading, "limits", keys::LIMITS);
+    let [rate, flood] = ["rate", "flood"].map(|name| {
+        or(section.unless_off(name), None, |field| {
+            rate(reading, &field).map(Some)
+        })
+    });
+    // Any other spelling of `off` is the name of a group.
+    let group_field = section
+        .field("group")
+        .filter(|field| field.value.as_str() != Some("off"));
+    let group = or(group_field.clone(), None, |field| {
+        let name = field.string(reading)?;
+        check_part(reading, &field.at, "a group", &name).map(|()| Some(name))
+    });
+    let site_share = section
+        .field("site-share")
+        .map_or(Ok(Fraction::default()), |field| fraction(reading, &field));
+    if let (Some(field), None) = (group_field, section.unless_off("rate")) {
+        let message = format!(
+            "`{}` is in a group, and has no `rate` to share",
+            pipeline.path
+        );
+        let hint =
+            "give every pipeline of the group the rate of all together, like `rate = \"900/s\"`";
+        reading.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
+    }
+    if let (Some(field), None) = (section.own_field("site-share"), section.field("rate")) {
+        let message = format!("`{}` says nothing without a `rate`", field.path);
+        reading.report_with_hint(
+            Code::NeedsRate,
+            &field.key_at,
+            message,
+            "add the rate of all sites together, or take this out",
+        );
+    }
+    let weights = section.section(reading, "shares", keys::SHARES);
+    let shares = Shares(ByShare::from_fn(|share| {
+        or(
+            weights.field(share.as_str()),
+            *Shares::default().0.of(share),
+            |field| field.number(reading, &(1..=10_000)),
+        )
+    }));
+    let defaults = reading.edition.defaults();
+    let table = match section.field("breaker") {
+        None => defaults
+            .breaker
+            .then(|| section.open_section(reading, "breaker")),
+        Some(_) => section.section_unless_off(reading, "breaker", keys::BREAKER),
+    };
+    let breaker = table.as_ref().and_then(|table| breaker(reading, table));
+    let counts = or(
+        table.and_then(|table| table.field("counts")),
+        defaults.breaker_counts,
+        |field| {
+            field.word(
+                reading,
+                &[
+                    ("failures", BreakerCounts::Failures),
+                    ("outages", BreakerCounts::Outages),
+                ],
+            )
+        },
+    );
+    let member = group
+        .clone()
+        .zip(rate)
+        .zip(site_share.ok())
+        .map(|((group, rate), site_share)| Member {
+            pipeline: pipeline.path.clone(),
+            group,
+            rate,
+            site_share,
+            at: section.key_at.clone(),
+        });
+    (
+        Limits {
+            rate,
+            group,
+            site_share: site_share.unwrap_or_default(),
+            shares,
+            breaker,
+            flood,
+        },
+        counts,
+        member,
+    )
+}
+
+/// Tells each pipeline that disagrees with the first of its group.
+pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
+    for member in members {
+        let Some(first) = members.iter().find(|first| first.group == member.group) else {
+            continue;
+        };
+        let differs = |key: &str, here: String, there: String| {
+            let message = format!(
+                "group `{}` has `{key}` `{here}` in `{}` and `{there}` in `{}`",
+                member.group, member.pipeline, first.pipeline
+            );
+            let hint = "it holds for the whole group: write the same in each of its pipelines";
+            reading.report_with_hint(Code::GroupDiffers, &member.at, message, hint);
+        };
+        let across = |one: Rate, other: Rate| other.per.saturating_mul(one.count);
+        if across(member.rate, first.rate) != across(first.rate, member.rate) {
+            differs("rate", member.rate.to_string(), first.rate.to_string());
+        }
+        if member.site_share != first.site_share {
+            differs(
+                "site-share",
+                member.site_share.as_f64().to_string(),
+                first.site_share.as_f64().to_string(),
+            );
+        }
+    }
+}
+
+fn breaker(reading: &Reading<'_>, section: &Section<'_>) -> Option<BreakerPolicy> {
+    let time = |name, seconds| {
+        or(section.field(name), Duration::from_secs(seconds), |field| {
+            field.duration(reading, &TIMES)
+        })
+    };
+    Some(BreakerPolicy {
+        failing: or(section.field("failing"), Fraction::new(0.5)?, |field| {
+            fraction(reading, &field)
+        }),
+        over: time("over", 30),
+        min: or(section.field("min"), 20, |field| {
+            field.number(reading, &(1..=1_000_000))
+        }),
+        probe_every: time("probe-every", 5),
+    })
+}
+
+fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
+    if !field.value.is_str() && !field.is_reference() {
+        return Err(field.wrong_type(reading, "a rate like `\"900/s\"`"));
+    }
+    let told = field.told(reading)?;
+    let within = |rate: Rate| {
+        TIMES
+            .contains(&rate.per)
+            .then_some(rate)
+            .ok_or("the period for a whole count is longer than 1d")
+    };
+    rate::parse(&told.text).and_then(within).map_err(|cause| {
+        let message = format!("`{}`: {told} is not a rate: {cause}", field.path);
+        let hint = "like `\"900/s\"`, `\"100/min\"` or `\"100/5m\"`";
+        reading.report_with_hint(Code::BadRate, &told.at, message, hint)
+    })
+}
+
+/// `0.5` or `"50%"`; also `"0.5"`, as the environment gives it.
+fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
+    part(reading, field, Fraction::new)
+}
+
+/// The same, as whatever `checked` makes of its number.
+pub(super) fn part<T>(
+    reading: &Reading<'_>,
+    field: &Field<'_>,
+    checked: impl FnOnce(f64) -> Option<T>,
+) -> Read<T> {
+    let (text, shown) = match field.value {
+        DeValue::Float(number) => (number.as_str().to_owned(), format!("`{number}`")),
+        DeValue::Integer(number) => (number.to_string(), format!("`{number}`")),
+        DeValue::String(_) | DeValue::Table(_) => field
+            .told(reading)
+            .map(|told| (told.text.trim().to_owned(), told.to_string()))?,
+        DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) => {
+            return Err(field.wrong_type(reading, "a part like `0.5` or `\"50%\"`"));
+        }
+    };
+    // By its exponent, so that `33.3%` is the very number that `0.333` is.
+    let number = text.strip_suffix('%').map_or_else(
+        || text.parse(),
+        |percent| format!("{}e-2", percent.trim_end()).parse(),
+    );
+    number.ok().and_then(checked).ok_or_else(|| {
+        let message = format!(
+            "`{}`: {shown} is not a part above 0 and up to 1",
+            field.path
+        );
+        reading.report_with_hint(
+            Code::OutOfRange,
+            &field.at,
+            message,
+            "like `0.5` or `\"50%\"`",
+        )
+    })
+}

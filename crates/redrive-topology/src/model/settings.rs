@@ -1,0 +1,125 @@
+//! Settings that [`Pipeline`] has no field for. Released structs cannot gain fields, so [`Topology`] holds these.
+
+use std::time::Duration;
+
+use crate::model::{Pipeline, Topology};
+use redrive_core::options::Options;
+
+/// The set of defaults that a topology file chooses with `edition`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Edition {
+    /// The defaults of the first release.
+    #[default]
+    One,
+    /// Defaults for an ordinary, idempotent web handler.
+    Two,
+}
+
+impl Edition {
+    /// The value of the `edition` key.
+    pub const fn number(self) -> u8 {
+        match self {
+            Self::One => 1,
+            Self::Two => 2,
+        }
+    }
+}
+
+/// Further settings of one pipeline.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct PipelineSettings {
+    /// For the engine.
+    pub engine: Options,
+    /// For an HTTP handler.
+    pub http: HttpOptions,
+    /// Whether static membership applies only if the process's instance is named explicitly.
+    pub static_needs_name: bool,
+    /// Whether `json-schema` keys and values are read without validation.
+    pub skips_schema_validation: bool,
+}
+
+/// Further settings of an HTTP handler.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct HttpOptions {
+    /// What a record that is a CloudEvent is sent as.
+    pub cloudevents: CloudEvents,
+    /// Which headers an output record gets.
+    pub output_headers: OutputHeaders,
+    /// A connection is replaced after half to all of this time; `None`: never.
+    pub max_connection_age: Option<Duration>,
+    /// The largest response body, in bytes; `None`: what the output topic takes, and at least 1 MiB.
+    pub max_response_size: Option<usize>,
+}
+
+impl HttpOptions {
+    /// Short enough that a new replica gets work within 30 s.
+    pub(crate) const MAX_CONNECTION_AGE: Duration = Duration::from_secs(20);
+    /// About the default of Kafka's `message.max.bytes`.
+    pub const MAX_RESPONSE_SIZE: usize = 1024 * 1024;
+
+    /// The default `max-response-size` for an output topic with this `max.message.bytes`. That limit applies after compression,
+    /// which reduces typical JSON to a tenth.
+    pub fn response_size_for(max_message_bytes: usize) -> usize {
+        max_message_bytes
+            .saturating_mul(16)
+            .clamp(Self::MAX_RESPONSE_SIZE, 95 << 20)
+    }
+}
+
+impl Default for HttpOptions {
+    fn default() -> Self {
+        Self {
+            cloudevents: CloudEvents::Wrap,
+            output_headers: OutputHeaders::Copy,
+            max_connection_age: Some(Self::MAX_CONNECTION_AGE),
+            max_response_size: None,
+        }
+    }
+}
+
+/// What a record that is a CloudEvent is sent as.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CloudEvents {
+    /// An event with redrive's own attributes, like any other record.
+    Wrap,
+    /// That event.
+    Forward,
+}
+
+/// Which headers the output record of an HTTP handler gets.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum OutputHeaders {
+    /// Those of the source record.
+    Copy,
+    /// Those of the source record, except that headers which describe the value come from the response.
+    DescribeResponse,
+}
+
+impl Topology {
+    /// The further settings of one of its pipelines.
+    pub fn settings(&self, pipeline: &Pipeline) -> PipelineSettings {
+        self.settings
+            .get(&pipeline.name)
+            .cloned()
+            .unwrap_or_default()
+    }
+}
+
+impl super::Kafka {
+    /// The codec that the user chose, under any name that librdkafka accepts for it.
+    pub fn compression(&self) -> Option<&str> {
+        let names = [
+            "compression.type",
+            "compression.codec",
+            "topic.compression.type",
+            "topic.compression.codec",
+        ];
+        names
+            .iter()
+            .find_map(|name| self.properties.get(*name))
+            .map(|codec| codec.plain.as_str())
+    }
+}

@@ -1,0 +1,175 @@
+//! One reading of one file: its text, its environment, and the problems found so far.
+//!
+//! Reading goes on after a problem, so that all of them are told at once. Whoever cannot go on returns [`Reported`],
+//! which only [`Reading::report`] gives out: nothing can fail without a diagnostic.
+
+use std::cell::RefCell;
+use std::ops::Range;
+
+use crate::code::Code;
+use crate::diagnostic::{Diagnostic, Diagnostics, Found, MOST_SHOWN, pasted_character, shortened};
+use crate::environment::Environment;
+use crate::model::Edition;
+use crate::secret::holds_secret;
+
+/// Reading stops after so many reports. Far above [`MOST_SHOWN`], since `defaults` are reported once per pipeline.
+const MOST_REPORTS: usize = 1_000;
+
+/// A place in the file, in bytes.
+pub(crate) type Place = Range<usize>;
+
+/// The proof that a problem has been told.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Reported(());
+
+/// What a reader returns that may have told a problem instead.
+pub(crate) type Read<T> = Result<T, Reported>;
+
+/// One reading of one file.
+pub(crate) struct Reading<'a> {
+    file: &'a str,
+    text: &'a str,
+    /// Where `{ env = … }` and `{ file = … }` are looked up.
+    pub(crate) environment: &'a dyn Environment,
+    /// Selects the defaults.
+    pub(crate) edition: Edition,
+    found: RefCell<Vec<Found>>,
+    hidden: RefCell<Vec<Place>>,
+}
+
+impl<'a> Reading<'a> {
+    pub(crate) fn new(text: &'a str, file: &'a str, environment: &'a dyn Environment) -> Self {
+        Self {
+            file,
+            text,
+            environment,
+            edition: Edition::One,
+            found: RefCell::default(),
+            hidden: RefCell::default(),
+        }
+    }
+
+    /// Tells a problem without a next step.
+    pub(crate) fn report(&self, code: Code, at: &Place, message: impl Into<String>) -> Reported {
+        self.push(Found {
+            start: at.start,
+            end: at.end,
+            code,
+            message: message.into(),
+            hint: None,
+        })
+    }
+
+    /// Tells a problem and what to do.
+    pub(crate) fn report_with_hint(
+        &self,
+        code: Code,
+        at: &Place,
+        message: impl Into<String>,
+        hint: impl Into<String>,
+    ) -> Reported {
+        let hint = Some(hint.into());
+        self.push(Found {
+            start: at.start,
+            end: at.end,
+            code,
+            message: message.into(),
+            hint,
+        })
+    }
+
+    fn push(&self, found: Found) -> Reported {
+        if !self.is_full() {
+            let (message, hint) = (
+                shortened(&found.message),
+                found.hint.as_deref().map(shortened),
+            );
+            self.found.borrow_mut().push(Found {
+                message,
+                hint,
+                ..found
+            });
+        }
+        Reported(())
+    }
+
+    /// Whether further problems would be dropped, so that looking for them is wasted time.
+    pub(crate) fn is_full(&self) -> bool {
+        self.found.borrow().len() >= MOST_REPORTS
+    }
+
+    /// Fails once it [is full](Self::is_full).
+    pub(crate) fn has_room(&self) -> Read<()> {
+        if self.is_full() {
+            Err(Reported(()))
+        } else {
+            Ok(())
+        }
+    }
+
+    /// The line on which a place begins, from 1.
+    pub(crate) fn line(&self, at: &Place) -> usize {
+        self.text
+            .get(..at.start)
+            .unwrap_or_default()
+            .split('\n')
+            .count()
+    }
+
+    /// What stands at this place is not shown in any diagnostic.
+    pub(crate) fn hide(&self, at: &Place) {
+        self.hidden.borrow_mut().push(at.clone());
+    }
+
+    /// Tells that the file is not TOML.
+    pub(crate) fn report_syntax(&self, error: &toml::de::Error) -> Reported {
+        let at = error.span().unwrap_or(0..0);
+        // What follows a secret's name is not shown: nobody knows where its value ends in a broken line.
+        let line_start = self
+            .text
+            .get(..at.start)
+            .and_then(|head| head.rfind('\n'))
+            .map_or(0, |at| at + 1);
+        let line = self
+            .text
+            .get(line_start..)
+            .and_then(|rest| rest.split('\n').next())
+            .unwrap_or_default();
+        if let Some((name, rest)) = line.split_once('=')
+            && (holds_secret(name.trim().trim_matches(['"', '\''])) || name.contains("headers"))
+        {
+            let end = line_start.saturating_add(line.len());
+            self.hide(&(end.saturating_sub(rest.trim_start().len())..end));
+        }
+        let mut message = error.message().to_owned();
+        if let Some(first) = message.get_mut(..1) {
+            first.make_ascii_lowercase();
+        }
+        let hint = pasted_character(self.text, &at).map(str::to_owned);
+        self.push(Found {
+            start: at.start,
+            end: at.end,
+            code: Code::Syntax,
+            message,
+            hint,
+        })
+    }
+
+    /// Ends the reading: the value, if no problem was told.
+    pub(crate) fn finish<T>(self, value: Read<T>) -> Result<T, Diagnostics> {
+        let mut found = self.found.into_inner();
+        let value = match (value, found.is_empty()) {
+            (Ok(value), true) => return Ok(value),
+            (Ok(_) | Err(Reported(())), _) => {
+                found.sort();
+                // Tables under `defaults` are read once per pipeline.
+                found.dedup();
+                found
+            }
+        };
+        let hidden = self.hidden.into_inner();
+        let shown = value.into_iter().take(MOST_SHOWN + 1);
+        let placed = shown.map(|found| Diagnostic::placed(found, self.file, self.text, &hidden));
+        Err(Diagnostics::new(self.file, placed.collect()))
+    }
+}

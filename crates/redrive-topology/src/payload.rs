@@ -1,0 +1,258 @@
+//! Reads what a pipeline says of its payloads: `decode`, `decode-key`, a handler's `body`, `encode`, and their schemas.
+
+use serde_json::Value;
+
+use crate::code::Code;
+use crate::keys;
+use crate::model::{Body, Format, OutputSchema, Payload};
+use crate::parser::{Read, Reading};
+use crate::section::{Field, Section};
+use crate::value::{Told, or};
+use redrive_core::position::TopicName;
+
+/// Whether the topology has a `[schema-registry]`, right or wrong.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum HasRegistry {
+    Yes,
+    No,
+}
+
+/// How the subject of an output is named.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Strategy {
+    Topic,
+    Record,
+    TopicRecord,
+}
+
+const STRATEGIES: [(&str, Strategy); 3] = [
+    ("topic", Strategy::Topic),
+    ("record", Strategy::Record),
+    ("topic-record", Strategy::TopicRecord),
+];
+
+/// What `decode` or `decode-key` of a pipeline says.
+pub(super) fn format(reading: &Reading<'_>, pipeline: &Section<'_>, key: &str) -> Read<Format> {
+    let words = Format::ALL.map(|format| (format.as_str(), format));
+    pipeline
+        .field(key)
+        .map_or(Ok(Format::Bytes), |field| field.word(reading, &words))
+}
+
+/// All but `decode`, which says `values`.
+pub(super) fn read(
+    reading: &Reading<'_>,
+    pipeline: &Section<'_>,
+    values: Read<Format>,
+    output: Option<&TopicName>,
+    registry: HasRegistry,
+) -> Read<Payload> {
+    let keys = format(reading, pipeline, "decode-key");
+    let given = pipeline.field("decode-schemas");
+    let schemas = given.iter().flat_map(|field| field.one_or_more(reading));
+    let schemas: Vec<_> = schemas
+        .map(|field| Ok(schema(reading, &field, &field.told(reading)?)?.0))
+        .collect();
+    for (key, format) in [("decode", values), ("decode-key", keys)] {
+        let Some((field, format)) = pipeline.field(key).zip(format.ok()) else {
+            continue;
+        };
+        if format.has_schema() && (format != Format::Avro || schemas.is_empty()) {
+            need_registry(reading, &field, registry);
+        }
+    }
+    if let (Some(field), Ok(values), Ok(keys)) = (&given, values, keys)
+        && ![values, keys].contains(&Format::Avro)
+    {
+        without_effect(reading, field, "`decode = \"avro\"`");
+    }
+    let (body, encode) = (
+        body(reading, pipeline, values),
+        encode(reading, pipeline, output, registry),
+    );
+    Ok(Payload {
+        decode_key: keys?,
+        schemas: schemas.into_iter().collect::<Read<_>>()?,
+        body,
+        encode: encode?,
+    })
+}
+
+/// Whether the pipeline has `schema-validation = false`.
+pub(super) fn skips_validation(
+    reading: &Reading<'_>,
+    pipeline: &Section<'_>,
+    values: Read<Format>,
+    payload: &Read<Payload>,
+) -> bool {
+    or(pipeline.field("schema-validation"), false, |field| {
+        if let (Ok(values), Ok(payload)) = (values, payload)
+            && ![values, payload.decode_key].contains(&Format::JsonSchema)
+        {
+            without_effect(reading, &field, "`decode = \"json-schema\"`");
+        }
+        field.switch(reading, true, false)
+    })
+}
+
+fn body(reading: &Reading<'_>, pipeline: &Section<'_>, values: Read<Format>) -> Body {
+    let handler = pipeline.open_section(reading, "handler");
+    let kind = handler
+        .chosen()
+        .into_iter()
+        .find(|kind| keys::HANDLER.names.contains(&kind.name));
+    or(
+        kind.and_then(|kind| handler.open_section(reading, kind.name).field("body")),
+        Body::Raw,
+        |field| {
+            let body = field.word(reading, &[("raw", Body::Raw), ("json", Body::Json)])?;
+            if body == Body::Json && values == Ok(Format::Bytes) {
+                let message = format!("`{}` asks for JSON, and values are bytes here", field.path);
+                let hint = "say what they are with `decode`";
+                return Err(reading.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
+            }
+            Ok(body)
+        },
+    )
+}
+
+fn encode(
+    reading: &Reading<'_>,
+    pipeline: &Section<'_>,
+    output: Option<&TopicName>,
+    registry: HasRegistry,
+) -> Read<Option<OutputSchema>> {
+    let [which, subject, strategy] =
+        ["encode-schema", "subject", "subject-strategy"].map(|key| pipeline.field(key));
+    let word = pipeline.field("encode");
+    let encodes = word.as_ref().map_or(Ok(false), |field| {
+        field.word(reading, &[("raw", false), ("avro", true)])
+    })?;
+    let Some(field) = word.filter(|_| encodes) else {
+        for field in [which, subject, strategy].iter().flatten() {
+            without_effect(reading, field, "`encode = \"avro\"`");
+        }
+        return Ok(None);
+    };
+    need_registry(reading, &field, registry);
+    if pipeline.field("output").is_none() {
+        without_effect(reading, &field, "an `output`");
+    }
+    let given = match &which {
+        Some(field) if field.value.is_table() && !field.is_reference() => {
+            for field in [subject, strategy].iter().flatten() {
+                without_effect(
+                    reading,
+                    field,
+                    "a schema that is found by its subject, not by its id",
+                );
+            }
+            let id = field.section(reading, keys::SCHEMA_ID)?.required(
+                reading,
+                "id",
+                "encode-schema = { id = 7 }",
+            )?;
+            return Ok(Some(OutputSchema::Id(
+                id.number(reading, &(0..=i32::MAX.unsigned_abs().into()))?,
+            )));
+        }
+        Some(field) => {
+            let told = field.told(reading)?;
+            (!field.is_word("latest"))
+                .then(|| schema(reading, field, &told))
+                .transpose()?
+        }
+        None => None,
+    };
+    let record = given.as_ref().and_then(|(_, json)| full_name(json));
+    let subject = subject_of(
+        reading,
+        (subject, strategy),
+        output.map_or("", TopicName::as_str),
+        record,
+    )?;
+    Ok(Some(match given {
+        Some((text, _)) => OutputSchema::Given { subject, text },
+        None => OutputSchema::Latest { subject },
+    }))
+}
+
+/// As Confluent's serializers name it.
+fn subject_of(
+    reading: &Reading<'_>,
+    (subject, strategy): (Option<Field<'_>>, Option<Field<'_>>),
+    topic: &str,
+    record: Option<String>,
+) -> Read<String> {
+    if let Some(field) = subject {
+        if let Some(strategy) = &strategy {
+            without_effect(reading, strategy, "no `subject`");
+        }
+        let name = field.string(reading)?;
+        if name.trim_matches('.').is_empty() {
+            return Err(reading.report(
+                Code::BadName,
+                &field.at,
+                format!("`{name}` is no name of a subject"),
+            ));
+        }
+        return Ok(name);
+    }
+    let Some(field) = strategy else {
+        return Ok(format!("{topic}-value"));
+    };
+    match (field.word(reading, &STRATEGIES)?, record) {
+        (Strategy::Topic, _) => Ok(format!("{topic}-value")),
+        (Strategy::Record, Some(record)) => Ok(record),
+        (Strategy::TopicRecord, Some(record)) => Ok(format!("{topic}-{record}")),
+        (Strategy::Record | Strategy::TopicRecord, None) => {
+            let message = format!(
+                "`{}` goes by the name of a record, and no schema is given that has one",
+                field.path
+            );
+            let hint = "add `encode-schema = { file = \"…\" }`, or name the `subject` instead";
+            Err(reading.report_with_hint(Code::MissingKey, &field.at, message, hint))
+        }
+    }
+}
+
+/// The text of an Avro schema, as far as it is JSON; the rest is the codec's to say.
+fn schema(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<(String, Value)> {
+    let json = serde_json::from_str(&told.text).map_err(|error| {
+        let message = format!("`{}` is no Avro schema: {error}", field.path);
+        reading.report_with_hint(
+            Code::BadSchema,
+            &told.at,
+            message,
+            "name its file: `{ file = \"order.avsc\" }`",
+        )
+    })?;
+    Ok((told.text.clone(), json))
+}
+
+fn full_name(schema: &Value) -> Option<String> {
+    let name = schema.get("name")?.as_str()?;
+    let space = schema
+        .get("namespace")
+        .and_then(Value::as_str)
+        .filter(|space| !space.is_empty() && !name.contains('.'));
+    Some(space.map_or_else(|| name.to_owned(), |space| format!("{space}.{name}")))
+}
+
+fn need_registry(reading: &Reading<'_>, field: &Field<'_>, registry: HasRegistry) {
+    if registry == HasRegistry::No {
+        let message = format!("`{}` needs schemas, and there is no registry", field.path);
+        let hint = "add a table `[schema-registry]` with its `urls`; Avro in single-object encoding is read by `decode-schemas`";
+        reading.report_with_hint(Code::NeedsRegistry, &field.at, message, hint);
+    }
+}
+
+fn without_effect(reading: &Reading<'_>, field: &Field<'_>, needs: &str) {
+    let message = format!("`{}` has no effect here", field.path);
+    reading.report_with_hint(
+        Code::NoEffect,
+        &field.key_at,
+        message,
+        format!("it goes with {needs}"),
+    );
+}

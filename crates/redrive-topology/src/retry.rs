@@ -1,0 +1,256 @@
+//! Reads `[pipeline.NAME.retry]`: the tries in place, the ladder, the deadline.
+
+use std::ops::RangeInclusive;
+use std::time::Duration;
+
+use crate::code::Code;
+use crate::keys;
+use crate::parser::{Place, Read, Reading};
+use crate::section::{Field, Section};
+use crate::value::or;
+use redrive_core::class::Class;
+use redrive_core::policy::{Guard, InPlace, Ladder, UnknownOutcome};
+use redrive_core::rule::{Condition, Rule};
+use redrive_core::time::in_words;
+
+const MILLISECOND: Duration = Duration::from_millis(1);
+const HOUR: Duration = Duration::from_secs(3_600);
+/// No tier and no deadline is longer: control headers are refused beyond it.
+const YEAR: Duration = Duration::from_secs(365 * 86_400);
+/// Each tier is a topic with as many partitions as the source.
+const MOST_TIERS: usize = 32;
+
+/// `last-tier-repeats = "until-deadline"`. With the tiers before it, this stays below the highest attempt that readers accept.
+const UNTIL_DEADLINE: u32 = 999_000;
+
+/// What `[pipeline.NAME.retry]` says.
+pub(crate) struct Retry {
+    pub(crate) in_place: InPlace,
+    pub(crate) deadline: Read<Duration>,
+    pub(crate) unknown: UnknownOutcome,
+    pub(crate) last_tier_repeats: u32,
+    transient_statuses: Vec<u16>,
+    /// The delays with their places, rising.
+    pub(crate) tiers: Read<Vec<(Duration, Place)>>,
+    pub(crate) crash_limit: Option<u32>,
+    /// Where the pipeline itself says `unknown`.
+    unknown_at: Option<Place>,
+    deadline_at: Option<Place>,
+    tiers_at: Option<Place>,
+}
+
+impl Retry {
+    /// Reads the table.
+    pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Self {
+        let section = pipeline.section(reading, "retry", keys::RETRY);
+        let tiers = section
+            .required(reading, "tiers", "tiers = [\"5s\", \"1m\", \"10m\"]")
+            .and_then(|field| tiers(reading, &field));
+        let (deadline, defaults) = (section.field("deadline"), reading.edition.defaults());
+        Self {
+            in_place: in_place(
+                reading,
+                &section.section(reading, "in-place", keys::IN_PLACE),
+            ),
+            deadline_at: deadline.as_ref().map(|field| field.at.clone()),
+            deadline: deadline.map_or(Ok(Duration::from_secs(86_400)), |field| {
+                field.duration(reading, &(MILLISECOND..=YEAR))
+            }),
+            unknown: or(section.field("unknown"), defaults.unknown, |field| {
+                let words = [
+                    ("dead-letter", UnknownOutcome::DeadLetter),
+                    ("retry", UnknownOutcome::Retry),
+                ];
+                field.word(reading, &words)
+            }),
+            last_tier_repeats: or(section.field("last-tier-repeats"), 1, |field| {
+                if field.is_word("until-deadline") {
+                    Ok(UNTIL_DEADLINE)
+                } else if field.may_be_number() {
+                    field.number(reading, &(1..=1_000))
+                } else {
+                    Err(field.wrong_type(reading, "a whole number or `\"until-deadline\"`"))
+                }
+            }),
+            transient_statuses: or(
+                section.field("transient-statuses"),
+                defaults.transient_statuses.to_vec(),
+                |field| {
+                    let statuses = field.one_or_more(reading);
+                    Ok(statuses
+                        .iter()
+                        .filter_map(|status| status.number(reading, &(300..=499)).ok())
+                        .collect())
+                },
+            ),
+            crash_limit: or(section.field("crash-limit"), Some(5), |field| {
+                if field.is_off() {
+                    Ok(None)
+                } else if field.may_be_number() {
+                    field.number(reading, &(1..=1_000)).map(Some)
+                } else {
+                    Err(field.wrong_type(reading, "a whole number or `\"off\"`"))
+                }
+            }),
+            unknown_at: section.own_field("unknown").map(|field| field.key_at),
+            tiers_at: section.field("tiers").map(|field| field.at),
+            tiers,
+        }
+    }
+
+    /// The failure rule that `transient-statuses` stands for. It follows the user's own rules.
+    pub(crate) fn transient_rule(&self) -> Option<Rule> {
+        let status: Vec<_> = self
+            .transient_statuses
+            .iter()
+            .map(|status| *status..=*status)
+            .collect();
+        let when = (!status.is_empty()).then(|| Condition {
+            status,
+            ..Condition::default()
+        })?;
+        Some(Rule {
+            when,
+            class: Class::Transient,
+            reason: None,
+            tiers: None,
+        })
+    }
+
+    /// Tells a guard that counts versions and no tier in which a version that fails could wait.
+    pub(crate) fn check_tiers_for(&self, reading: &Reading<'_>, guard: &Guard) {
+        if matches!(guard, Guard::Contiguous(_)) {
+            let waits = "a version for which there is no room to be held waits in the first tier";
+            self.need_tier(
+                reading,
+                Code::ContiguousNeedsTiers,
+                "guard = \"contiguous\"",
+                waits,
+            );
+        }
+    }
+
+    /// Tells a ladder without tiers that `key` needs one, and for what.
+    pub(crate) fn need_tier(&self, reading: &Reading<'_>, code: Code, key: &str, waits: &str) {
+        if self.tiers.as_ref().is_ok_and(Vec::is_empty)
+            && let Some(at) = &self.tiers_at
+        {
+            let message = format!("there is no tier, and `{key}` needs one");
+            reading.report_with_hint(code, at, message, format!("{waits}: add one"));
+        }
+    }
+
+    /// Has unknown outcomes verified, whatever `defaults` say of them.
+    pub(crate) fn verify_unknown(&mut self, reading: &Reading<'_>) {
+        self.unknown = UnknownOutcome::Verify;
+        self.need_tier(
+            reading,
+            Code::NeedsTiers,
+            "verify",
+            "an operation that is pending waits in the first tier",
+        );
+        if let Some(at) = &self.unknown_at {
+            let message = "`unknown` says nothing where the handler has `verify`";
+            let hint =
+                "an unknown outcome is verified: take `unknown` out, or write `verify = \"off\"`";
+            reading.report_with_hint(Code::UnknownWithVerify, at, message, hint);
+        }
+    }
+
+    /// The ladder, once it is known that its first step can be taken.
+    pub(crate) fn ladder(&self, reading: &Reading<'_>, handler_timeout: Duration) -> Read<Ladder> {
+        let tiers = self.tiers.as_ref().map_err(|reported| *reported)?;
+        let deadline = self.deadline?;
+        if let Some((first, at)) = tiers.first()
+            && deadline < first.saturating_add(handler_timeout)
+        {
+            let [deadline, first, timeout] = [deadline, *first, handler_timeout].map(in_words);
+            let and = if handler_timeout.is_zero() {
+                String::new()
+            } else {
+                format!(" and one handler timeout, `{timeout}`")
+            };
+            let message =
+                format!("deadline `{deadline}` is shorter than the first tier, `{first}`{and}");
+            let at = self.deadline_at.as_ref().unwrap_or(at);
+            let hint = "no record would ever wait: lengthen the deadline, or write `tiers = []`";
+            return Err(reading.report_with_hint(Code::DeadlineTooShort, at, message, hint));
+        }
+        let delays = tiers.iter().map(|(delay, _)| *delay).collect();
+        Ok(Ladder {
+            delays,
+            last_tier_repeats: self.last_tier_repeats,
+        })
+    }
+}
+
+/// The delays of a ladder with their places, rising.
+pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
+    let items = field.items(reading)?;
+    if items.len() > MOST_TIERS {
+        let message = format!(
+            "`{}` has {} tiers, at most {MOST_TIERS}",
+            field.path,
+            items.len()
+        );
+        return Err(reading.report(Code::OutOfRange, &field.at, message));
+    }
+    let read: Vec<Read<(Duration, Place)>> = items
+        .iter()
+        .map(|item| {
+            item.duration(reading, &(MILLISECOND..=YEAR))
+                .map(|delay| (delay, item.at.clone()))
+        })
+        .collect();
+    let mut rising: Read<()> = Ok(());
+    let mut before: Vec<Duration> = Vec::new();
+    for (delay, at) in read.iter().flatten() {
+        let label = in_words(*delay);
+        if before.contains(delay) {
+            let message = format!("tier `{label}` is in the ladder already");
+            let hint = "a tier is one topic; `last-tier-repeats` repeats the last one";
+            rising = Err(reading.report_with_hint(Code::TierRepeated, at, message, hint));
+        } else if let Some(longer) = before.last().filter(|last| *last > delay) {
+            let message = format!("tier `{label}` stands behind `{}`", in_words(*longer));
+            rising = Err(reading.report_with_hint(
+                Code::TierNotRising,
+                at,
+                message,
+                "sort tiers by length",
+            ));
+        }
+        before.push(*delay);
+    }
+    let read = read.into_iter().collect::<Read<Vec<_>>>()?;
+    rising.map(|()| read)
+}
+
+fn in_place(reading: &Reading<'_>, section: &Section<'_>) -> InPlace {
+    let time = |name: &str, start: Duration| {
+        or(section.field(name), start, |field| {
+            field.duration(reading, &bounds())
+        })
+    };
+    let base = time("base", Duration::from_millis(100));
+    let cap = time("cap", Duration::from_secs(2));
+    if cap < base {
+        let field = section.field("cap").or_else(|| section.field("base"));
+        let at = field.map_or_else(|| section.key_at.clone(), |field| field.at);
+        let (cap, base) = (in_words(cap), in_words(base));
+        let message = format!("`cap` is `{cap}`, below `base`, `{base}`");
+        let hint = "the first wait is up to twice `base`; none is longer than `cap`";
+        reading.report_with_hint(Code::CapBelowBase, &at, message, hint);
+    }
+    InPlace {
+        executions: or(section.field("executions"), 1, |field| {
+            field.number(reading, &(1..=100))
+        }),
+        base,
+        cap,
+        budget: time("budget", Duration::from_secs(10)),
+    }
+}
+
+const fn bounds() -> RangeInclusive<Duration> {
+    MILLISECOND..=HOUR
+}

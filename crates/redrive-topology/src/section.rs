@@ -1,0 +1,367 @@
+//! A table of the file together with its start values from `defaults`, and its fields with their places.
+
+use std::collections::BTreeMap;
+
+use toml::Spanned;
+use toml::de::{DeString, DeTable, DeValue};
+
+use crate::code::Code;
+use crate::environment::Environment;
+use crate::keys::Keys;
+use crate::parser::{Place, Read, Reading};
+use crate::suggest::nearest;
+
+/// A table as a pipeline sees it: its own fields, and behind them those of `defaults`.
+#[derive(Clone)]
+pub(crate) struct Section<'a> {
+    /// Its name in messages: `pipeline.orders.retry`.
+    pub(crate) path: String,
+    /// The key that opens it; where a missing key is told.
+    pub(crate) key_at: Place,
+    own: Option<Layer<'a>>,
+    defaults: Option<Layer<'a>>,
+    /// Told where something else stands in the table's place; then nothing in it is missed.
+    pub(crate) whole: Read<()>,
+}
+
+#[derive(Clone)]
+struct Layer<'a> {
+    path: String,
+    table: &'a DeTable<'a>,
+    environment: &'a dyn Environment,
+}
+
+/// One key with its value.
+#[derive(Clone)]
+pub(crate) struct Field<'a> {
+    /// Its name in messages: `pipeline.orders.retry.deadline`.
+    pub(crate) path: String,
+    /// The key alone.
+    pub(crate) name: &'a str,
+    /// Where the key is.
+    pub(crate) key_at: Place,
+    /// The value.
+    pub(crate) value: &'a DeValue<'a>,
+    /// Where the value is.
+    pub(crate) at: Place,
+    /// Where a reference in the value is looked up.
+    pub(super) environment: &'a dyn Environment,
+}
+
+impl<'a> Layer<'a> {
+    fn fields(&self) -> impl Iterator<Item = Field<'a>> {
+        self.table
+            .iter()
+            .map(|(key, value)| self.field_of(key, value))
+    }
+
+    fn field_of(
+        &self,
+        key: &'a Spanned<DeString<'a>>,
+        value: &'a Spanned<DeValue<'a>>,
+    ) -> Field<'a> {
+        let name = key.get_ref().as_ref();
+        Field {
+            path: if self.path.is_empty() {
+                name.to_owned()
+            } else {
+                format!("{}.{name}", self.path)
+            },
+            name,
+            key_at: key.span(),
+            value: value.get_ref(),
+            at: value.span(),
+            environment: self.environment,
+        }
+    }
+
+    /// A key of the language, spelled with dashes or underscores.
+    fn field(&self, name: &str) -> Option<Field<'a>> {
+        let (key, value) = self
+            .table
+            .iter()
+            .find(|(key, _)| spells(key.get_ref(), name))?;
+        Some(self.field_of(key, value))
+    }
+
+    fn check(&self, reading: &Reading<'_>, known: Keys) {
+        let mut seen = BTreeMap::new();
+        for field in self.fields().take_while(|_| !reading.is_full()) {
+            if let Some(name) = known.names.iter().find(|name| spells(field.name, name)) {
+                if let Some(other) = seen.insert(name, field.name) {
+                    let message =
+                        format!("duplicate key: `{}` is the same as `{other}`", field.name);
+                    reading.report_with_hint(
+                        Code::Syntax,
+                        &field.key_at,
+                        message,
+                        "keep one of them",
+                    );
+                }
+                continue;
+            }
+            let table = if self.path.is_empty() {
+                String::new()
+            } else {
+                format!(" in `{}`", self.path)
+            };
+            let hint = match nearest(
+                &field.name.to_ascii_lowercase(),
+                known.names.iter().copied(),
+            ) {
+                Some(meant) => format!("did you mean `{meant}`?"),
+                None => format!("known here: `{}`", known.names.join("`, `")),
+            };
+            let message = format!("unknown key `{}`{table}", field.name);
+            reading.report_with_hint(Code::UnknownKey, &field.key_at, message, hint);
+        }
+    }
+}
+
+/// Whether `typed` is the key `name`, with underscores for any of its dashes.
+fn spells(typed: &str, name: &str) -> bool {
+    typed.len() == name.len()
+        && typed
+            .bytes()
+            .zip(name.bytes())
+            .all(|pair| pair.0 == pair.1 || pair == (b'_', b'-'))
+}
+
+impl<'a> Section<'a> {
+    /// The file itself.
+    pub(crate) fn root(table: &'a DeTable<'a>, environment: &'a dyn Environment) -> Self {
+        Self {
+            path: String::new(),
+            key_at: 0..0,
+            own: Some(Layer {
+                path: String::new(),
+                table,
+                environment,
+            }),
+            defaults: None,
+            whole: Ok(()),
+        }
+    }
+
+    /// Tells keys that are not known here.
+    pub(crate) fn check(&self, reading: &Reading<'_>, known: Keys) {
+        for layer in [&self.own, &self.defaults].into_iter().flatten() {
+            layer.check(reading, known);
+        }
+    }
+
+    /// Whether the file has this table at all.
+    pub(crate) fn is_present(&self) -> bool {
+        self.own.is_some() || self.defaults.is_some()
+    }
+
+    /// A field, the pipeline's own before the one of `defaults`.
+    pub(crate) fn field(&self, name: &str) -> Option<Field<'a>> {
+        [&self.own, &self.defaults]
+            .into_iter()
+            .flatten()
+            .find_map(|layer| layer.field(name))
+    }
+
+    /// A field that is the pipeline's own.
+    pub(crate) fn own_field(&self, name: &str) -> Option<Field<'a>> {
+        self.own.as_ref().and_then(|layer| layer.field(name))
+    }
+
+    /// A field, unless it says `"off"`, which takes back what `defaults` say.
+    pub(crate) fn unless_off(&self, name: &str) -> Option<Field<'a>> {
+        self.field(name).filter(|field| !field.is_off())
+    }
+
+    /// A table in this one that turns something on, where it is there and not `"off"`.
+    pub(crate) fn section_unless_off(
+        &self,
+        reading: &Reading<'_>,
+        name: &str,
+        known: Keys,
+    ) -> Option<Self> {
+        self.unless_off(name)?;
+        let mut outer = self.clone();
+        outer
+            .defaults
+            .take_if(|layer| layer.field(name).is_some_and(|field| field.is_off()));
+        Some(outer.section(reading, name, known))
+    }
+
+    /// A field that must be there.
+    pub(crate) fn required(
+        &self,
+        reading: &Reading<'_>,
+        name: &str,
+        example: &str,
+    ) -> Read<Field<'a>> {
+        if let Some(field) = self.field(name) {
+            return Ok(field);
+        }
+        self.whole?;
+        let table = if self.path.is_empty() {
+            String::new()
+        } else {
+            format!(" in `{}`", self.path)
+        };
+        let message = format!("missing key `{name}`{table}");
+        Err(reading.report_with_hint(
+            Code::MissingKey,
+            &self.key_at,
+            message,
+            format!("write `{example}`"),
+        ))
+    }
+
+    /// All fields, in the order of the file.
+    pub(crate) fn fields(&self) -> Vec<Field<'a>> {
+        let mut fields = BTreeMap::new();
+        for layer in [&self.defaults, &self.own].into_iter().flatten() {
+            fields.extend(layer.fields().map(|field| (field.name, field)));
+        }
+        let mut fields: Vec<_> = fields.into_values().collect();
+        fields.sort_by_key(|field| field.key_at.start);
+        fields
+    }
+
+    /// A table in this one, with any keys; without fields where the file has none.
+    pub(crate) fn open_section(&self, reading: &Reading<'_>, name: &str) -> Self {
+        let mut whole = self.whole;
+        let mut key_at = self.key_at.clone();
+        // The pipeline's own layer comes last, and leaves its place.
+        let [defaults, own] = [&self.defaults, &self.own].map(|layer| {
+            let field = layer.as_ref()?.field(name)?;
+            match field.table(reading) {
+                Ok(table) => {
+                    key_at = field.key_at;
+                    Some(Layer {
+                        path: field.path,
+                        table,
+                        environment: field.environment,
+                    })
+                }
+                Err(reported) => {
+                    whole = Err(reported);
+                    None
+                }
+            }
+        });
+        let path = if self.path.is_empty() {
+            name.to_owned()
+        } else {
+            format!("{}.{name}", self.path)
+        };
+        Self {
+            path,
+            key_at,
+            own,
+            defaults,
+            whole,
+        }
+    }
+
+    /// A table in this one, with known keys.
+    pub(crate) fn section(&self, reading: &Reading<'_>, name: &str, known: Keys) -> Self {
+        let section = self.open_section(reading, name);
+        section.check(reading, known);
+        section
+    }
+
+    /// This table with the start values of another.
+    pub(crate) fn with_defaults(mut self, defaults: &Self) -> Self {
+        self.defaults.clone_from(&defaults.own);
+        self
+    }
+
+    /// The pipeline's own fields; those of `defaults` where it has none.
+    pub(crate) fn chosen(&self) -> Vec<Field<'a>> {
+        let own: Vec<_> = self.own.iter().flat_map(Layer::fields).collect();
+        if own.is_empty() {
+            self.defaults.iter().flat_map(Layer::fields).collect()
+        } else {
+            own
+        }
+    }
+}
+
+impl<'a> Field<'a> {
+    /// The value as a table.
+    pub(crate) fn table(&self, reading: &Reading<'_>) -> Read<&'a DeTable<'a>> {
+        self.value
+            .as_table()
+            .ok_or_else(|| self.wrong_type(reading, "a table"))
+    }
+
+    /// The value as a table with known keys and no start values.
+    pub(crate) fn section(&self, reading: &Reading<'_>, known: Keys) -> Read<Section<'a>> {
+        let table = self.table(reading)?;
+        let own = Some(Layer {
+            path: self.path.clone(),
+            table,
+            environment: self.environment,
+        });
+        let (path, key_at) = (self.path.clone(), self.key_at.clone());
+        let section = Section {
+            path,
+            key_at,
+            own,
+            defaults: None,
+            whole: Ok(()),
+        };
+        section.check(reading, known);
+        Ok(section)
+    }
+
+    /// The items of a list.
+    pub(crate) fn items(&self, reading: &Reading<'_>) -> Read<Vec<Field<'a>>> {
+        let items = self
+            .value
+            .as_array()
+            .ok_or_else(|| self.wrong_type(reading, "a list"))?;
+        let item = |(index, item): (usize, &'a Spanned<DeValue<'a>>)| Field {
+            path: format!("{}[{index}]", self.path),
+            name: self.name,
+            key_at: item.span(),
+            value: item.get_ref(),
+            at: item.span(),
+            environment: self.environment,
+        };
+        Ok(items.iter().enumerate().map(item).collect())
+    }
+
+    /// The items of a list, or the value by itself.
+    pub(crate) fn one_or_more(&self, reading: &Reading<'_>) -> Vec<Field<'a>> {
+        if self.value.is_array() {
+            self.items(reading).unwrap_or_default()
+        } else {
+            vec![self.clone()]
+        }
+    }
+
+    /// Whether the value is `"off"`.
+    pub(crate) fn is_off(&self) -> bool {
+        self.is_word("off")
+    }
+
+    /// Tells that the value is of another type.
+    pub(crate) fn wrong_type(
+        &self,
+        reading: &Reading<'_>,
+        expected: &str,
+    ) -> crate::parser::Reported {
+        let found = match self.value {
+            DeValue::String(_) => "a string",
+            DeValue::Integer(_) => "an integer",
+            DeValue::Float(_) => "a float",
+            DeValue::Boolean(_) => "a boolean",
+            DeValue::Datetime(_) => "a date-time",
+            DeValue::Array(_) => "a list",
+            DeValue::Table(_) => "a table",
+        };
+        reading.report(
+            Code::WrongType,
+            &self.at,
+            format!("`{}` takes {expected}, found {found}", self.path),
+        )
+    }
+}

@@ -1,0 +1,135 @@
+//! Reads `[log]` and `[tracing]`.
+
+use crate::handler::http::{ca_file, header};
+use crate::limits::part;
+use crate::model::{HttpProtocol, LogLevel, Shown, Text, Tracing};
+use crate::parser::{Read, Reading};
+use crate::section::Section;
+use crate::value::or;
+use crate::{address, keys};
+use redrive_core::limits::Fraction;
+
+const LEVELS: [(&str, LogLevel); 5] = [
+    ("error", LogLevel::Error),
+    ("warn", LogLevel::Warn),
+    ("info", LogLevel::Info),
+    ("debug", LogLevel::Debug),
+    ("trace", LogLevel::Trace),
+];
+
+/// <https://opentelemetry.io/docs/specs/otlp/#otlphttp-request>
+const TRACES: &str = "/v1/traces";
+
+pub(super) fn log_level(reading: &Reading<'_>, top: &Section<'_>) -> Option<LogLevel> {
+    let section = top.section(reading, "log", keys::LOG);
+    or(section.field("level"), None, |field| {
+        field.word(reading, &LEVELS).map(Some)
+    })
+}
+
+pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<Tracing>> {
+    let section = top.section(reading, "tracing", keys::TRACING);
+    if !section.is_present() {
+        return Ok(None);
+    }
+    let named = section.open_section(reading, "headers").fields();
+    named
+        .iter()
+        .filter(|field| !field.is_reference())
+        .for_each(|field| reading.hide(&field.at));
+    let headers = named
+        .iter()
+        .filter_map(|field| header(reading, field, HttpProtocol::Http1).ok());
+    // Vendors keep keys under names that do not say so.
+    let headers = headers
+        .map(|(name, text)| {
+            (
+                name,
+                Text {
+                    shown: Shown::Masked,
+                    ..text
+                },
+            )
+        })
+        .collect();
+    let ca_file = or(section.field("ca-file"), None, |field| {
+        ca_file(reading, &field).map(Some)
+    });
+    let sample = or(
+        section.field("sample"),
+        Some(Fraction::default()),
+        |field| {
+            if field.is_off() {
+                return Ok(None);
+            }
+            // As `OTEL_TRACES_SAMPLER_ARG` says it.
+            let none = |number| (number == 0.0).then_some(None);
+            part(reading, &field, |number| {
+                Fraction::new(number).map(Some).or(none(number))
+            })
+        },
+    );
+    let parent_based = or(section.field("parent-based"), true, |field| {
+        field.switch(reading, false, true)
+    });
+    let endpoint = section
+        .required(reading, "endpoint", "endpoint = \"http://localhost:4318\"")?
+        .told(reading)?;
+    if endpoint.text.is_empty() {
+        return Ok(None);
+    }
+    let url = address::url_of(reading, &endpoint, &address::COLLECTOR)?;
+    let (base, query) = url.split_at(url.find('?').unwrap_or(url.len()));
+    let url = format!(
+        "{}{TRACES}{query}",
+        base.trim_end_matches('/').trim_end_matches(TRACES)
+    );
+    Ok(Some(Tracing {
+        url,
+        headers,
+        ca_file,
+        sample,
+        parent_based,
+    }))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::diagnostic::Diagnostics;
+    use crate::environment::Process;
+    use crate::model::Topology;
+
+    fn with(line: &str) -> Result<Topology, Diagnostics> {
+        let rest = include_str!("../../../topology/minimal.toml");
+        Topology::compile(
+            &format!("{rest}\n[tracing]\nendpoint = 'http://localhost'\n{line}"),
+            "f",
+            &Process,
+        )
+    }
+
+    #[test]
+    fn a_sample_of_zero_is_none() {
+        assert!(
+            with("sample = '0.0'")
+                .unwrap()
+                .tracing
+                .unwrap()
+                .sample
+                .is_none()
+        );
+    }
+
+    #[test]
+    fn no_diagnostic_shows_a_header_whatever_its_name() {
+        for line in [
+            "headers = { x-team = 'sesame', 'a b' = 'x' }",
+            "headers.x-team = 'sesame",
+        ] {
+            assert!(
+                !with(line).unwrap_err().to_string().contains("sesame"),
+                "{line}"
+            );
+        }
+    }
+}

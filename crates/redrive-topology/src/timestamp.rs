@@ -1,0 +1,191 @@
+//! The one parser of points in time: RFC 3339, `2026-12-26 14:03:26 UTC`, `2026-12-26`, a Kafka timestamp.
+
+use jiff::civil::{self, Time};
+use jiff::fmt::temporal::Pieces;
+
+use crate::duration::{self, Flaw};
+use redrive_core::time::Timestamp;
+
+const MALFORMED: &str = "expected an existing date as YYYY-MM-DD, with an optional time and offset";
+const NAMED_ZONE: &str = "the only zone name that is known is UTC; write an offset, like `+02:00`";
+/// Milliseconds have this many digits from 2001 to 2286.
+const TIMESTAMP_DIGITS: usize = 13;
+
+/// A point in time, and how sure it is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Moment {
+    Exact(Timestamp),
+    /// The text names no zone.
+    AssumingUtc(Timestamp),
+}
+
+/// Reads a point in time, or names the cause.
+pub fn parse(text: &str) -> Result<Moment, &'static str> {
+    let text = text.trim();
+    let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
+    let millis = text
+        .strip_suffix(" ms since 1970")
+        .or((is_number && text.len() == TIMESTAMP_DIGITS).then_some(text));
+    let millis = millis
+        .and_then(|millis| millis.parse().ok())
+        .map(Timestamp::from_millis);
+    if let Some(time) = millis.or_else(|| Timestamp::from_rfc3339(text.as_bytes())) {
+        return Ok(Moment::Exact(time));
+    }
+    if is_number {
+        return Err(
+            "a number has no unit; only a timestamp in milliseconds (13 digits) needs none",
+        );
+    }
+    let text = text
+        .to_ascii_uppercase()
+        .replace(" +", "+")
+        .replace(" -", "-");
+    let in_utc = ["UTC", "GMT", "Z"]
+        .into_iter()
+        .find_map(|zone| text.strip_suffix(zone));
+    let local = in_utc.unwrap_or(&text).trim_end();
+    let dashed = if local.find('/') == Some(4) {
+        local.replacen('/', "-", 2)
+    } else {
+        local.to_owned()
+    };
+    let pieces = Pieces::parse(&dashed).map_err(|_| cause(local))?;
+    let offset = pieces
+        .to_numeric_offset()
+        .map(|offset| i64::from(offset.seconds()));
+    match (offset, in_utc) {
+        (None, _) if pieces.time_zone_annotation().is_some() => return Err(NAMED_ZONE),
+        (Some(seconds), Some(_)) if seconds != 0 => return Err("it has both an offset and UTC"),
+        _ => {}
+    }
+    let since_epoch = pieces
+        .date()
+        .to_datetime(pieces.time().unwrap_or(Time::midnight()))
+        .duration_since(civil::datetime(1970, 1, 1, 0, 0, 0, 0));
+    // jiff reads a leap second as the second before it, and `Timestamp::from_rfc3339` as the one after.
+    let shift = i64::from(local.contains(":60")) - offset.unwrap_or(0);
+    let millis =
+        i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).map_err(|_| MALFORMED)?;
+    let time = Timestamp::from_millis(millis + shift * 1_000);
+    Ok(if offset.is_some() || in_utc.is_some() {
+        Moment::Exact(time)
+    } else {
+        Moment::AssumingUtc(time)
+    })
+}
+
+/// As [`parse`]; also a duration before `now`, as `2h` or `2h ago`.
+pub fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
+    let text = text.trim();
+    match (
+        duration::read(text.strip_suffix(" ago").unwrap_or(text)),
+        parse(text),
+    ) {
+        (Ok(ago), _) => Ok(now.minus(ago)),
+        (Err(_), Ok(Moment::Exact(time) | Moment::AssumingUtc(time))) => Ok(time),
+        (Err(Flaw::Malformed | Flaw::NoUnit | Flaw::Colon), Err(cause)) => Err(cause),
+        (Err(flaw), Err(_)) => Err(flaw.cause()),
+    }
+}
+
+/// Why a text in upper case is no date.
+fn cause(text: &str) -> &'static str {
+    let (date, time) = text.split_once([' ', 'T']).unwrap_or((text, ""));
+    let numbers: Vec<&str> = date.split(['/', '.', '-']).collect();
+    let zone = time
+        .rsplit(|c: char| c.is_ascii_digit())
+        .next()
+        .unwrap_or_default()
+        .trim();
+    match numbers.as_slice() {
+        [first, _, _] if first.len() <= 2 && first.parse::<u8>().is_ok() => {
+            "it may begin with the day or with the month; write YYYY-MM-DD"
+        }
+        [_, _, _] if matches!(zone, "AM" | "PM") => "use the 24-hour clock",
+        [_, _, _] if zone.starts_with(|c: char| c.is_ascii_alphabetic()) => NAMED_ZONE,
+        [time] if time.contains(':') => "it has no date",
+        _ => MALFORMED,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// By `date -u -d '2026-12-26 14:03:26' +%s`.
+    const AT: i64 = 1_798_293_806_000;
+    const MIDNIGHT: i64 = AT - (14 * 3_600 + 3 * 60 + 26) * 1_000;
+
+    #[test]
+    fn a_time_with_a_zone_is_exact() {
+        for (text, millis) in [
+            ("2026-12-26T14:03:26Z", AT),
+            ("2026-12-26 14:03:26 UTC", AT),
+            ("2026-12-26t14:03:26.5 utc", AT + 500),
+            ("2026-12-26 15:03:26 +0100", AT),
+            ("2026-12-26 09:03:26-05", AT),
+            ("2026-12-26 14:03:26 +0000 UTC", AT),
+            ("2026-12-26T15:03:26+01:00[Europe/Berlin]", AT),
+            ("2026-12-26T14:03Z", AT - 26_000),
+            ("2026-12-26T14:03:60Z", AT + 34_000),
+            ("2026-12-26 UTC", MIDNIGHT),
+            ("1798293806000", AT),
+            ("1798293806000 ms since 1970", AT),
+            ("1969-12-31 23:59:59.9995 UTC", -1),
+        ] {
+            assert_eq!(
+                parse(text),
+                Ok(Moment::Exact(Timestamp::from_millis(millis))),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_time_without_a_zone_is_marked_as_assuming_utc() {
+        for (text, millis) in [
+            ("2026-12-26", MIDNIGHT),
+            ("2026/12/26", MIDNIGHT),
+            ("2026-12-26 10:00", MIDNIGHT + 36_000_000),
+            ("2026-12-26T14:03:26", AT),
+        ] {
+            assert_eq!(
+                parse(text),
+                Ok(Moment::AssumingUtc(Timestamp::from_millis(millis))),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_duration_is_so_long_ago() {
+        let now = Timestamp::from_millis(AT);
+        for text in ["90m", "1h30m", "1.5 hours ago", "2026-12-26 12:33:26"] {
+            assert_eq!(
+                parse_or_ago(text, now),
+                Ok(Timestamp::from_millis(AT - 5_400_000)),
+                "{text}"
+            );
+        }
+    }
+
+    #[test]
+    fn a_refusal_names_its_cause() {
+        for (text, cause) in [
+            ("01/02/2026", "day or with the month"),
+            ("1.2.2026 10:00", "day or with the month"),
+            ("2026-12-26 10:00 IST", "zone name"),
+            ("2026-12-26T10:00[Europe/Berlin]", "zone name"),
+            ("2026-12-26 10:00 pm", "24-hour"),
+            ("2026-12-26 10:00+01:00 UTC", "both"),
+            ("10:00:00", "no date"),
+            ("2026-02-30", "existing date"),
+            ("1798293806", "no unit"),
+            ("1M", "months"),
+        ] {
+            let told = parse_or_ago(text, Timestamp::from_millis(AT)).unwrap_err();
+            assert!(told.contains(cause), "{text}: {told}");
+        }
+    }
+}

@@ -1,0 +1,449 @@
+//! Reads single values: strings from the file, the environment or a file, times, numbers, words.
+
+use std::fmt;
+use std::ops::RangeInclusive;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use toml::de::DeValue;
+
+use crate::code::Code;
+use crate::duration;
+use crate::keys;
+use crate::model::{Shown, Text};
+use crate::parser::{Place, Read, Reading};
+use crate::secret::holds_secret;
+use crate::section::Field;
+use crate::size;
+use crate::suggest::nearest;
+use crate::text_file::without_mark;
+use redrive_core::time::in_words;
+
+/// A string as it was told, and where it came from.
+#[derive(Clone)]
+pub(crate) struct Told {
+    /// The string.
+    pub(crate) text: String,
+    /// Where it came from.
+    pub(crate) from: From,
+    /// Where it is told in the file.
+    pub(crate) at: Place,
+}
+
+/// Where a string came from.
+#[derive(Clone)]
+pub(crate) enum From {
+    /// It stands in the file.
+    Literal,
+    /// From an environment variable.
+    Variable(String),
+    /// It is the default of an environment variable that is not set.
+    Default(Place),
+    /// From a file.
+    File(PathBuf),
+}
+
+/// For messages: a file's content is not shown.
+impl fmt::Display for Told {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match &self.from {
+            From::Literal | From::Default(_) => write!(f, "`{}`", self.text),
+            From::Variable(name) => write!(f, "`{}` (environment variable `{name}`)", self.text),
+            From::File(path) => write!(f, "the text of file `{}`", path.display()),
+        }
+    }
+}
+
+impl<'a> Field<'a> {
+    /// Whether the value is `{ env = … }` or `{ file = … }`.
+    pub(crate) fn is_reference(&self) -> bool {
+        self.value.as_table().is_some_and(|table| {
+            table
+                .keys()
+                .any(|key| matches!(key.get_ref().as_ref(), "env" | "file"))
+        })
+    }
+
+    /// The path of `{ file = … }`.
+    pub(crate) fn file(&self) -> Option<&'a str> {
+        let (_, path) = self
+            .value
+            .as_table()?
+            .iter()
+            .find(|(key, _)| key.get_ref() == "file")?;
+        path.get_ref().as_str()
+    }
+
+    /// A string: `"…"`, `{ env = "X", default = "…" }` or `{ file = "…" }`.
+    pub(crate) fn told(&self, reading: &Reading<'_>) -> Read<Told> {
+        const FORMS: &str = "a string, `{ env = \"X\" }` or `{ file = \"…\" }`";
+        if let Some(text) = self.value.as_str() {
+            return Ok(Told {
+                text: text.to_owned(),
+                from: From::Literal,
+                at: self.at.clone(),
+            });
+        }
+        if !self.is_reference() {
+            return Err(self.wrong_type(reading, FORMS));
+        }
+        let section = self.section(reading, keys::TEXT)?;
+        let (variable, file) = (section.field("env"), section.field("file"));
+        let default = section
+            .field("default")
+            .map(|field| {
+                Ok((
+                    scalar(field.value).ok_or_else(|| field.wrong_type(reading, "a string"))?,
+                    field.at,
+                ))
+            })
+            .transpose()?;
+        match (variable, file) {
+            (Some(variable), None) => {
+                let name = variable.literal(reading)?;
+                match (reading.environment.variable(&name), default) {
+                    (Ok(text), _) => Ok(Told {
+                        text,
+                        from: From::Variable(name),
+                        at: self.at.clone(),
+                    }),
+                    (Err(_), Some((text, at))) => Ok(Told {
+                        text,
+                        from: From::Default(at),
+                        at: self.at.clone(),
+                    }),
+                    (Err(error), None) => Err(reading.report_with_hint(
+                        Code::VariableUnset,
+                        &variable.at,
+                        format!("environment variable `{name}` cannot be used: {error}"),
+                        "set it, or give it a `default`",
+                    )),
+                }
+            }
+            (None, Some(file)) => {
+                if default.is_some() {
+                    return Err(reading.report(
+                        Code::UnknownKey,
+                        &section.key_at,
+                        format!("`{}`: a `file` has no `default`", self.path),
+                    ));
+                }
+                let path = PathBuf::from(file.literal(reading)?);
+                let text = file.content(reading, &path)?;
+                Ok(Told {
+                    text,
+                    from: From::File(path),
+                    at: self.at.clone(),
+                })
+            }
+            (Some(_), Some(_)) => {
+                let message = format!("`{}` takes `env` or `file`, found both", self.path);
+                Err(reading.report(Code::WrongType, &self.at, message))
+            }
+            (None, None) => Err(self.wrong_type(reading, FORMS)),
+        }
+    }
+
+    /// The text of a scalar, or of a reference that can be followed, without white space around it. Reports nothing.
+    fn peek(&self) -> Option<String> {
+        let part = |name: &str| {
+            let (_, value) = self
+                .value
+                .as_table()?
+                .iter()
+                .find(|(key, _)| key.get_ref() == name)?;
+            scalar(value.get_ref())
+        };
+        let text = match (
+            part("env"),
+            part("file"),
+            part("default"),
+            self.value.as_table().map(|table| table.len()),
+        ) {
+            (Some(name), None, None, Some(1)) => self.environment.variable(&name).ok()?,
+            (Some(name), None, Some(default), Some(2)) => {
+                self.environment.variable(&name).unwrap_or(default)
+            }
+            (None, Some(path), None, Some(1)) => {
+                without_mark(self.environment.file(Path::new(&path)).ok()?)
+            }
+            _ => scalar(self.value)?,
+        };
+        Some(text.trim().to_owned())
+    }
+
+    /// Whether the value is this word, in the file or from outside it.
+    pub(crate) fn is_word(&self, word: &str) -> bool {
+        self.peek().is_some_and(|text| is_same_word(&text, word))
+    }
+
+    /// For a key that takes words too: whether [`Field::number`] is the reader that says most about the value.
+    pub(crate) fn may_be_number(&self) -> bool {
+        self.value.is_integer()
+            || self.is_reference()
+            || self.peek().is_some_and(|text| text.parse::<i128>().is_ok())
+    }
+
+    /// A string that stands in the file itself.
+    fn literal(&self, reading: &Reading<'_>) -> Read<String> {
+        self.value
+            .as_str()
+            .map(str::to_owned)
+            .ok_or_else(|| self.wrong_type(reading, "a string"))
+    }
+
+    /// The text of a file without the end of its last line, which editors add.
+    pub(crate) fn content(&self, reading: &Reading<'_>, path: &Path) -> Read<String> {
+        let mut text = reading
+            .environment
+            .file(path)
+            .map(without_mark)
+            .map_err(|error| {
+                let message = format!(
+                    "`{}`: file `{}` cannot be read: {error}",
+                    self.path,
+                    path.display()
+                );
+                reading.report(Code::FileUnreadable, &self.at, message)
+            })?;
+        if text.ends_with('\n') {
+            text.pop();
+            if text.ends_with('\r') {
+                text.pop();
+            }
+        }
+        Ok(text)
+    }
+
+    /// A string that is shown as it is.
+    pub(crate) fn string(&self, reading: &Reading<'_>) -> Read<String> {
+        self.told(reading).map(|told| told.text)
+    }
+
+    /// A string under a name of the user's, which may say that it is secret.
+    pub(crate) fn text(&self, reading: &Reading<'_>) -> Read<Text> {
+        let secret = holds_secret(self.name);
+        if secret && !self.is_reference() {
+            // Whatever it is, it is not shown.
+            reading.hide(&self.at);
+        }
+        let told = self.told(reading)?;
+        if !secret {
+            return Ok(Text {
+                plain: told.text,
+                shown: Shown::Plain,
+            });
+        }
+        let clear = match told.from {
+            From::Literal => Some(told.at),
+            From::Default(at) => Some(at),
+            From::Variable(_) | From::File(_) => None,
+        };
+        if let Some(at) = clear.filter(|_| !told.text.is_empty()) {
+            reading.hide(&at);
+            reading.report_with_hint(
+                Code::SecretInClear,
+                &at,
+                format!("`{}` is a secret and stands in the file", self.path),
+                "take it from outside: `{ env = \"…\" }` or `{ file = \"/run/secrets/…\" }`",
+            );
+        }
+        Ok(Text {
+            plain: told.text,
+            shown: Shown::Masked,
+        })
+    }
+
+    /// A time within bounds.
+    pub(crate) fn duration(
+        &self,
+        reading: &Reading<'_>,
+        bounds: &RangeInclusive<Duration>,
+    ) -> Read<Duration> {
+        let told = match self.value {
+            DeValue::Integer(_) | DeValue::Float(_) => {
+                return Err(self.wrong_type(reading, "a duration like `\"5s\"`"));
+            }
+            DeValue::String(_)
+            | DeValue::Boolean(_)
+            | DeValue::Datetime(_)
+            | DeValue::Array(_)
+            | DeValue::Table(_) => self.told(reading)?,
+        };
+        let time = duration::read(&told.text).map_err(|flaw| {
+            let message = format!(
+                "`{}`: {told} is not a duration: {}",
+                self.path,
+                flaw.cause()
+            );
+            let hint = "like `\"250ms\"`, `\"1.5s\"` or `\"1h30m\"`";
+            reading.report_with_hint(Code::BadDuration, &told.at, message, hint)
+        })?;
+        if bounds.contains(&time) {
+            return Ok(time);
+        }
+        let (least, most) = (in_words(*bounds.start()), in_words(*bounds.end()));
+        let message = format!(
+            "`{}`: {told} is out of range, from `{least}` to `{most}`",
+            self.path
+        );
+        Err(reading.report(Code::OutOfRange, &told.at, message))
+    }
+
+    /// A size within bounds, in bytes.
+    pub(crate) fn size(&self, reading: &Reading<'_>, bounds: &RangeInclusive<u64>) -> Read<u64> {
+        if !self.value.is_str() && !self.is_reference() {
+            return Err(self.wrong_type(reading, "a size like `\"64MiB\"`"));
+        }
+        let told = self.told(reading)?;
+        let size = size::parse(&told.text).map_err(|cause| {
+            let message = format!("`{}`: {told} is not a size: {cause}", self.path);
+            let hint = "like `\"512KiB\"`, `\"64 MiB\"` or `\"10MB\"`";
+            reading.report_with_hint(Code::BadSize, &self.at, message, hint)
+        })?;
+        if bounds.contains(&size) {
+            return Ok(size);
+        }
+        let (least, most) = (
+            size::in_words(*bounds.start()),
+            size::in_words(*bounds.end()),
+        );
+        let message = format!(
+            "`{}`: {told} is out of range, from `{least}` to `{most}`",
+            self.path
+        );
+        Err(reading.report(Code::OutOfRange, &self.at, message))
+    }
+
+    /// A whole number within bounds.
+    pub(crate) fn number<T: TryFrom<u64>>(
+        &self,
+        reading: &Reading<'_>,
+        bounds: &RangeInclusive<u64>,
+    ) -> Read<T> {
+        let (number, shown) = if let Some(integer) = self.value.as_integer() {
+            (
+                u64::from_str_radix(integer.as_str(), integer.radix()).ok(),
+                format!("`{integer}`"),
+            )
+        } else {
+            let (number, told) =
+                self.parsed(reading, "a whole number", |text| text.parse::<i128>().ok())?;
+            (u64::try_from(number).ok(), told.to_string())
+        };
+        let number = number
+            .filter(|number| bounds.contains(number))
+            .and_then(|number| T::try_from(number).ok());
+        number.ok_or_else(|| {
+            let (least, most) = (bounds.start(), bounds.end());
+            let message = format!(
+                "`{}`: {shown} is out of range, from {least} to {most}",
+                self.path
+            );
+            reading.report(Code::OutOfRange, &self.at, message)
+        })
+    }
+
+    /// What `false` and `true` stand for.
+    pub(crate) fn switch<T>(&self, reading: &Reading<'_>, off: T, on: T) -> Read<T> {
+        let flag = match self.value.as_bool() {
+            Some(flag) => flag,
+            None => self.parsed(reading, "`true` or `false`", boolean)?.0,
+        };
+        Ok(if flag { on } else { off })
+    }
+
+    /// Whether [`Field::switch`] is the reader that says most about the value.
+    pub(crate) fn may_be_switch(&self) -> bool {
+        self.is_reference() || self.peek().is_some_and(|text| boolean(&text).is_some())
+    }
+
+    /// What a string spells that stands for a value of another type.
+    fn parsed<T>(
+        &self,
+        reading: &Reading<'_>,
+        expected: &str,
+        parse: impl FnOnce(&str) -> Option<T>,
+    ) -> Read<(T, Told)> {
+        if !self.value.is_str() && !self.is_reference() {
+            return Err(self.wrong_type(reading, expected));
+        }
+        let told = self.told(reading)?;
+        match parse(told.text.trim()) {
+            Some(value) => Ok((value, told)),
+            None => Err(reading.report(
+                Code::WrongType,
+                &self.at,
+                format!("`{}` takes {expected}, found {told}", self.path),
+            )),
+        }
+    }
+
+    /// A word out of a list.
+    pub(crate) fn word<T: Copy>(&self, reading: &Reading<'_>, words: &[(&str, T)]) -> Read<T> {
+        let told = self.told(reading)?;
+        self.word_of(reading, &told, words)
+    }
+
+    /// As [`Field::word`], of a string that was read already.
+    pub(crate) fn word_of<T: Copy>(
+        &self,
+        reading: &Reading<'_>,
+        told: &Told,
+        words: &[(&str, T)],
+    ) -> Read<T> {
+        let known = || words.iter().map(|(word, _)| *word);
+        words
+            .iter()
+            .find(|(word, _)| is_same_word(told.text.trim(), word))
+            .map(|(_, meaning)| *meaning)
+            .ok_or_else(|| {
+                let hint = match nearest(&told.text.to_ascii_lowercase(), known()) {
+                    Some(meant) => format!("did you mean `{meant}`?"),
+                    None => format!("one of `{}`", known().collect::<Vec<_>>().join("`, `")),
+                };
+                let message = format!("`{}` does not know {told}", self.path);
+                reading.report_with_hint(Code::UnknownWord, &told.at, message, hint)
+            })
+    }
+}
+
+/// Letter case does not count, and `_` is `-`.
+fn is_same_word(typed: &str, word: &str) -> bool {
+    typed.replace('_', "-").eq_ignore_ascii_case(word)
+}
+
+/// The spellings that are usual in environment variables.
+fn boolean(text: &str) -> Option<bool> {
+    match text.to_ascii_lowercase().as_str() {
+        "true" | "yes" | "on" | "1" => Some(true),
+        "false" | "no" | "off" | "0" => Some(false),
+        _ => None,
+    }
+}
+
+/// A string, number or boolean as an environment variable would hold it.
+fn scalar(value: &DeValue<'_>) -> Option<String> {
+    match value {
+        DeValue::String(text) => Some(text.to_string()),
+        DeValue::Integer(number) => i128::from_str_radix(number.as_str(), number.radix())
+            .ok()
+            .map(|number| number.to_string()),
+        DeValue::Float(number) => Some(number.as_str().to_owned()),
+        DeValue::Boolean(flag) => Some(flag.to_string()),
+        DeValue::Datetime(_) | DeValue::Array(_) | DeValue::Table(_) => None,
+    }
+}
+
+/// The value of a field that is there and right, else the start value.
+pub(crate) fn or<'a, T>(
+    field: Option<Field<'a>>,
+    start: T,
+    read: impl FnOnce(Field<'a>) -> Read<T>,
+) -> T {
+    field
+        .map_or(Ok(None), |field| read(field).map(Some))
+        .ok()
+        .flatten()
+        .unwrap_or(start)
+}

@@ -1,0 +1,267 @@
+//! What the commands about dead letters and waiting records share: their pipeline, how they print, and what they say is next.
+
+use std::fmt::Display;
+use std::io::{self, Write};
+use std::process::ExitCode;
+use std::sync::Arc;
+
+use anyhow::Result;
+use serde::Serialize;
+
+use crate::cli::check::Output;
+use crate::cli::file_flag::{FileFlag, quoted};
+use crate::cli::table::harmless;
+use crate::cli::{pipeline_of, talk};
+use crate::runtime::clock::Clock;
+use redrive_core::position::TopicName;
+use redrive_core::time::{Timestamp, lasting};
+use redrive_kafka::admin::offsets::Isolation;
+use redrive_kafka::ops::range_reader::Logs;
+use redrive_ops::dlq::filter::Terms;
+use redrive_ops::dlq::select::Shelf;
+use redrive_ops::dlq::warning::{Warning, attach};
+use redrive_ops::dlq::{DlqError, Office};
+use redrive_topology::model::{Pipeline, Topology};
+
+/// What every one of these commands takes.
+#[derive(Debug, clap::Args)]
+pub(super) struct Common {
+    /// The pipeline; may be left out where there is one
+    #[arg(long, global = true, value_name = "PIPELINE", help_heading = "Options")]
+    pub(super) pipeline: Option<String>,
+    /// How to print; `json` is one object per line
+    #[arg(long, global = true, value_enum, default_value_t = Output::Text, help_heading = "Options")]
+    pub(super) output: Output,
+}
+
+/// Where one command is served.
+#[derive(Debug)]
+pub(super) struct Counter {
+    pub(super) office: Office,
+    output: Output,
+    /// What names the pipeline and the file in a command that is printed to be pasted.
+    flags: String,
+}
+
+impl Common {
+    /// Opens the pipeline that `--pipeline` or a positional argument names.
+    pub(super) fn open<'a>(
+        &'a self,
+        topology: &Topology,
+        positional: impl IntoIterator<Item = &'a String>,
+        file: FileFlag<'_>,
+    ) -> Result<Counter> {
+        let mut names = self
+            .pipeline
+            .iter()
+            .chain(positional.into_iter().filter(|word| is_pipeline_name(word)));
+        let name = names.next();
+        if let Some((name, other)) = name.zip(names.find(|other| Some(*other) != name)) {
+            pipeline_of(topology, Some(other))?;
+            let why = format!(
+                "both `{name}` and `{other}` are given as the pipeline\nhint: name one pipeline"
+            );
+            return Err(DlqError::Input(why).into());
+        }
+        Counter::open(topology, (name.map(String::as_str), self.output), file)
+    }
+}
+
+impl Counter {
+    pub(super) fn open(
+        topology: &Topology,
+        (pipeline, output): (Option<&str>, Output),
+        file: FileFlag<'_>,
+    ) -> Result<Self> {
+        let (pipeline, clock) = (pipeline_of(topology, pipeline)?, Clock::start());
+        let named =
+            (topology.pipelines.len() > 1).then(|| format!(" --pipeline {}", pipeline.name));
+        let office = Office::open(topology, pipeline, Arc::new(move || clock.now()))?;
+        Ok(Self {
+            office,
+            output,
+            flags: format!("{}{file}", named.unwrap_or_default()),
+        })
+    }
+
+    /// A typed filter without the pipeline name, and with full case ids.
+    pub(super) fn terms(&self, shelf: &Shelf, typed: &Terms) -> Result<Terms, DlqError> {
+        self.office
+            .with_case_numbers(shelf, &without_pipeline(typed))
+    }
+
+    /// Prints a result that is one JSON object, with its warnings.
+    pub(super) fn json_result(
+        &self,
+        out: &mut dyn Write,
+        result: &impl Serialize,
+    ) -> io::Result<()> {
+        let mut result = serde_json::to_value(result)?;
+        attach(&self.office.warnings(), &mut result);
+        json_line(out, &result)
+    }
+
+    /// Prints the warnings that are not printed yet.
+    pub(super) fn warn(&self) {
+        print_warnings(&self.office.warnings());
+        self.office.clear_warnings();
+    }
+
+    pub(super) fn is_json(&self) -> bool {
+        self.output == Output::Json
+    }
+
+    /// A command to be pasted: `words` as they are, and each of `more` as one word of a shell.
+    pub(super) fn command(&self, words: &str, more: &[String]) -> String {
+        let more: String = more
+            .iter()
+            .map(|word| format!(" {}", argument(word)))
+            .collect();
+        harmless(&format!("redrive {words}{more}{}", self.flags))
+    }
+
+    /// Ends what is printed for people with the next useful command.
+    pub(super) fn next(&self, out: &mut dyn Write, words: &str, more: &[String]) -> io::Result<()> {
+        if self.is_json() {
+            Ok(())
+        } else {
+            writeln!(out, "next: {}", self.command(words, more))
+        }
+    }
+
+    /// Ends a dry run.
+    pub(super) fn until_yes(&self, out: &mut dyn Write, flags: &str) -> Result<ExitCode> {
+        if !self.is_json() {
+            writeln!(out, "nothing was done\nnext: the same command with {flags}")?;
+        }
+        Ok(ExitCode::SUCCESS)
+    }
+
+    /// The error of a filter that takes nothing.
+    pub(super) fn nothing(&self, what: &str, instead: &str) -> anyhow::Error {
+        DlqError::NotFound(format!(
+            "nothing matches: no {what}\nhint: {}",
+            self.command(instead, &[])
+        ))
+        .into()
+    }
+
+    /// The same of dead letters: those that it takes may be in other states than the `usual` ones.
+    pub(super) fn no_case(&self, terms: &Terms, usual: &str) -> anyhow::Error {
+        let (what, instead) = match &terms.state {
+            None if terms.cases.is_empty() => (
+                format!("such case {usual}"),
+                self.command("dlq ls --state any", &terms.words()),
+            ),
+            Some(_) | None => ("such case".to_owned(), self.command("dlq groups", &[])),
+        };
+        DlqError::NotFound(format!("nothing matches: no {what}\nhint: {instead}")).into()
+    }
+
+    /// Lets a command that the library hints at name the pipeline and the file.
+    pub(super) fn pasteable(&self, mut error: anyhow::Error) -> anyhow::Error {
+        if let Some(DlqError::Input(words) | DlqError::Refused(words) | DlqError::NotFound(words)) =
+            error.downcast_mut()
+            && words.lines().last().is_some_and(|line| {
+                line.starts_with("hint: redrive ") && !line.ends_with(&self.flags)
+            })
+        {
+            words.push_str(&self.flags);
+        }
+        error
+    }
+
+    /// How long ago a time in milliseconds since 1970 is.
+    pub(super) fn age(&self, at: i64) -> String {
+        lasting(self.office.now().since(Timestamp::from_millis(at)))
+    }
+}
+
+/// Parses a positional argument that can only be a pipeline name.
+pub(super) fn pipeline_name(word: &str) -> Result<String, &'static str> {
+    is_pipeline_name(word)
+        .then(|| word.to_owned())
+        .ok_or("expected a pipeline name, and only one case or record")
+}
+
+/// A typed filter without the positional argument that names the pipeline.
+pub(super) fn without_pipeline(typed: &Terms) -> Terms {
+    let cases = typed
+        .cases
+        .iter()
+        .filter(|word| !is_pipeline_name(word))
+        .cloned()
+        .collect();
+    Terms {
+        cases,
+        ..typed.clone()
+    }
+}
+
+/// The open transactions that hide the end of a topic, for commands that read it without an [`Office`]. Call it before the read.
+/// Errors are ignored: the read reports its own.
+pub(super) fn open_transactions(
+    topology: &Topology,
+    pipeline: &Pipeline,
+    topic: &TopicName,
+) -> Vec<Warning> {
+    let hidden = Logs::open(&topology.kafka, pipeline, Isolation::Committed)
+        .and_then(|logs| logs.ranges(topic).map(|_| logs.hidden()));
+    hidden
+        .unwrap_or_default()
+        .into_iter()
+        .map(Warning::from)
+        .collect()
+}
+
+/// One line of NDJSON.
+pub(super) fn json_line(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
+    serde_json::to_writer(&mut *out, value)?;
+    writeln!(out)
+}
+
+/// A time in milliseconds since 1970, for people.
+pub(super) fn time(at: i64) -> String {
+    Timestamp::from_millis(at).to_rfc3339()
+}
+
+/// Like `1200 recovered, 3 stale`.
+pub(super) fn counts<'a>(counts: impl IntoIterator<Item = (impl Display, &'a u64)>) -> String {
+    let all: Vec<String> = counts
+        .into_iter()
+        .map(|(what, count)| format!("{count} {what}"))
+        .collect();
+    if all.is_empty() {
+        "none".to_owned()
+    } else {
+        all.join(", ")
+    }
+}
+
+/// Case ids and the names of waiting records contain slashes.
+fn is_pipeline_name(word: &str) -> bool {
+    !word.contains('/')
+}
+
+pub(super) fn print_warnings(warnings: &[Warning]) {
+    for alike in warnings.chunk_by(|one, next| one.hint() == next.hint()) {
+        alike
+            .iter()
+            .for_each(|warning| talk(format_args!("warning: {warning}")));
+        alike
+            .iter()
+            .take(1)
+            .for_each(|warning| talk(format_args!("hint: {}", warning.hint())));
+    }
+}
+
+/// Of a flag only its value is quoted.
+fn argument(word: &str) -> String {
+    match word
+        .split_once('=')
+        .filter(|(flag, _)| flag.starts_with("--"))
+    {
+        Some((flag, value)) => format!("{flag}={}", quoted(value)),
+        None => quoted(word),
+    }
+}

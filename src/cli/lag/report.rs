@@ -1,0 +1,210 @@
+//! What `redrive lag` and `redrive status` share: the report, its JSON, the exit code and the next command.
+
+use std::cmp::Reverse;
+use std::io::{self, IsTerminal, Write};
+use std::process::ExitCode;
+use std::sync::Arc;
+use std::{iter, slice};
+
+use anyhow::Result;
+use serde::Serialize;
+
+use crate::cli::check::Output;
+use crate::cli::file_flag::FileFlag;
+use crate::cli::pipeline_of;
+use crate::runtime::clock::Clock;
+use redrive_core::time::Timestamp;
+use redrive_ops::lag::cache::Board;
+use redrive_ops::lag::collector::{Collector, Detail};
+use redrive_ops::lag::report::{Incident, Lag, PipelineLag, RecentFailure};
+use redrive_ops::lag::state::{State, span};
+use redrive_topology::model::{Pipeline, Topology};
+
+/// What to look at, and how.
+#[derive(Debug, clap::Args)]
+pub(crate) struct SurveyArgs {
+    /// The pipeline; all where it is left out
+    #[arg(value_name = "PIPELINE")]
+    pub(crate) pipeline: Option<String>,
+    /// Show it anew every few seconds; as JSON, one line each time
+    #[arg(long)]
+    watch: bool,
+    /// Also exit with code 1 if most calls fail or dead letters are open
+    #[arg(long, conflicts_with = "watch")]
+    strict: bool,
+    /// How to print
+    #[arg(long, value_enum, default_value_t = Output::Text)]
+    output: Output,
+}
+
+#[derive(Serialize)]
+struct Listed<'a> {
+    #[serde(flatten)]
+    lag: &'a Lag,
+    next: &'a str,
+}
+
+/// One report after another, each when it is time.
+pub(crate) fn reports(
+    topology: &Topology,
+    pipelines: &[Pipeline],
+) -> Result<impl Iterator<Item = Lag>> {
+    let clock = Clock::start();
+    let mut collector = Collector::open(
+        topology,
+        pipelines,
+        Board::default(),
+        Arc::new(move || clock.now()),
+    )?;
+    Ok(iter::from_fn(move || {
+        collector.next(&crossbeam_channel::never(), || Detail::Numbers)
+    }))
+}
+
+/// Prints the state of each pipeline, and its `lines` below.
+pub(crate) fn show(
+    args: &SurveyArgs,
+    topology: &Topology,
+    file: FileFlag<'_>,
+    out: &mut dyn Write,
+    lines: impl Fn(&PipelineLag) -> Vec<String>,
+) -> Result<ExitCode> {
+    let pipelines = match args.pipeline.as_deref() {
+        None => topology.pipelines.as_slice(),
+        name => slice::from_ref(pipeline_of(topology, name)?),
+    };
+    for lag in reports(topology, pipelines)? {
+        let Some(worst) = lag.pipelines.iter().min_by_key(|it| urgency(it)) else {
+            break;
+        };
+        let next = &format!("{}{file}", worst.next);
+        // In JSON, `next` is always a command.
+        let step = &url_to_check(worst)
+            .map_or_else(|| next.clone(), |url| format!("check the handler at {url}"));
+        let text = match (args.output, args.watch) {
+            (Output::Json, true) => serde_json::to_string(&Listed { lag: &lag, next })?,
+            (Output::Json, false) => serde_json::to_string_pretty(&Listed { lag: &lag, next })?,
+            (Output::Text, false) => in_text(&lag, &lines, step),
+            (Output::Text, true) => {
+                let clear = if io::stdout().is_terminal() {
+                    "\x1b[H\x1b[2J"
+                } else {
+                    ""
+                };
+                format!(
+                    "{clear}{}\n{}\n",
+                    Timestamp::from_millis(worst.at).to_rfc3339(),
+                    in_text(&lag, &lines, step)
+                )
+            }
+        };
+        writeln!(out, "{text}")?;
+        if !args.watch {
+            let is_strict_failure =
+                args.strict && lag.pipelines.iter().any(|it| it.needs_attention);
+            return Ok(ExitCode::from(
+                worst.exit_code.max(u8::from(is_strict_failure)),
+            ));
+        }
+    }
+    Ok(ExitCode::SUCCESS)
+}
+
+/// A line with a word before it.
+pub(crate) fn labelled(label: &str, text: &str) -> String {
+    format!("{label:<10} {text}")
+}
+
+fn in_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -> String {
+    let mut all = Vec::new();
+    for it in &lag.pipelines {
+        for (index, (label, reason)) in conditions(it).into_iter().enumerate() {
+            all.push(match index {
+                0 => format!("{}  {label}: {reason}", it.pipeline),
+                _ => format!("  also {label}: {reason}"),
+            });
+        }
+        let below = it.failure.iter().flat_map(failure_lines).chain(lines(it));
+        all.extend(below.map(|line| format!("  {line}")));
+        all.push(String::new());
+    }
+    all.push(format!("next: {next}"));
+    // Whoever may write bulletins is not to move the cursor.
+    all.iter()
+        .map(|line| line.replace(char::is_control, " "))
+        .collect::<Vec<_>>()
+        .join("\n")
+}
+
+/// Sorts the pipeline that decides the exit code and the next step first.
+fn urgency(lag: &PipelineLag) -> impl Ord + use<> {
+    let primary = primary_incident(lag).is_some();
+    let state = if primary { State::Behind } else { lag.state };
+    (
+        Reverse(lag.exit_code),
+        Reverse(primary && lag.is_failing()),
+        state,
+        lag.state,
+    )
+}
+
+fn primary_incident(lag: &PipelineLag) -> Option<&Incident> {
+    lag.incident.as_ref().filter(|incident| incident.primary)
+}
+
+/// The handler's URL, unless the state has a more urgent next step.
+fn url_to_check(lag: &PipelineLag) -> Option<&str> {
+    lag.incident
+        .as_ref()
+        .filter(|incident| incident.next == lag.next)?
+        .check_url
+        .as_deref()
+}
+
+/// The label and reason of each state and of the incident, most urgent first. An incident replaces `OK` and `WAITING`.
+fn conditions(lag: &PipelineLag) -> Vec<(&str, &str)> {
+    let states = lag
+        .findings
+        .iter()
+        .filter(|finding| lag.incident.is_none() || finding.state <= State::Behind);
+    let mut all: Vec<_> = states
+        .map(|finding| (finding.state.as_str(), finding.reason.as_str()))
+        .collect();
+    if let Some(incident) = &lag.incident {
+        all.insert(
+            if incident.primary { 0 } else { all.len() },
+            (incident.kind.as_str(), &incident.reason),
+        );
+    }
+    all
+}
+
+fn failure_lines(failure: &RecentFailure) -> Vec<String> {
+    let RecentFailure {
+        summary,
+        count,
+        age_seconds,
+        detail,
+        url,
+        hint,
+        ..
+    } = failure;
+    let times = if *count == 1 {
+        "once,".to_owned()
+    } else {
+        format!("{count} times, last")
+    };
+    let first = format!(
+        "{summary}, {times} {} ago",
+        span(age_seconds.ceil().max(1.0))
+    );
+    [
+        ("failure", Some(first.as_str())),
+        ("detail", detail.as_deref()),
+        ("url", url.as_deref()),
+        ("hint", *hint),
+    ]
+    .into_iter()
+    .filter_map(|(label, text)| Some(labelled(label, text?)))
+    .collect()
+}

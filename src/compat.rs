@@ -1,0 +1,246 @@
+//! Every path that was public in version 0.1.0. `lib.rs` re-exports these modules, hidden from rustdoc.
+//!
+//! `Name as OldName` keeps the released name of a renamed item. Add nothing here: new items belong in the crate root.
+#![allow(missing_docs, reason = "hidden")]
+
+pub mod core {
+    pub mod breaker {
+        pub use redrive_core::breaker::{BreakerState, Trip};
+    }
+    pub mod case {
+        pub use redrive_core::case::{
+            Case, CaseId, Change, Count, Docket, Holder, Receipt, State, Step, Story, Tally,
+        };
+    }
+    pub mod class {
+        pub use redrive_core::class::{Class, Reason, ReasonName, UnknownWord};
+    }
+    pub mod classify {
+        pub use redrive_core::classify::{
+            Classified, classify, classify_undecodable, classify_unverified,
+        };
+    }
+    pub mod control {
+        pub use redrive_core::control::{
+            Answer, BadAnswer, BadRequestId, Command, Compliance, Head, LONGEST_NAME, Refusal,
+            Reply, Request, RequestId, Trace, Withdrawal, is_name, read,
+        };
+    }
+    pub mod custody {
+        pub use redrive_core::recovery::{Charge, Custody};
+    }
+    pub mod decoded {
+        pub use redrive_core::decoded::{AsJson, Decoded, Decoding, Found, Undecodable};
+    }
+    pub mod envelope {
+        pub use redrive_core::envelope::{
+            DeliveryId, Envelope, FirstFailure, Identity, LastFailure, Life,
+        };
+    }
+    pub mod event {
+        pub use redrive_core::event::{
+            AbortCause, Action, Delivery, Dropped, Event, Fate, FateKind, Flaw, Generation,
+            LaneStart, Part, Report, Restored, Slot, StopReason, Suspects, Target, TaskCommit,
+            Transaction, TransactionId, TransactionResult, Write,
+        };
+    }
+    pub mod floor {
+        pub use redrive_core::isolation::{Arbiter, Floor, Stance};
+    }
+    pub mod forecast {
+        pub use redrive_core::forecast::{Backlog, approximate, forecast, per_second};
+    }
+    pub mod growth {
+        pub use redrive_core::repartition::{
+            Census, Gate, Layout, Move, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage,
+        };
+    }
+    pub mod guard {
+        pub use redrive_core::guard::{
+            Entry, KeyHash, KeyHasher, Version, VersionTable, fingerprint,
+        };
+        pub mod judge {
+            pub use redrive_core::guard::judge::{Counted, Judgement, contiguous, latest};
+        }
+    }
+    pub mod headers {
+        pub use redrive_core::headers::{
+            BadControlHeader, Copied, LONGEST_DETAIL, LONGEST_ID, NoOperationId, PREFIX, Packed,
+            Packer, Payload, Waiting, cut_detail, due_of, foreign, from_source, lenient, read_copy,
+            read_held, read_waiting, stripped, with_errand,
+        };
+        pub mod name {
+            pub use redrive_core::headers::name::{
+                ALL, ATTEMPT, CASE, CLASS, DEADLINE_AT, DETAIL, DUE, ERRAND, EVENT_ID, EXECUTIONS,
+                FIRST_ATTEMPT_AT, FIRST_CLASS, FIRST_FAILED_AT, FIRST_LANE, FIRST_REASON, FORCED,
+                GAP_DUE, HISTORY, IN_DOUBT, OPERATION_ID, OPERATOR, ORIGIN_OFFSET,
+                ORIGIN_PARTITION, ORIGIN_TIMESTAMP, ORIGIN_TOPIC, PAYLOAD_REF, REASON, REPLAY_ID,
+                REPLAYS, SCHEMA_ID, VERSION,
+            };
+        }
+    }
+    pub mod history {
+        pub use redrive_core::history::{BadHistory, Entry, History, LONGEST};
+    }
+    pub mod invariant {
+        pub use redrive_core::invariant::{Breach, InvariantId};
+    }
+    pub mod limits {
+        pub use redrive_core::limits::{
+            BreakerPolicy, ByShare, Fraction, Limits, Rate, Share, Shares, Spread,
+        };
+    }
+    pub mod loss {
+        pub use redrive_core::loss::Lost;
+    }
+    pub mod mask {
+        pub use redrive_core::mask::{MASKED, Mask, Secrets};
+    }
+    pub mod outcome {
+        pub use redrive_core::outcome::{
+            Cause, Failure, Finding, Outcome, Output, OutputName, Verdict,
+        };
+    }
+    pub mod pointer {
+        pub use redrive_core::pointer::{BadPointer, Notation, Pointer, Step};
+    }
+    pub mod policy {
+        pub use redrive_core::policy::{
+            Contiguous, DeadLetterPolicy, Equal, FailurePolicy, First, Flow, Guard, HeldBounds,
+            IdentityPolicy, InPlace, Ladder, Latest, OnExhausted, OrderKey, OrderPolicy, Outputs,
+            Policy, Source, TombstoneVersion, Twins, UnknownOutcome, WhileRetrying,
+        };
+    }
+    pub mod position {
+        pub use redrive_core::position::{
+            BadCommitMark, BadOffsetRange, CommitMark, Epoch, Founding, Going, Lane, LaneMark,
+            Offset, OffsetRange, Origin, Partition, Sequence, TierIndex, TopicId, TopicName,
+            WriterId,
+        };
+    }
+    pub mod processor {
+        pub use redrive_engine::processor::{NotAccepted, Processor};
+    }
+    pub mod record {
+        pub use redrive_core::record::{Header, HeaderName, Record};
+    }
+    pub mod replay {
+        pub use redrive_core::replay::{Errand, Replay, ReplayId, ReplayResult};
+    }
+    pub mod route {
+        pub use redrive_core::route::{
+            Next, Step, after_attempt, after_execution, after_pending, fits_in_place, hop,
+            longest_wait, most_attempts,
+        };
+    }
+    pub mod rule {
+        pub use redrive_core::rule::{Condition, Rule, Stage};
+    }
+    pub mod state {
+        pub use redrive_core::state::{
+            Applied, BadStateEntry, Blocker, Blockers, DeadPredecessor, Held, HeldEntry, Keys,
+            LanePosition, PAUSE_KEY, Pause, Standing, StateEntry, TaskClock, Withdrawn,
+            applied_key, blockers_key, clock_key, held_key, is_held_key, position_key,
+            withdrawn_key, withdrawn_value,
+        };
+    }
+    pub mod status {
+        pub use redrive_core::status::{Head, KeyStatus, TaskStatus, WorkerStatus};
+    }
+    pub mod sweep {
+        pub use redrive_core::expiry::{Sieve, Sweep, Swept};
+    }
+    pub mod time {
+        pub use redrive_core::time::{Monotonic, Now, Timestamp, in_words, lasting};
+    }
+    pub mod trace {
+        pub use redrive_core::trace::{TRACEPARENT, TRACESTATE, TraceContext, pass_on};
+    }
+}
+
+pub mod topology {
+    pub mod code {
+        pub use redrive_topology::code::Code;
+    }
+    pub mod diagnostic {
+        pub use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
+    }
+    pub mod duration {
+        pub use redrive_topology::duration::{BadDuration, parse};
+    }
+    pub mod environment {
+        pub use redrive_topology::environment::{Environment, Process, Unreadable};
+    }
+    pub mod model {
+        pub use redrive_topology::model::{
+            AdminListen, Auth, Body, Cleanup, FRAMING_HEADERS, FailRule, Format, HandlerSpec, Http,
+            HttpHandler, HttpProtocol, IDENTITY_HEADERS, Kafka, LogLevel, Membership, OutputSchema,
+            OwnTopic, Passthrough, Payload, Pipeline, Protocol, Said, SchemaRegistry, Shown, Start,
+            Text, Tier, Token, TopicSettings, Topology, Tracing, Verify, VerifyMethod, Workers,
+        };
+    }
+}
+
+#[cfg(feature = "runtime")]
+pub mod admin {
+    pub use redrive_ops::http::{ListenError, Listener, Sources, Stopwatch, listen};
+    pub mod health {
+        pub use redrive_ops::http::health::{
+            Health, Membership, Pulse, Snapshot, Transacting, Worker, WorkerHealth,
+        };
+    }
+    pub mod probe {
+        pub use redrive_ops::http::probe::{Verdict, live, ready};
+    }
+}
+
+#[cfg(feature = "runtime")]
+pub mod codec {
+    pub use redrive_codec::{Awaited, Codec, CodecError, Registry};
+    pub mod avro {
+        pub use redrive_codec::avro::{BadSchema, NotAvro, Schema, Unfit};
+    }
+    pub mod json {
+        pub use redrive_codec::json::{Finder, NotJson, Scalar};
+    }
+}
+
+#[cfg(feature = "runtime")]
+pub mod handler {
+    pub use redrive_handler::{AnyHandler, BuildHandlerError, Handler, Handlers, build};
+}
+
+#[cfg(feature = "runtime")]
+pub mod lag {
+    pub use redrive_ops::lag::Feed;
+}
+
+#[cfg(feature = "runtime")]
+pub mod telemetry {
+    pub use redrive_telemetry::Telemetry;
+    pub mod blocked {
+        pub use redrive_telemetry::blocked::{BlockedBy, unread};
+    }
+    pub mod event {
+        pub use redrive_telemetry::event::{
+            APPLY, AccessRefused, BrokerFound, BrokerLost, ClientSampled, ExecutionEnded,
+            ExecutionStarted, FatalError, Happening, HeldMissing, LaneBack, LaneBehindEnd,
+            LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, Operated,
+            PartitionsFollowed, Probed, ProducerRemade, Published, Rebalance, RebalanceSeen,
+            RecordsFetched, RecordsLost, Reloaded, RemakeCause, Reported, RoundTrips,
+            SchemasAwaited, SchemasSettled, StateUnusable, StateUsable, SweepFailed, TaskLeft,
+            TaskRestored, TaskRestores, TaskState, TaskWaits, TasksCounted, TimePassed,
+            TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown, WorkerSampled,
+            WorkerStarted, WorkerStopped,
+        };
+    }
+    pub mod metrics {
+        pub use redrive_telemetry::metrics::Metrics;
+    }
+}
+
+#[cfg(feature = "runtime")]
+pub mod fail_point {
+    #[cfg(feature = "fail-points")]
+    pub use redrive_kafka::fail_point::{BadOrder, FailPoint, VARIABLE};
+}

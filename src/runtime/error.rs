@@ -1,0 +1,198 @@
+//! How a process of workers ended, in words and as an exit code.
+
+use std::{fmt, io};
+
+use crate::runtime::worker::WorkerError;
+use redrive_codec::CodecError;
+use redrive_handler::BuildHandlerError;
+use redrive_kafka::admin::{AdminError, VerifyError};
+use redrive_kafka::client::error::ClientError;
+use redrive_kafka::ops::control_client::DeskError;
+use redrive_kafka::transaction::TransactorError;
+use redrive_ops::http::ListenError;
+use redrive_ops::http::operations::OpenError;
+
+/// How a process of workers ended, and with it its exit code.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Ended {
+    /// It was told to, and everything settled is committed: 0.
+    Drained,
+    /// Something failed that a person must look at: 1.
+    NeedsPerson,
+    /// The topology or its properties do not work as they stand: 2.
+    BadConfiguration,
+    /// The Kafka client, or the brokers, refuse to go on: 3.
+    Fatal,
+}
+
+impl Ended {
+    /// The exit code.
+    pub const fn code(self) -> u8 {
+        match self {
+            Self::Drained => 0,
+            Self::NeedsPerson => 1,
+            Self::BadConfiguration => 2,
+            Self::Fatal => 3,
+        }
+    }
+}
+
+/// Why the workers of a topology could not be started or did not end in order.
+#[derive(Debug, thiserror::Error)]
+pub struct RunError {
+    /// What the process's exit code is to say.
+    pub ended: Ended,
+    /// What happened, for people.
+    pub(super) detail: String,
+}
+
+impl fmt::Display for RunError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.detail)
+    }
+}
+
+/// The first error, with the worst exit code so far.
+pub(super) fn worst(so_far: Result<(), RunError>, next: RunError) -> Result<(), RunError> {
+    match so_far {
+        Err(first) => Err(RunError {
+            ended: first.ended.max(next.ended),
+            detail: first.detail,
+        }),
+        Ok(()) => Err(next),
+    }
+}
+
+/// Where the system gives no thread.
+pub(super) fn from_system(error: io::Error) -> RunError {
+    RunError {
+        ended: Ended::NeedsPerson,
+        detail: format!("the system gives no thread: {error}"),
+    }
+}
+
+impl From<WorkerError> for RunError {
+    fn from(error: WorkerError) -> Self {
+        let detail = error.to_string();
+        let ended = match error {
+            WorkerError::Client(error) => return error.into(),
+            WorkerError::Transactor(
+                TransactorError::Settings(_) | TransactorError::Authentication { .. },
+            ) => Ended::BadConfiguration,
+            WorkerError::Transactor(TransactorError::Thread { .. }) => Ended::NeedsPerson,
+            WorkerError::Transactor(
+                TransactorError::Refused { .. } | TransactorError::Unreachable { .. },
+            )
+            | WorkerError::TransactorEnded { .. } => Ended::Fatal,
+        };
+        Self { ended, detail }
+    }
+}
+
+impl From<ClientError> for RunError {
+    fn from(error: ClientError) -> Self {
+        let ended = match &error {
+            ClientError::Settings(_) => Ended::BadConfiguration,
+            ClientError::Thread { .. } => Ended::NeedsPerson,
+            ClientError::Call { .. } | ClientError::Fatal { .. } | ClientError::Twin { .. } => {
+                Ended::Fatal
+            }
+        };
+        Self {
+            ended,
+            detail: error.to_string(),
+        }
+    }
+}
+
+impl From<BuildHandlerError> for RunError {
+    fn from(error: BuildHandlerError) -> Self {
+        Self {
+            ended: Ended::BadConfiguration,
+            detail: error.to_string(),
+        }
+    }
+}
+
+impl From<CodecError> for RunError {
+    fn from(error: CodecError) -> Self {
+        Self {
+            ended: Ended::BadConfiguration,
+            detail: error.to_string(),
+        }
+    }
+}
+
+impl From<ListenError> for RunError {
+    fn from(error: ListenError) -> Self {
+        Self {
+            ended: Ended::NeedsPerson,
+            detail: error.to_string(),
+        }
+    }
+}
+
+impl From<OpenError> for RunError {
+    fn from(error: OpenError) -> Self {
+        let ended = match &error {
+            OpenError::Tokens(_) | OpenError::NeedsTokens(_) => Ended::BadConfiguration,
+            OpenError::Listen { .. } => Ended::NeedsPerson,
+        };
+        Self {
+            ended,
+            detail: error.to_string(),
+        }
+    }
+}
+
+impl From<&AdminError> for Ended {
+    fn from(error: &AdminError) -> Self {
+        match error {
+            AdminError::Settings(_) | AdminError::Authentication { .. } => Self::BadConfiguration,
+            AdminError::Unreachable { .. }
+            | AdminError::Refused { .. }
+            | AdminError::NotSeen { .. } => Self::NeedsPerson,
+        }
+    }
+}
+
+impl From<&DeskError> for Ended {
+    fn from(error: &DeskError) -> Self {
+        match error {
+            DeskError::Admin(error) => error.into(),
+            DeskError::Fatal { .. } => Self::Fatal,
+            DeskError::Topic { .. }
+            | DeskError::NotWritten { .. }
+            | DeskError::Transaction { .. }
+            | DeskError::Fenced { .. } => Self::NeedsPerson,
+        }
+    }
+}
+
+impl From<AdminError> for RunError {
+    fn from(error: AdminError) -> Self {
+        VerifyError::Admin(error).into()
+    }
+}
+
+impl From<DeskError> for RunError {
+    fn from(error: DeskError) -> Self {
+        Self {
+            ended: (&error).into(),
+            detail: error.to_string(),
+        }
+    }
+}
+
+impl From<VerifyError> for RunError {
+    fn from(error: VerifyError) -> Self {
+        let ended = match &error {
+            VerifyError::Admin(error) => error.into(),
+            VerifyError::Topics { .. } | VerifyError::Session { .. } => Ended::NeedsPerson,
+        };
+        Self {
+            ended,
+            detail: error.to_string(),
+        }
+    }
+}

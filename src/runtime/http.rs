@@ -1,0 +1,70 @@
+//! What a process shows over HTTP: its listeners, and the monitor that keeps the lag fresh.
+
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+use crate::runtime::RunError;
+use crate::runtime::clock::Clock;
+use crate::runtime::error::from_system;
+use redrive_ops::http::health::Health;
+use redrive_ops::http::operations::Operations;
+use redrive_ops::http::{Listener, Sources, listen_beside};
+use redrive_ops::lag::Feed;
+use redrive_ops::lag::cache::Board;
+use redrive_ops::lag::collector::Collector;
+use redrive_ops::lag::monitor::Monitor;
+use redrive_telemetry::metrics::Metrics;
+use redrive_topology::model::Topology;
+
+/// Serves until it is dropped.
+#[derive(Debug)]
+pub(crate) struct Front {
+    listener: Listener,
+    operations: Option<Operations>,
+    _monitor: Monitor,
+}
+
+impl Front {
+    /// `own` is where the workers of this process post, if it has any.
+    pub(crate) fn open(
+        topology: &Topology,
+        health: Health,
+        metrics: Metrics,
+        own: Option<Board>,
+        clock: Clock,
+    ) -> Result<Self, RunError> {
+        let feed = Feed::new(&topology.http, own.clone());
+        let sources = Sources {
+            health,
+            metrics,
+            lag: feed.clone(),
+            now: Arc::new(move || clock.mono()),
+        };
+        let operations = Operations::open(topology, feed.clone(), Arc::new(move || clock.now()))?;
+        let listener = listen_beside(
+            topology.http.listen,
+            sources,
+            operations.as_ref().map(Operations::address),
+        )?;
+        let collector = Collector::open(
+            topology,
+            &topology.pipelines,
+            own.unwrap_or_default(),
+            Arc::new(move || clock.now()),
+        )?;
+        Ok(Self {
+            listener,
+            operations,
+            _monitor: Monitor::start(collector, feed).map_err(from_system)?,
+        })
+    }
+
+    pub(crate) const fn address(&self) -> SocketAddr {
+        self.listener.address()
+    }
+
+    /// Where operations are served, if they are.
+    pub(crate) fn admin_address(&self) -> Option<SocketAddr> {
+        self.operations.as_ref().map(Operations::address)
+    }
+}

@@ -1,0 +1,209 @@
+//! The limits of all pipelines and the partitions that they are spread over, as every worker of the process is to know them.
+//!
+//! Every process runs every pipeline, so it learns the size of each source of a group from a worker of its own. What part of a
+//! limit is a worker's is the core's to say.
+
+use std::collections::BTreeMap;
+use std::sync::mpsc::Sender;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+use crate::runtime::worker::mailbox::Note;
+use redrive_core::limits::{Limits, Spread};
+use redrive_topology::model::Pipeline;
+
+/// Tells workers of their limits. Clones are one; notes are sent under its lock, so the last one is the newest.
+#[derive(Clone, Debug)]
+pub(crate) struct Allotment(Arc<Mutex<Pipelines>>);
+
+type Pipelines = BTreeMap<String, Allotted>;
+
+#[derive(Debug, Default)]
+struct Allotted {
+    limits: Limits,
+    partitions: u32,
+    spread: Spread,
+    workers: Vec<Sender<Note>>,
+}
+
+impl Allotment {
+    /// With the limits that these pipelines start with.
+    pub(super) fn new(pipelines: &[Pipeline]) -> Self {
+        let allotted = |pipeline: &Pipeline| {
+            (
+                pipeline.name.clone(),
+                Allotted {
+                    limits: pipeline.policy.limits.clone(),
+                    ..Allotted::default()
+                },
+            )
+        };
+        Self(Arc::new(Mutex::new(
+            pipelines.iter().map(allotted).collect(),
+        )))
+    }
+
+    /// Tells a worker what holds now, and every change from now on. A worker takes its first notes before it serves its
+    /// group, so one that joins before it starts knows them before its first task.
+    pub(super) fn join(&self, pipeline: &str, worker: Sender<Note>) {
+        if let Some(allotted) = self.lock().get_mut(pipeline) {
+            allotted.tell(&worker);
+            allotted.workers.push(worker);
+        }
+    }
+
+    /// The source of a pipeline has so many partitions.
+    pub(super) fn count(&self, pipeline: &str, partitions: usize) {
+        let mut all = self.lock();
+        if let Some(allotted) = all.get_mut(pipeline) {
+            allotted.partitions = u32::try_from(partitions).unwrap_or(u32::MAX);
+        }
+        spread(&mut all, &[]);
+    }
+
+    /// The limits of these pipelines hold from now on. Returns those that run here and had others.
+    pub(super) fn limit<'a>(&self, pipelines: &'a [Pipeline]) -> Vec<&'a Pipeline> {
+        let (mut all, mut changed) = (self.lock(), Vec::new());
+        for pipeline in pipelines {
+            let limits = &pipeline.policy.limits;
+            if let Some(allotted) = all
+                .get_mut(&pipeline.name)
+                .filter(|allotted| allotted.limits != *limits)
+            {
+                allotted.limits = limits.clone();
+                changed.push(pipeline);
+            }
+        }
+        spread(&mut all, &changed);
+        changed
+    }
+
+    fn lock(&self) -> MutexGuard<'_, Pipelines> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Allotted {
+    fn tell(&self, worker: &Sender<Note>) {
+        // A worker that has ended needs no telling.
+        let _ = worker.send(Note::Allotted(Box::new(self.limits.clone()), self.spread));
+    }
+}
+
+/// Tells the workers of the pipelines whose spread is another now, or whose limits have `changed`.
+fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
+    let mut groups: BTreeMap<String, u32> = BTreeMap::new();
+    for Allotted {
+        limits, partitions, ..
+    } in all.values()
+    {
+        if let Some(group) = &limits.group {
+            let sum = groups.entry(group.clone()).or_default();
+            *sum = sum.saturating_add(*partitions);
+        }
+    }
+    for (name, allotted) in all {
+        let group = allotted
+            .limits
+            .group
+            .as_ref()
+            .and_then(|group| groups.get(group))
+            .copied();
+        let spread = Spread {
+            pipeline: allotted.partitions,
+            group: group.unwrap_or(allotted.partitions),
+        };
+        if allotted.spread != spread || changed.iter().any(|pipeline| pipeline.name == *name) {
+            allotted.spread = spread;
+            allotted
+                .workers
+                .iter()
+                .for_each(|worker| allotted.tell(worker));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::runtime::worker::mailbox::{Channel, Inbox};
+    use redrive_kafka::fixture;
+
+    fn pipeline(name: &str, group: Option<&str>) -> Pipeline {
+        let mut pipeline = fixture::pipeline(name);
+        pipeline.policy.limits.group = group.map(str::to_owned);
+        pipeline
+    }
+
+    /// `a` and `b` are of one group.
+    fn allotment() -> Allotment {
+        let groups = [
+            ("a", Some("bank")),
+            ("b", Some("bank")),
+            ("c", None),
+            ("d", None),
+        ];
+        let allotment = Allotment::new(&groups.map(|(name, group)| pipeline(name, group)));
+        for (name, partitions) in [("a", 2), ("b", 3), ("c", 4), ("d", 8)] {
+            allotment.count(name, partitions);
+        }
+        allotment
+    }
+
+    fn worker(allotment: &Allotment, pipeline: &str) -> Inbox {
+        let Channel { notes, inbox } = Channel::new();
+        allotment.join(pipeline, notes);
+        inbox
+    }
+
+    fn told(worker: &Inbox) -> Vec<(u32, u32)> {
+        let spread = |note| {
+            let Note::Allotted(_, spread) = note else {
+                panic!("{note:?}")
+            };
+            (spread.pipeline, spread.group)
+        };
+        worker.try_iter().map(spread).collect()
+    }
+
+    #[test]
+    fn new_limits_reach_workers_that_run_and_workers_that_join_later() {
+        let allotment = allotment();
+        let early = worker(&allotment, "c");
+        let new = [
+            pipeline("c", Some("alone")),
+            pipeline("d", None),
+            pipeline("added", Some("alone")),
+        ];
+        assert_eq!(allotment.limit(&new).len(), 1);
+        for worker in [early, worker(&allotment, "c")] {
+            let Some(Note::Allotted(limits, spread)) = worker.try_iter().last() else {
+                panic!("no note")
+            };
+            assert_eq!((limits.group.as_deref(), spread.group), (Some("alone"), 4));
+        }
+    }
+
+    #[test]
+    fn a_pipeline_that_leaves_its_group_leaves_the_rate_to_the_others() {
+        let allotment = allotment();
+        let other = worker(&allotment, "b");
+        allotment.limit(&[pipeline("a", None)]);
+        assert_eq!(told(&other), [(3, 5), (3, 3)]);
+    }
+
+    #[test]
+    fn a_source_that_grows_is_told_once_to_every_worker_of_its_group_and_to_no_other() {
+        let allotment = allotment();
+        let workers = ["a", "a", "b", "c"].map(|name| worker(&allotment, name));
+        assert_eq!(
+            workers.each_ref().map(told),
+            [[(2, 5)], [(2, 5)], [(3, 5)], [(4, 4)]]
+        );
+        allotment.count("a", 6);
+        allotment.count("a", 6);
+        assert_eq!(
+            workers.each_ref().map(told),
+            [vec![(6, 9)], vec![(6, 9)], vec![(3, 9)], vec![]]
+        );
+    }
+}

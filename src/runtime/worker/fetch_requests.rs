@@ -1,0 +1,229 @@
+//! Which lanes the core wants records of, and which of them is looked at next.
+
+use std::collections::{BTreeMap, VecDeque};
+
+use redrive_core::position::{Epoch, Lane, Partition};
+use redrive_kafka::consumer::reader::LaneId;
+
+/// Up to this many records of a lane are wanted.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Demand {
+    pub(crate) epoch: Epoch,
+    pub(crate) most: usize,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Attention {
+    /// The lane may have records.
+    InLine,
+    /// It had none at its turn, but may have passed what is no record.
+    Stirred,
+    Quiet,
+}
+
+/// The open demands of a worker. Lanes are read one at a time, so that no more is taken from the client than can be worked on.
+#[derive(Debug, Default)]
+pub(crate) struct Demands {
+    open: BTreeMap<LaneId, (Demand, Attention)>,
+    /// Of the source and of the tiers. They take turns, so that what is due does not wait for the backlog of all partitions.
+    lines: [Line; 2],
+    tiers_next: bool,
+    /// With which of them the next look at quiet lanes begins.
+    rotor: usize,
+}
+
+impl Demands {
+    pub(crate) fn add(&mut self, id: LaneId, demand: Demand) {
+        self.open.insert(id, (demand, Attention::Quiet));
+    }
+
+    pub(crate) fn of(&self, id: LaneId) -> Option<Demand> {
+        self.open.get(&id).map(|(demand, _)| *demand)
+    }
+
+    pub(crate) fn met(&mut self, id: LaneId) {
+        self.open.remove(&id);
+    }
+
+    /// A lane may have records.
+    pub(crate) fn line_up(&mut self, id: LaneId) {
+        if let Some((_, attention)) = self.open.get_mut(&id)
+            && std::mem::replace(attention, Attention::InLine) != Attention::InLine
+        {
+            let [source, tiers] = &mut self.lines;
+            if id.lane == Lane::Source {
+                source.join(id)
+            } else {
+                tiers.join(id)
+            }
+        }
+    }
+
+    pub(crate) fn has_line(&self) -> bool {
+        self.lines.iter().any(|line| !line.waiting.is_empty())
+    }
+
+    /// The lane whose turn it is.
+    pub(crate) fn next_in_line(&mut self) -> Option<LaneId> {
+        let [source, tiers] = &mut self.lines;
+        let (first, second) = if self.tiers_next {
+            (tiers, source)
+        } else {
+            (source, tiers)
+        };
+        self.tiers_next = !self.tiers_next;
+        first
+            .next()
+            .or_else(|| second.next())
+            .inspect(|id| self.stir(*id))
+    }
+
+    /// A lane that is in no line is read.
+    pub(crate) fn stir(&mut self, id: LaneId) {
+        self.open
+            .entry(id)
+            .and_modify(|(_, attention)| *attention = Attention::Stirred);
+    }
+
+    /// Of the lanes that are not in line: those that stirred since the last call, and so many `quiet` ones in turn.
+    pub(crate) fn idle(&mut self, quiet: usize) -> Vec<LaneId> {
+        let from = if quiet.max(self.rotor) >= self.open.len() {
+            0
+        } else {
+            self.rotor
+        };
+        self.rotor = from.saturating_add(quiet);
+        let chosen =
+            self.open
+                .iter_mut()
+                .enumerate()
+                .filter_map(|(place, (id, (_, attention)))| match attention {
+                    Attention::InLine => None,
+                    Attention::Quiet => (from..self.rotor).contains(&place).then_some(*id),
+                    Attention::Stirred => {
+                        *attention = Attention::Quiet;
+                        Some(*id)
+                    }
+                });
+        chosen.collect()
+    }
+
+    pub(crate) fn give_up(&mut self, partition: Partition) {
+        self.open.retain(|id, _| id.partition != partition);
+        self.lines
+            .iter_mut()
+            .for_each(|line| line.waiting.retain(|id| id.partition != partition));
+    }
+}
+
+/// A lane that is wanted again at once is read so often in a row. A transaction then has many records of few partitions,
+/// and the client makes one request for each partition.
+const IN_A_ROW: usize = 16;
+
+#[derive(Debug, Default)]
+struct Line {
+    waiting: VecDeque<LaneId>,
+    last: Option<LaneId>,
+    in_a_row: usize,
+}
+
+impl Line {
+    fn join(&mut self, id: LaneId) {
+        if self.last == Some(id) && self.in_a_row < IN_A_ROW {
+            self.waiting.push_front(id);
+        } else {
+            self.waiting.push_back(id);
+        }
+    }
+
+    fn next(&mut self) -> Option<LaneId> {
+        let id = self.waiting.pop_front()?;
+        self.in_a_row = if self.last.replace(id) == Some(id) {
+            self.in_a_row.saturating_add(1)
+        } else {
+            1
+        };
+        Some(id)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use redrive_core::position::TierIndex;
+
+    const fn lane(partition: i32) -> LaneId {
+        LaneId {
+            partition: Partition(partition),
+            lane: Lane::Source,
+        }
+    }
+
+    fn of_five_lanes() -> Demands {
+        let mut demands = Demands::default();
+        (0..5).for_each(|partition| {
+            demands.add(
+                lane(partition),
+                Demand {
+                    epoch: Epoch(1),
+                    most: 1,
+                },
+            )
+        });
+        demands
+    }
+
+    #[test]
+    fn lanes_that_are_wanted_have_one_turn_each_in_the_order_in_which_they_woke() {
+        let mut demands = of_five_lanes();
+        [3, 1, 3, 7, 2, 0]
+            .into_iter()
+            .for_each(|partition| demands.line_up(lane(partition)));
+        demands.give_up(Partition(2));
+        assert_eq!(demands.idle(9), [lane(4)], "nobody is read before its turn");
+        assert_eq!(
+            Vec::from_iter(std::iter::from_fn(|| demands.next_in_line())),
+            [3, 1, 0].map(lane)
+        );
+    }
+
+    #[test]
+    fn lanes_with_a_backlog_are_read_several_times_in_a_row_and_a_tier_in_between() {
+        let (mut demands, tier) = (
+            of_five_lanes(),
+            LaneId {
+                lane: Lane::Tier(TierIndex(0)),
+                ..lane(0)
+            },
+        );
+        demands.add(
+            tier,
+            Demand {
+                epoch: Epoch(1),
+                most: 1,
+            },
+        );
+        [lane(0), lane(1), tier]
+            .into_iter()
+            .for_each(|id| demands.line_up(id));
+        for wanted in [0, 1, 0]
+            .into_iter()
+            .flat_map(|partition| [lane(partition), tier].repeat(IN_A_ROW))
+        {
+            assert_eq!(demands.next_in_line(), Some(wanted));
+            demands.line_up(wanted);
+        }
+    }
+
+    #[test]
+    fn a_lane_that_stirred_is_looked_at_next_and_quiet_ones_in_turn() {
+        let mut demands = of_five_lanes();
+        demands.line_up(lane(4));
+        demands.next_in_line();
+        assert_eq!(demands.idle(2), [0, 1, 4].map(lane));
+        assert_eq!(demands.idle(2), [2, 3].map(lane));
+        assert_eq!(demands.idle(2), [lane(4)]);
+        assert_eq!(demands.idle(2), [0, 1].map(lane));
+        assert_eq!(demands.idle(usize::MAX).len(), 5);
+    }
+}

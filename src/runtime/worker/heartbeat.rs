@@ -1,0 +1,208 @@
+//! Writes the bulletins of a worker, on the worker's own thread: one that hangs falls silent.
+
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+use crate::runtime::worker::reporter::Account;
+use redrive_core::case::Tally;
+use redrive_core::forecast::approximate;
+use redrive_core::limits::Share;
+use redrive_core::position::{Partition, WriterId};
+use redrive_core::state::Pause;
+use redrive_core::status::{Head, KeyStatus, TaskStatus};
+use redrive_core::time::{Monotonic, Now, Timestamp};
+use redrive_engine::processor::Processor;
+use redrive_kafka::ops::heartbeat::Publisher;
+use redrive_ops::lag::cache::Board;
+use redrive_ops::lag::heartbeat::{
+    Bulletin, CaseNews, HeadNews, KeyNews, PauseNews, Progress, TaskNews,
+};
+use redrive_ops::lag::report::{Calls, Used};
+use redrive_telemetry::Telemetry;
+use redrive_telemetry::event::Published;
+
+/// Tells this process and all others how one worker is; and, when it is dropped, that the worker has ended.
+#[derive(Debug)]
+pub(crate) struct Herald {
+    key: String,
+    writer: WriterId,
+    board: Board,
+    publisher: Arc<Publisher>,
+    last: Option<(Monotonic, Arc<Bulletin>)>,
+    /// As [`Telemetry::lateness`] was then.
+    lateness: BTreeMap<String, (u64, f64)>,
+    is_failing: bool,
+}
+
+impl Herald {
+    pub(crate) const fn new(
+        key: String,
+        writer: WriterId,
+        board: Board,
+        publisher: Arc<Publisher>,
+    ) -> Self {
+        Self {
+            key,
+            writer,
+            board,
+            publisher,
+            last: None,
+            lateness: BTreeMap::new(),
+            is_failing: false,
+        }
+    }
+
+    /// Publishes a bulletin.
+    pub(crate) fn tell(&mut self, processor: &Processor, account: &Account, now: Now) {
+        let (status, telemetry) = (processor.worker_status(now), account.telemetry());
+        let used = |share: Share| {
+            (
+                share.as_str().to_owned(),
+                Used {
+                    calls: *status.calls.of(share),
+                    per_second: *status.recent.of(share),
+                },
+            )
+        };
+        let mut bulletin = Bulletin {
+            at: now.wall.as_millis(),
+            writer: self.writer.0,
+            breaker: status.breaker.as_str().to_owned(),
+            open: status.breaker.is_open(),
+            has_breaker: Some(processor.has_breaker()),
+            since: status.since.map(Timestamp::as_millis),
+            calls: Calls {
+                rate: status.rate,
+                tokens: status.rate.and(Some(status.tokens)),
+                shares: Share::ALL.map(used).into(),
+            },
+            concurrency_limit: processor.concurrency_limit(),
+            recent: None,
+            saw_growth: self.board.saw_growth(&self.key),
+            blocked: Vec::new(),
+            lateness: self.mean_lateness(&telemetry),
+            tasks: processor
+                .task_statuses(now)
+                .map(|(task, status)| (task.0, news(status, &telemetry)))
+                .collect(),
+        };
+        account.complete(&mut bulletin);
+        if let Some((then, last)) = &self.last {
+            bulletin.follow(last, now.mono.since(*then));
+        }
+        let value = serde_json::to_vec(&bulletin).map_err(|error| error.to_string());
+        let published =
+            value.and_then(|value| self.publisher.publish(&self.key, Some(&value), now.wall));
+        match (
+            std::mem::replace(&mut self.is_failing, published.is_err()),
+            published,
+        ) {
+            (false, Err(detail)) => telemetry.emit(Published::Failing(&detail)),
+            (true, Ok(_)) => telemetry.emit(Published::Again),
+            (false, Ok(Some(skew))) => telemetry.emit(Published::Skew(skew)),
+            (true, Err(_)) | (false, Ok(None)) => {}
+        }
+        let (_, bulletin) = self.last.insert((now.mono, Arc::new(bulletin)));
+        self.board.post(&self.key, Arc::clone(bulletin), now.mono);
+    }
+
+    /// The next scrape has no series of this task.
+    pub(crate) fn left(&self, task: Partition) {
+        self.board.withdraw(&self.key, task);
+    }
+
+    fn mean_lateness(&mut self, telemetry: &Telemetry) -> BTreeMap<String, f64> {
+        let mean = |(lane, (count, sum)): (&str, (u64, f64))| {
+            let (counted, summed) = self
+                .lateness
+                .insert(lane.to_owned(), (count, sum))
+                .unwrap_or_default();
+            (count > counted).then(|| {
+                (
+                    lane.to_owned(),
+                    (sum - summed) / approximate(count - counted),
+                )
+            })
+        };
+        telemetry.lateness().filter_map(mean).collect()
+    }
+}
+
+impl Drop for Herald {
+    fn drop(&mut self) {
+        if let Some((_, last)) = &self.last {
+            // Where it is not written, silence says the same.
+            let _ = self
+                .publisher
+                .publish(&self.key, None, Timestamp::from_millis(last.at));
+        }
+    }
+}
+
+fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
+    let (offset, taken) = status.source.map_or((0, 0), |(offset, taken)| {
+        (offset.0, u64::try_from(taken).unwrap_or(u64::MAX))
+    });
+    let head = |(
+        lane,
+        Head {
+            offset,
+            stamp,
+            due,
+            queued,
+        },
+    )| {
+        let news = HeadNews {
+            offset: offset.0,
+            stamp: stamp.as_millis(),
+            due: due.as_millis(),
+            queued,
+            stood: 0,
+        };
+        (telemetry.lane_label(lane).to_owned(), news)
+    };
+    TaskNews {
+        progress: Progress {
+            offset,
+            taken,
+            completed: status.completed,
+            dead: status.dead_letters,
+        },
+        restoring: status.restoring,
+        on_trial: status.on_trial,
+        pause: status.pause.map(|Pause { by, at, ticket }| PauseNews {
+            at: at.map(Timestamp::as_millis),
+            by,
+            ticket,
+        }),
+        heads: status.heads.into_iter().map(head).collect(),
+        keys: status.keys.map(
+            |KeyStatus {
+                 versions,
+                 held,
+                 oldest_held,
+             }| KeyNews {
+                versions,
+                held,
+                oldest_held: oldest_held.map(Timestamp::as_millis),
+            },
+        ),
+        cases: status.cases.map(|Tally { states, references }| CaseNews {
+            states: states
+                .into_iter()
+                .map(|(state, count)| {
+                    (
+                        state.as_str().to_owned(),
+                        (count.cases, count.oldest.as_millis()),
+                    )
+                })
+                .collect(),
+            references: references
+                .into_iter()
+                .take(CaseNews::MOST_REFERENCES)
+                .map(|((born, state), cases)| (born.as_millis(), state.as_str().to_owned(), cases))
+                .collect(),
+        }),
+        ..TaskNews::default()
+    }
+}

@@ -1,0 +1,673 @@
+//! What a worker tells of its life: to logs and metrics, and to those who probe its health.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::time::Duration;
+
+use crate::runtime::clock::Clock;
+use redrive_core::calls::CallCounts;
+use redrive_core::event::{LaneStart, Part, Report, Restored, StopReason, TransactionResult};
+use redrive_core::position::{Lane, Offset, Partition};
+use redrive_core::record::Record;
+use redrive_core::status::WorkerStatus;
+use redrive_core::time::{Monotonic, Now};
+use redrive_kafka::consumer::reader::LaneId;
+use redrive_kafka::consumer::source::NameTaken;
+use redrive_kafka::restore::restorer::{Loss, Progress};
+use redrive_ops::http::health::{Transacting, WorkerHealth};
+use redrive_ops::lag::calls::CallHistory;
+use redrive_ops::lag::heartbeat;
+use redrive_ops::lag::heartbeat::Bulletin;
+use redrive_telemetry::Telemetry;
+use redrive_telemetry::blocked::BlockedBy;
+use redrive_telemetry::event::{
+    APPLY, AccessRefused, BrokerFound, BrokerLost, CorruptBatch, FatalError, HeldMissing, LaneBack,
+    LaneBehindEnd, LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, PartitionsFollowed,
+    Rebalance, RebalanceSeen, RecordsFetched, RecordsLost, Reported, SchemasAwaited,
+    SchemasSettled, StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored, TaskRestores,
+    TaskState, TaskWaits, TasksCounted, TimePassed, TooFewPartitions, TransactionEnded,
+    TransactionLate, VersionsUnknown, WorkerSampled, WorkerStarted, WorkerStopped,
+};
+use redrive_telemetry::failure_log::FailureLog;
+
+mod blocked;
+
+use blocked::{BlockedTasks, Stop};
+
+/// Time that tasks were blocked is counted, and the worker sampled, this often.
+const PASS_EVERY: Duration = heartbeat::EVERY;
+
+/// The account of one worker.
+#[derive(Debug)]
+pub(crate) struct Account {
+    telemetry: Arc<Telemetry>,
+    health: WorkerHealth,
+    clock: Clock,
+    tasks: BTreeMap<Partition, Taken>,
+    blocked: BlockedTasks,
+    /// The lanes that have stopped at a corrupt batch.
+    corrupt: BTreeSet<LaneId>,
+    passed: Monotonic,
+    name: Name,
+    calls: CallHistory,
+    failure_log: FailureLog,
+}
+
+/// Whether the group lets this worker have its name.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Name {
+    /// For all that is known.
+    Ours,
+    Taken,
+}
+
+#[derive(Debug)]
+struct Taken {
+    state: TaskState,
+    since: Monotonic,
+}
+
+impl Account {
+    pub(crate) fn new(telemetry: Arc<Telemetry>, health: WorkerHealth, clock: Clock) -> Self {
+        let passed = clock.mono();
+        let (tasks, blocked) = (BTreeMap::new(), BlockedTasks::new(health.clone()));
+        let (calls, failure_log) = (CallHistory::default(), FailureLog::default());
+        let corrupt = BTreeSet::new();
+        Self {
+            telemetry,
+            health,
+            clock,
+            tasks,
+            blocked,
+            corrupt,
+            passed,
+            name: Name::Ours,
+            calls,
+            failure_log,
+        }
+    }
+
+    /// For those who tell from other threads.
+    pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
+        Arc::clone(&self.telemetry)
+    }
+
+    /// The start goes on: brokers are waited for.
+    pub(crate) fn starting(&mut self) {
+        let now = self.clock.mono();
+        self.health.starting(now);
+        self.pass(now);
+    }
+
+    /// Both producers are initialised and the source is subscribed.
+    pub(crate) fn started(&self, transactional_id: &str) {
+        self.health.producers_ready();
+        // One per producer.
+        let ids = [0, 1].map(|slot| format!("{transactional_id}.{slot}"));
+        self.telemetry.emit(WorkerStarted {
+            transactional_ids: &ids,
+        });
+    }
+
+    /// A turn of the loop ended. How the worker is, is asked only now and then.
+    pub(crate) fn turn(&mut self, status: impl FnOnce(&mut Self, Now) -> WorkerStatus) {
+        let now = self.clock.now();
+        self.health.beat(now.mono);
+        if now.mono.since(self.passed) >= PASS_EVERY {
+            let status = status(self, now);
+            self.telemetry.emit(WorkerSampled(&status));
+        }
+        self.pass(now.mono);
+    }
+
+    /// Records the calls since the previous sample, and logs their failures.
+    pub(crate) fn record_calls(&mut self, counts: CallCounts) {
+        let now = self.clock.mono();
+        for entry in self.failure_log.record(&counts, now) {
+            self.telemetry.emit(entry);
+        }
+        self.calls.record(counts, now);
+    }
+
+    /// Records the last calls of a worker that stops, and logs the failures that no summary has covered.
+    pub(crate) fn record_last_calls(&mut self, counts: CallCounts) {
+        self.record_calls(counts);
+        if let Some(summary) = self.failure_log.flush(self.clock.mono()) {
+            self.telemetry.emit(summary);
+        }
+    }
+
+    /// Adds to a bulletin what the core does not know: the recent calls, which tasks have just left, and all that blocks the
+    /// others.
+    pub(crate) fn complete(&self, bulletin: &mut Bulletin) {
+        bulletin.recent = Some(
+            self.calls
+                .news(self.telemetry.handler_url(), self.clock.mono()),
+        );
+        let (blocked, mut asks) = self.health.hindrances();
+        let of_all = blocked.into_iter().filter(|by| !self.blocked.has(*by));
+        bulletin.blocked = of_all.map(|by| by.as_str().to_owned()).collect();
+        bulletin.tasks.retain(|&task, news| {
+            news.blocked = self
+                .blocked
+                .causes(Partition(task))
+                .map(|by| by.as_str().to_owned())
+                .collect();
+            news.asks = asks.remove(&Partition(task));
+            self.tasks.contains_key(&Partition(task))
+        });
+    }
+
+    fn pass(&mut self, now: Monotonic) {
+        if now.since(self.passed) >= PASS_EVERY {
+            self.passed = now;
+            self.telemetry.emit(TimePassed { now });
+        }
+    }
+
+    /// The group gave partitions; none is an assignment, too.
+    pub(crate) fn assigned(&mut self, partitions: &[Partition]) {
+        self.named();
+        let since = self.clock.mono();
+        self.telemetry.emit(RebalanceSeen {
+            kind: Rebalance::Assigned,
+            partitions,
+        });
+        let restoring = |partition: &Partition| {
+            (
+                *partition,
+                Taken {
+                    state: TaskState::Restoring,
+                    since,
+                },
+            )
+        };
+        self.tasks.extend(partitions.iter().map(restoring));
+        self.count();
+        self.health.assigned(self.tasks.len());
+    }
+
+    /// A task that was stopped begins anew.
+    pub(crate) fn taken_anew(&mut self, partition: Partition) {
+        let since = self.clock.mono();
+        self.tasks.insert(
+            partition,
+            Taken {
+                state: TaskState::Restoring,
+                since,
+            },
+        );
+        self.count();
+    }
+
+    /// What is known of the versions of a task's keys.
+    pub(crate) fn versions(&self, partition: Partition, found: &Restored) {
+        let source = found.lanes.get(Lane::Source.index());
+        if let (Some(keys), Some(LaneStart::Committed(next))) = (&found.keys, source)
+            && keys.versions.is_empty()
+            && next.0 > 0
+        {
+            self.telemetry.emit(VersionsUnknown {
+                partition,
+                next: *next,
+            });
+        }
+    }
+
+    /// The group asks partitions back.
+    pub(crate) fn revoked(&mut self, partitions: &[Partition]) {
+        self.telemetry.emit(RebalanceSeen {
+            kind: Rebalance::Revoked,
+            partitions,
+        });
+        for partition in partitions {
+            if let Some(task) = self.tasks.get_mut(partition) {
+                task.state = TaskState::Leaving;
+            }
+        }
+        self.count();
+    }
+
+    /// The group has taken partitions; this worker is outside until it is assigned again.
+    pub(crate) fn lost(&mut self, partitions: &[Partition]) {
+        self.telemetry.emit(RebalanceSeen {
+            kind: Rebalance::Lost,
+            partitions,
+        });
+        self.health.outside(self.clock.mono());
+    }
+
+    /// The lanes of a task are read.
+    pub(crate) fn opened(&mut self, partition: Partition) {
+        let now = self.clock.mono();
+        if let Some(task) = self.tasks.get_mut(&partition) {
+            task.state = TaskState::Running;
+            let took = now.since(task.since);
+            self.telemetry.emit(TaskRestored { partition, took });
+            self.health.restored(partition);
+        }
+        self.count();
+    }
+
+    /// A task is no longer worked on.
+    pub(crate) fn closed(&mut self, partition: Partition) {
+        if self.tasks.remove(&partition).is_none() {
+            return;
+        }
+        self.telemetry.emit(TaskLeft { partition });
+        self.health.restored(partition);
+        let parts = Part::ALL.map(Stop::Part);
+        for stop in parts.into_iter().chain([
+            Stop::Positions,
+            Stop::Partitions,
+            Stop::Source,
+            Stop::State,
+            Stop::Schemas,
+        ]) {
+            self.blocked.unblock(stop, &[partition]);
+        }
+        self.count();
+    }
+
+    /// This worker leaves its group.
+    pub(crate) fn stopped(&self, reason: &StopReason) {
+        self.health.outside(self.clock.mono());
+        self.telemetry.emit(WorkerStopped { reason });
+    }
+
+    /// It cannot go on.
+    pub(crate) fn fatal(&self, detail: &str) {
+        self.telemetry.emit(FatalError { detail });
+    }
+
+    /// Records were read.
+    pub(crate) fn fetched(&self, lane: Lane, records: &[Record]) {
+        self.telemetry.emit(RecordsFetched {
+            lane,
+            bytes: records.iter().map(size).sum(),
+        });
+    }
+
+    /// Retention deleted records before they were read.
+    pub(crate) fn records_lost(&self, loss: Loss) {
+        let Loss {
+            id: LaneId { partition, lane },
+            from,
+            to,
+        } = loss;
+        if from < to {
+            self.telemetry.emit(RecordsLost {
+                partition,
+                lane,
+                from,
+                to,
+            });
+        }
+    }
+
+    /// The state of a task is being read, so far to here.
+    pub(crate) fn restores(
+        &self,
+        Progress {
+            partition,
+            next,
+            end,
+        }: Progress,
+    ) {
+        if self
+            .tasks
+            .get(&partition)
+            .is_some_and(|task| task.state == TaskState::Restoring)
+        {
+            self.telemetry.emit(TaskRestores {
+                partition,
+                next,
+                end,
+            });
+            self.health.restores(partition, (next, end));
+        }
+    }
+
+    /// A task waits for what it must know to go on.
+    pub(crate) fn waits(&self, partition: Partition, detail: &str) {
+        self.telemetry.emit(TaskWaits { partition, detail });
+    }
+
+    /// Topics of redrive's own do not have a task's partition: it waits until they have.
+    pub(crate) fn too_few_partitions(&mut self, partition: Partition, detail: &str) {
+        if self.tasks.contains_key(&partition) {
+            let now = self.clock.mono();
+            self.telemetry.emit(TooFewPartitions {
+                partition,
+                detail,
+                now,
+            });
+            self.blocked
+                .block(Stop::Partitions, BlockedBy::Partitions, &[partition]);
+            self.health.asks(partition, APPLY.to_owned());
+        }
+    }
+
+    /// They have it.
+    pub(crate) fn has_partitions(&mut self, partition: Partition) {
+        if self
+            .blocked
+            .causes(partition)
+            .any(|by| by == BlockedBy::Partitions)
+        {
+            self.telemetry.emit(PartitionsFollowed {
+                partition,
+                now: self.clock.mono(),
+            });
+            self.blocked.unblock(Stop::Partitions, &[partition]);
+        }
+    }
+
+    /// A task cannot go by its state.
+    pub(crate) fn unusable(&mut self, partition: Partition, detail: String) {
+        if self.tasks.contains_key(&partition) {
+            self.telemetry.emit(StateUnusable {
+                partition,
+                detail: &detail,
+                now: self.clock.mono(),
+            });
+            self.blocked
+                .block(Stop::State, BlockedBy::StateUnusable, &[partition]);
+            self.health.asks(partition, detail);
+        }
+    }
+
+    /// It can.
+    pub(crate) fn usable(&mut self, partition: Partition) {
+        self.telemetry.emit(StateUsable {
+            partition,
+            now: self.clock.mono(),
+        });
+        self.blocked.unblock(Stop::State, &[partition]);
+    }
+
+    /// These tasks wait for the registry, and no others.
+    pub(crate) fn awaits_schemas(&mut self, mut hindered: BTreeMap<Partition, String>) {
+        hindered.retain(|partition, _| self.tasks.contains_key(partition));
+        let before = self.blocked.tasks(BlockedBy::Registry, Stop::Schemas);
+        let free: Vec<_> = before
+            .iter()
+            .copied()
+            .filter(|task| !hindered.contains_key(task))
+            .collect();
+        if !free.is_empty() {
+            self.telemetry.emit(SchemasSettled {
+                partitions: &free,
+                now: self.clock.mono(),
+            });
+            self.blocked.unblock(Stop::Schemas, &free);
+        }
+        let new: Vec<_> = hindered
+            .keys()
+            .copied()
+            .filter(|task| !before.contains(task))
+            .collect();
+        if let Some(detail) = new.first().and_then(|task| hindered.get(task)) {
+            self.telemetry.emit(SchemasAwaited {
+                partitions: &new,
+                detail,
+                now: self.clock.mono(),
+            });
+            self.blocked.block(Stop::Schemas, BlockedBy::Registry, &new);
+        }
+        hindered
+            .into_iter()
+            .for_each(|(task, detail)| self.health.asks(task, detail));
+    }
+
+    /// These lanes have stopped at a corrupt batch, and no others.
+    pub(crate) fn corrupt_batches(&mut self, batches: BTreeMap<LaneId, String>) {
+        let before = std::mem::replace(&mut self.corrupt, batches.keys().copied().collect());
+        let resumed = before
+            .iter()
+            .filter(|id| !batches.contains_key(id))
+            .map(|id| (*id, None));
+        let stopped = batches.iter().filter(|(id, _)| !before.contains(id));
+        let stopped = stopped.map(|(id, detail)| (*id, Some(detail.as_str())));
+        for (LaneId { partition, lane }, detail) in resumed.chain(stopped) {
+            let by = match lane {
+                Lane::Source => BlockedBy::Source,
+                Lane::Tier(_) | Lane::Replay => BlockedBy::Tier,
+                Lane::Control => BlockedBy::Cases,
+                Lane::Held => BlockedBy::State,
+            };
+            self.telemetry.emit(CorruptBatch {
+                partition,
+                lane,
+                by,
+                detail,
+                now: self.clock.mono(),
+            });
+            if let Some(detail) = detail {
+                self.blocked.block(Stop::Corrupt(lane), by, &[partition]);
+                self.health.asks(partition, detail.to_owned());
+            } else {
+                self.blocked.unblock(Stop::Corrupt(lane), &[partition]);
+            }
+        }
+    }
+
+    /// The start offsets of all source partitions are committed.
+    pub(crate) fn start_offsets_committed(&self) {
+        self.health.start_offsets_committed();
+    }
+
+    /// The worker is not ready before [`Self::start_offsets_committed`].
+    pub(crate) fn await_start_offsets(&self) {
+        self.health.await_start_offsets();
+    }
+
+    /// A search for keys to forget was given up.
+    pub(crate) fn sweep_failed(&self, partition: Partition, detail: &str) {
+        self.telemetry.emit(SweepFailed { partition, detail });
+    }
+
+    /// A held record is not where it was written.
+    pub(crate) fn held_missing(&self, partition: Partition, offset: Offset) {
+        self.telemetry.emit(HeldMissing { partition, offset });
+    }
+
+    /// A lane stands behind the end of its log.
+    pub(crate) fn behind_end(&self, id: LaneId, next: Offset, end: Offset) {
+        let LaneId { partition, lane } = id;
+        self.telemetry.emit(LaneBehindEnd {
+            partition,
+            lane,
+            next,
+            end,
+        });
+    }
+
+    /// The topic of a lane is gone: what that blocks waits until it is back.
+    pub(crate) fn vanished(&self, lane: Lane, blocks: Option<BlockedBy>) {
+        blocks.into_iter().for_each(|by| self.health.blocked(by));
+        self.telemetry.emit(LaneVanished {
+            lane,
+            blocks,
+            now: self.clock.mono(),
+        });
+    }
+
+    /// It is there again.
+    pub(crate) fn back(&self, lane: Lane, blocked: Option<BlockedBy>) {
+        blocked.into_iter().for_each(|by| self.health.unblocked(by));
+        self.telemetry.emit(LaneBack {
+            lane,
+            blocked,
+            now: self.clock.mono(),
+        });
+    }
+
+    /// A lane begins at the beginning of a topic that was made anew.
+    pub(crate) fn remade(&self, id: LaneId, left: Offset) {
+        let LaneId { partition, lane } = id;
+        self.telemetry.emit(LaneRemade {
+            partition,
+            lane,
+            left,
+        });
+    }
+
+    /// A transaction came to a result.
+    pub(crate) fn transacted(&self, result: &TransactionResult, records: usize, took: Duration) {
+        self.telemetry.emit(TransactionEnded {
+            result,
+            records,
+            took,
+        });
+    }
+
+    /// What the transactor is at.
+    pub(crate) fn transacting(&self, at: Option<Transacting>) {
+        self.health.transacting(at);
+    }
+
+    /// A transaction takes long.
+    pub(crate) fn transaction_late(&self, age: Duration) {
+        self.telemetry.emit(TransactionLate { age });
+    }
+
+    /// The core reports.
+    pub(crate) fn reported(&mut self, mut report: Report) {
+        // The core may still speak of tasks that have left: nothing would ever tell that they go on.
+        if let Report::Blocked { partitions, .. } = &mut report {
+            partitions.retain(|partition| self.tasks.contains_key(partition));
+            if partitions.is_empty() {
+                return;
+            }
+        }
+        if let Report::Stale { partition, .. } | Report::Full { partition } = &report
+            && !self.tasks.contains_key(partition)
+        {
+            return;
+        }
+        self.telemetry.emit(Reported {
+            report: &report,
+            now: self.clock.mono(),
+        });
+        match &report {
+            Report::Blocked {
+                part,
+                partitions,
+                target,
+                ..
+            } => {
+                // A part is stopped by one topic at a time: what stopped it before no longer does.
+                self.blocked.unblock(Stop::Part(*part), partitions);
+                self.blocked
+                    .block(Stop::Part(*part), (*target).into(), partitions);
+            }
+            Report::Stale { partition, ranges } => {
+                self.blocked
+                    .block(Stop::Positions, BlockedBy::PositionsStale, &[*partition]);
+                self.health
+                    .asks(*partition, self.telemetry.resume_command(ranges));
+            }
+            Report::RepeatsAccepted { partition } => {
+                self.blocked.unblock(Stop::Positions, &[*partition])
+            }
+            Report::Unblocked {
+                part, partitions, ..
+            } => self.blocked.unblock(Stop::Part(*part), partitions),
+            Report::Full { partition } => {
+                self.blocked
+                    .block(Stop::Source, BlockedBy::Held, &[*partition])
+            }
+            Report::Room { partition } => self.blocked.unblock(Stop::Source, &[*partition]),
+            Report::CopiesGone { .. }
+            | Report::HeldLost { .. }
+            | Report::Answered { .. }
+            | Report::Forgotten { .. }
+            | Report::Breaker(_)
+            | Report::Pause { .. }
+            | Report::Trial { .. }
+            | Report::TrialOver { .. }
+            | Report::Replayed(..)
+            | Report::Settled(_)
+            | Report::Broken(_) => {}
+        }
+    }
+
+    /// The brokers do not let this worker read, or be in its group.
+    pub(crate) fn access_refused(&self, detail: &str) {
+        self.telemetry.emit(AccessRefused { detail });
+    }
+
+    /// The group does not take this worker in yet: its name is taken.
+    pub(crate) fn name_taken(&mut self, taken: &NameTaken) {
+        let now = self.clock.mono();
+        self.name = Name::Taken;
+        self.health.blocked(BlockedBy::MemberName);
+        self.health.waits_for_name(now.plus(taken.within));
+        let NameTaken {
+            name,
+            within,
+            detail,
+        } = taken;
+        self.telemetry.emit(MemberNameTaken {
+            name,
+            within: *within,
+            detail,
+            now,
+        });
+    }
+
+    /// The group has taken it in.
+    fn named(&mut self) {
+        match std::mem::replace(&mut self.name, Name::Ours) {
+            Name::Ours => {}
+            Name::Taken => {
+                self.health.unblocked(BlockedBy::MemberName);
+                self.telemetry.emit(MemberNameGiven {
+                    now: self.clock.mono(),
+                });
+            }
+        }
+    }
+
+    /// No broker answers.
+    pub(crate) fn broker_lost(&self, detail: &str) {
+        self.health.blocked(BlockedBy::Broker);
+        self.telemetry.emit(BrokerLost {
+            detail,
+            now: self.clock.mono(),
+        });
+    }
+
+    /// One answers again.
+    pub(crate) fn broker_found(&self) {
+        self.health.unblocked(BlockedBy::Broker);
+        self.telemetry.emit(BrokerFound {
+            now: self.clock.mono(),
+        });
+    }
+
+    fn count(&self) {
+        for state in TaskState::ALL {
+            let count = self
+                .tasks
+                .values()
+                .filter(|task| task.state == state)
+                .count();
+            self.telemetry.emit(TasksCounted { state, count });
+        }
+    }
+}
+
+/// The bytes of a record's key, value and headers.
+fn size(record: &Record) -> usize {
+    let of = |part: &Option<bytes::Bytes>| part.as_ref().map_or(0, bytes::Bytes::len);
+    let headers = record
+        .headers
+        .iter()
+        .map(|header| header.name.as_str().len().saturating_add(of(&header.value)));
+    headers.fold(
+        of(&record.key).saturating_add(of(&record.value)),
+        usize::saturating_add,
+    )
+}

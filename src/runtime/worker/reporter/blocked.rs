@@ -1,0 +1,87 @@
+//! Which tasks of a worker are blocked, and by what.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use redrive_core::event::Part;
+use redrive_core::position::{Lane, Partition};
+use redrive_ops::http::health::WorkerHealth;
+use redrive_telemetry::blocked::BlockedBy;
+
+/// The blocked tasks. Keeps the worker's health up to date with them.
+#[derive(Debug)]
+pub(super) struct BlockedTasks {
+    tasks: BTreeMap<(BlockedBy, Stop), BTreeSet<Partition>>,
+    health: WorkerHealth,
+}
+
+/// What of a task does not go on.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Stop {
+    /// This part of it, until a topic can be written.
+    Part(Part),
+    /// Everything but its answers, until a person accepts repeats.
+    Positions,
+    /// All of it, until redrive's own topics have as many partitions as the source.
+    Partitions,
+    /// Its source, until held records are released.
+    Source,
+    /// All of it, until it can go by its state.
+    State,
+    /// Some of its lanes, until their schemas are there.
+    Schemas,
+    /// One lane, until a corrupt batch can be read or is deleted.
+    Corrupt(Lane),
+}
+
+impl BlockedTasks {
+    pub(super) const fn new(health: WorkerHealth) -> Self {
+        Self {
+            tasks: BTreeMap::new(),
+            health,
+        }
+    }
+
+    pub(super) fn block(&mut self, stop: Stop, by: BlockedBy, partitions: &[Partition]) {
+        self.tasks.entry((by, stop)).or_default().extend(partitions);
+        self.health.blocked(by);
+    }
+
+    pub(super) fn unblock(&mut self, stop: Stop, partitions: &[Partition]) {
+        if matches!(
+            stop,
+            Stop::Positions | Stop::Partitions | Stop::State | Stop::Schemas | Stop::Corrupt(_)
+        ) {
+            partitions
+                .iter()
+                .for_each(|partition| self.health.asks_nothing(*partition));
+        }
+        for ((_, stopped), blocked) in &mut self.tasks {
+            if *stopped == stop {
+                blocked.retain(|partition| !partitions.contains(partition));
+            }
+        }
+        let before: BTreeSet<BlockedBy> = self.tasks.keys().map(|(by, _)| *by).collect();
+        self.tasks.retain(|_, blocked| !blocked.is_empty());
+        before
+            .into_iter()
+            .filter(|by| !self.has(*by))
+            .for_each(|by| self.health.unblocked(by));
+    }
+
+    /// Whether any task is blocked by this.
+    pub(super) fn has(&self, by: BlockedBy) -> bool {
+        self.tasks.keys().any(|(cause, _)| *cause == by)
+    }
+
+    /// What blocks a task.
+    pub(super) fn causes(&self, task: Partition) -> impl Iterator<Item = BlockedBy> {
+        self.tasks
+            .iter()
+            .filter(move |(_, tasks)| tasks.contains(&task))
+            .map(|((by, _), _)| *by)
+    }
+
+    pub(super) fn tasks(&self, by: BlockedBy, stop: Stop) -> BTreeSet<Partition> {
+        self.tasks.get(&(by, stop)).cloned().unwrap_or_default()
+    }
+}

@@ -1,0 +1,370 @@
+//! R15: every dead letter has one case, a case changes step by step, one replay has its record, and what cases and receipts
+//! say is what the topics do.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+
+use redrive_core::case::{self, Case, CaseId, Change, Receipt, Step};
+use redrive_core::control::{self, Answer, Command, Compliance};
+use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::position::Lane;
+use redrive_core::replay::{ReplayId, ReplayResult};
+
+use super::super::cluster::log::Stored;
+use super::super::cluster::transactions::Serial;
+use super::super::cluster::{Cluster, Place, Topic};
+use super::super::lineage::{self, Root};
+use super::copies::Consumed;
+use super::withdrawn::is_cancelled;
+use super::{Checker, Holding, State, broken};
+
+/// What the logs say of cases.
+#[derive(Debug, Default)]
+pub(super) struct Cases {
+    known: BTreeMap<CaseId, Case>,
+    /// Where the replay lane ended when each was last closed or being replayed: copies before that may have met it so.
+    taken_until: BTreeMap<CaseId, i64>,
+    reopened: BTreeSet<CaseId>,
+    /// The replay for which an owner has called the handler.
+    runs: BTreeMap<(Holding, CaseId), ReplayId>,
+    /// The requests that this transaction answers.
+    pub(super) requests: Vec<Root>,
+    /// The copies that it drops, with their offsets.
+    dropped: Vec<(ReplayId, CaseId, i64)>,
+}
+
+/// A step by its case, what was done, the state that it leads to and who has it then.
+type Told = (CaseId, String, case::State, Option<String>);
+
+/// Whether a record of the cases is a step or a receipt.
+pub(super) fn is_filed(stored: &Stored) -> bool {
+    matches!(
+        stored.record.key.as_deref(),
+        Some([0, 0, 0, 1, b'c' | b'r', ..])
+    )
+}
+
+impl Checker {
+    /// A case as it is committed.
+    pub(crate) fn case(&self, id: &CaseId) -> Option<&Case> {
+        self.cases.known.get(id)
+    }
+
+    /// Whether a copy that an operator has sent is taken, by its receipt: its record then begins another life.
+    pub(super) fn takes_copy(
+        &mut self,
+        cluster: &Cluster,
+        serial: Serial,
+        place: Place,
+        copy: &Stored,
+    ) -> Result<bool, Breach> {
+        let ((replay, id), offset) = (
+            replay_of(copy).expect("it was sent so"),
+            copy.record.offset.0,
+        );
+        if receipts(cluster, serial, &replay).any(|receipt| receipt.result == ReplayResult::Dropped)
+        {
+            self.cases.dropped.push((replay, id, offset));
+            return Ok(false);
+        }
+        let root = copy.origin.expect("a copy leads back");
+        let tale = self.tales.get_mut(&root).expect("it has a dead letter");
+        if !matches!(tale.state, State::Dead | State::Dropped)
+            || tale.ends.dead != id.number as usize
+        {
+            return broken(
+                InvariantId::R15,
+                format!("`{replay}` takes `{id}`, whose record is {tale:?}"),
+            );
+        }
+        (tale.state, tale.earlier) = (State::Waiting(place, offset), tale.ends);
+        (tale.attempt, tale.deadline_at, tale.due) = (0, None, 0);
+        self.unfinished += 1;
+        self.holds.forget(root);
+        Ok(true)
+    }
+
+    /// An owner calls the handler for one replay of a case, unless a person has reopened that; never for what is cancelled.
+    pub(super) fn by_one_replay(
+        &mut self,
+        holding: Holding,
+        stored: &Stored,
+    ) -> Result<(), Breach> {
+        if is_cancelled(stored) {
+            return broken(
+                InvariantId::R15,
+                format!("{:?} is cancelled and handled", stored.origin),
+            );
+        }
+        let Some((replay, id)) = replay_of(stored) else {
+            return Ok(());
+        };
+        match self
+            .cases
+            .runs
+            .insert((holding, id.clone()), replay.clone())
+        {
+            Some(other) if other != replay && !self.cases.reopened.contains(&id) => broken(
+                InvariantId::R15,
+                format!("`{id}` is run by `{other}` and by `{replay}`"),
+            ),
+            Some(_) | None => Ok(()),
+        }
+    }
+
+    /// The commands that a transaction says are obeyed, with their tasks.
+    pub(super) fn commands_obeyed(&self, cluster: &Cluster, serial: Serial) -> Vec<(i32, Command)> {
+        let obeyed = |root: &Root| {
+            let (head, command) = control::read(&cluster.log(root.place).at(root.offset)?.record);
+            let (_, answer) = cluster
+                .written(serial, Topic::Cases)
+                .find_map(|(.., stored)| {
+                    let answer =
+                        Answer::read(stored.record.key.as_ref()?, stored.record.value.as_deref());
+                    answer.filter(|(id, _)| head.id.as_ref() == Some(id))
+                })?;
+            (answer.ok()?.compliance == Compliance::Obeyed)
+                .then_some((root.place.partition, command.ok()?))
+        };
+        self.cases.requests.iter().filter_map(obeyed).collect()
+    }
+
+    /// A transaction writes the steps and receipts that its dead letters, requests and replayed records ask for, and no others.
+    pub(super) fn filed(
+        &mut self,
+        cluster: &Cluster,
+        serial: Serial,
+        consumed: &[Consumed],
+    ) -> Result<(), Breach> {
+        let mut expected = self.opened_by(cluster, serial)?;
+        let mut seen = Vec::new();
+        for (_, command) in self.commands_obeyed(cluster, serial) {
+            let Command::Case {
+                id,
+                seen: version,
+                change,
+                ..
+            } = command
+            else {
+                continue;
+            };
+            let state = match change {
+                Change::Claim(_) => case::State::Claimed,
+                Change::Close(closed, _) => closed,
+                Change::Release | Change::Reopen => case::State::Open,
+            };
+            seen.push((id.clone(), version + 1));
+            expected.push((id, change.word().to_owned(), state, None));
+        }
+        self.cases.requests.clear();
+        let mut results = self.results(cluster, consumed, &mut expected);
+        let (mut found, mut asked) = (Vec::new(), Vec::new());
+        let mut entries = 0;
+        for (place, _, stored) in cluster
+            .written(serial, Topic::Cases)
+            .filter(|(.., stored)| is_filed(stored))
+        {
+            let key = stored.record.key.as_ref().expect("it is filed by that");
+            let Some(step) = Step::read(key, stored.record.value.as_ref()) else {
+                entries += 1;
+                continue;
+            };
+            let (what, replay) = (step.story().what, step.case.replay().map(str::to_owned));
+            self.take_step(
+                &step,
+                &what,
+                cluster
+                    .log(Place::lane(Lane::Replay, place.partition))
+                    .end(),
+            )?;
+            asked.extend(
+                step.story()
+                    .by
+                    .map(|_| (step.id.clone(), step.case.version)),
+            );
+            let state = if step.case.state == case::State::Stale {
+                case::State::Duplicate
+            } else {
+                step.case.state
+            };
+            found.push((step.id, what, state, replay));
+        }
+        same("steps", found, expected)?;
+        same("claim-versions", asked, seen)?;
+        for (replay, id, offset) in std::mem::take(&mut self.cases.dropped) {
+            let was_taken = self
+                .cases
+                .taken_until
+                .get(&id)
+                .is_some_and(|end| offset < *end);
+            if is_free(&self.cases.known[&id]) && !was_taken {
+                return broken(
+                    InvariantId::R15,
+                    format!("`{id}` is open, and its copy of `{replay}` is dropped"),
+                );
+            }
+            results.push((replay, id.to_string(), ReplayResult::Dropped, true));
+        }
+        let told = results
+            .iter()
+            .flat_map(|(replay, ..)| receipts(cluster, serial, replay))
+            .map(|receipt| {
+                let result = if receipt.result == ReplayResult::Stale {
+                    ReplayResult::Duplicate
+                } else {
+                    receipt.result
+                };
+                (receipt.replay, receipt.subject, result, receipt.is_first)
+            });
+        same("receipts", vec![entries], vec![results.len()])?;
+        same("receipts", told.collect(), results)
+    }
+
+    /// The first steps of the cases of a transaction's dead letters.
+    fn opened_by(&self, cluster: &Cluster, serial: Serial) -> Result<Vec<Told>, Breach> {
+        let opened = |(.., letter): (Place, i64, &Stored)| {
+            let (root, text) = (letter.origin.expect("it is judged"), |name| {
+                lineage::text(&letter.record.headers, name)
+            });
+            let id = format!("{root}#{}", self.tales[&root].ends.dead);
+            if text("redrive-case") != Some(&id) {
+                return broken(
+                    InvariantId::R15,
+                    format!("`{id}` says that it is {:?}", text("redrive-case")),
+                );
+            }
+            let cancelled = text("redrive-reason") == Some("cancelled");
+            let state = if cancelled {
+                case::State::Cancelled
+            } else {
+                case::State::Open
+            };
+            Ok((
+                id.parse().expect("an id"),
+                "dead-letter".to_owned(),
+                state,
+                None,
+            ))
+        };
+        cluster
+            .written(serial, Topic::DeadLetter)
+            .map(opened)
+            .collect()
+    }
+
+    /// The receipts that the fates of replayed records ask for; adds their steps. What the guard drops counts as a duplicate.
+    fn results(
+        &self,
+        cluster: &Cluster,
+        consumed: &[Consumed],
+        steps: &mut Vec<Told>,
+    ) -> Vec<(ReplayId, String, ReplayResult, bool)> {
+        let mut results = Vec::new();
+        for record in consumed
+            .iter()
+            .filter(|record| self.tales[&record.source].is_replayed())
+        {
+            let stored = cluster
+                .log(record.place)
+                .at(record.offset)
+                .expect("it was consumed");
+            let (replay, id) = replay_of(stored).expect("it keeps its replay on its way");
+            let is_first = stored.by.is_none();
+            let (result, state) = match self.tales[&record.source].state {
+                State::Emitted => (ReplayResult::Recovered, case::State::Recovered),
+                State::Dropped => (ReplayResult::Duplicate, case::State::Duplicate),
+                State::Dead => (ReplayResult::Failed, case::State::Failed),
+                State::Waiting(..) if is_first => (ReplayResult::Waiting, case::State::Replaying),
+                State::Waiting(..) | State::Unread => continue,
+            };
+            steps.push((
+                id.clone(),
+                "replay".to_owned(),
+                state,
+                Some(replay.to_string()),
+            ));
+            results.push((replay, id.to_string(), result, is_first));
+        }
+        results
+    }
+
+    /// A step follows the one before it, as the life of a case allows.
+    fn take_step(&mut self, step: &Step, what: &str, replay_end: i64) -> Result<(), Breach> {
+        let Step { id, case, .. } = step;
+        let before = self.cases.known.insert(id.clone(), case.clone());
+        let follows = before.as_ref().map_or(case.version == 1, |before| {
+            // Owners keep times in seconds.
+            let has_ended = before
+                .lease_end()
+                .is_none_or(|end| end.as_millis() - 1_000 < case.changed.as_millis());
+            let is_own =
+                before.holder.as_ref().map(|holder| &*holder.name) == step.story().by.as_deref();
+            let allowed = match what {
+                "claim" | "close" => is_free(before) && (has_ended || is_own),
+                "release" => before.state == case::State::Claimed,
+                "reopen" => {
+                    before.state.is_closed()
+                        && (before.state != case::State::Failed || before.replay().is_none())
+                }
+                "replay" => {
+                    is_free(before)
+                        || before.state == case::State::Replaying
+                            && before.replay() == case.replay()
+                }
+                _ => false,
+            };
+            let facts = |case: &Case| (case.born.as_millis().max(0) / 1_000, case.by_reference);
+            allowed && case.version == before.version + 1 && facts(case) == facts(before)
+        });
+        if !follows {
+            return broken(
+                InvariantId::R15,
+                format!("`{what}` takes `{id}` from {before:?} to {case:?}"),
+            );
+        }
+        if before.is_some_and(|before| !is_free(&before)) {
+            self.cases.taken_until.insert(id.clone(), replay_end);
+        }
+        self.cases
+            .reopened
+            .extend((what == "reopen").then(|| id.clone()));
+        Ok(())
+    }
+}
+
+fn is_free(case: &Case) -> bool {
+    matches!(case.state, case::State::Open | case::State::Claimed)
+}
+
+/// The replay that a record belongs to, and the case that it is from.
+fn replay_of(stored: &Stored) -> Option<(ReplayId, CaseId)> {
+    let text = |name| lineage::text(&stored.record.headers, name);
+    Some((
+        text("redrive-replay-id")?.parse().ok()?,
+        text("redrive-case")?.parse().ok()?,
+    ))
+}
+
+fn receipts<'a>(
+    cluster: &'a Cluster,
+    serial: Serial,
+    replay: &'a ReplayId,
+) -> impl Iterator<Item = Receipt> {
+    let written = cluster
+        .written(serial, Topic::Cases)
+        .map(|(.., stored)| &stored.record);
+    written
+        .filter_map(|record| Receipt::read(replay, record.key.as_ref()?, record.value.as_deref()))
+}
+
+fn same<T: Ord + Debug>(what: &str, mut found: Vec<T>, mut expected: Vec<T>) -> Result<(), Breach> {
+    found.sort();
+    expected.sort();
+    if found == expected {
+        return Ok(());
+    }
+    broken(
+        InvariantId::R15,
+        format!("the {what} are {found:?}, not {expected:?}"),
+    )
+}

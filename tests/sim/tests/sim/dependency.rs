@@ -1,0 +1,233 @@
+//! What the handlers work on, under a failure policy: it knows what it has applied, and checks R11 to R14 at every call.
+
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::time::Duration;
+
+use redrive_core::control::{self, Command};
+use redrive_core::event::{Delivery, Event, Restored};
+use redrive_core::invariant::{Breach, InvariantId};
+use redrive_core::outcome::{Cause, Failure, Finding, Outcome};
+use redrive_core::position::{Epoch, Lane, Offset};
+use redrive_core::recovery::Charge;
+
+use super::checker::{Holding, broken};
+use super::cluster::Place;
+use super::cluster::log::Isolation;
+use super::lineage::Root;
+use super::planted::Bug;
+use super::reached::Situation;
+use super::source;
+use super::source::Mood;
+use super::world::{WorkerStep, World};
+
+/// The rate is judged over this time.
+const SPAN: Duration = Duration::from_secs(10);
+
+#[derive(Debug, Default)]
+pub(crate) struct Dependency {
+    applied: BTreeSet<Root>,
+    /// Called for by a worker that has lost their task and does not know: nothing can keep those from being repeated.
+    haunted: BTreeSet<Root>,
+    /// Who has taken each task over last, and where its control lane ended then.
+    owners: BTreeMap<i32, (Holding, i64)>,
+    calls: VecDeque<Duration>,
+}
+
+fn root_of(delivery: &Delivery) -> Root {
+    let origin = &delivery.envelope.origin;
+    Root::source(origin.partition.0, origin.offset.0)
+}
+
+impl World {
+    /// Adds what a failure policy needs to what is found of a task.
+    pub(crate) fn taken_over(
+        &mut self,
+        slot: usize,
+        (partition, epoch): (i32, Epoch),
+        places: &[Place],
+        found: &mut Restored,
+    ) {
+        found.ends = places
+            .iter()
+            .map(|place| Offset(self.cluster.log(*place).last_stable()))
+            .collect();
+        let process = self.slots[slot].process();
+        if self.cluster.group.owner(partition) == Some(process) {
+            self.dependency.owners.insert(
+                partition,
+                (
+                    (process, partition, epoch),
+                    found.ends[Lane::Control.index()].0,
+                ),
+            );
+        }
+        let Some(mark) = &mut found.mark else { return };
+        if let Some(suspect) = mark.custody.suspect {
+            self.checker
+                .left_as_suspect(Root::source(partition, suspect.0), mark);
+        }
+        match self.bug {
+            Some(Bug::DoubtForgotten) => mark.custody.doubt = 0,
+            Some(Bug::PauseForgotten) => mark.paused = false,
+            Some(Bug::CondemnedAtOnce) => {
+                mark.custody.charge = mark.custody.suspect.map(Charge::Accused)
+            }
+            _ => {}
+        }
+    }
+
+    /// An execution begins that is going to end like this; false where it ends the process.
+    pub(crate) fn survives(&mut self, slot: usize, delivery: &Delivery, outcome: &Outcome) -> bool {
+        let root = root_of(delivery);
+        self.called(slot, delivery);
+        if source::is_lethal(&self.plan, root) {
+            return false;
+        }
+        let Dependency {
+            applied, haunted, ..
+        } = &self.dependency;
+        if self.plan.policy.verifies() && applied.contains(&root) && !haunted.contains(&root) {
+            self.check(broken(
+                InvariantId::R11,
+                format!("{root:?} is executed again, and was applied"),
+            ));
+        }
+        let applies = match outcome {
+            Outcome::Done(_) => true,
+            Outcome::Failed(failure) => {
+                matches!(failure.cause, Cause::Cut | Cause::TimedOut) && self.random.chance(50)
+            }
+        };
+        self.dependency.applied.extend(applies.then_some(root));
+        true
+    }
+
+    pub(crate) fn verify(&mut self, slot: usize, delivery: &Delivery) {
+        let root = root_of(delivery);
+        self.called(slot, delivery);
+        let silent = Failure {
+            cause: Cause::TimedOut,
+            detail: String::new(),
+            retry_after: None,
+        };
+        let (finding, word) = match self.random.below(10) {
+            draw if draw == 0 || self.mood.0 != Mood::Well => {
+                (Finding::NoAnswer(silent), "no answer")
+            }
+            1 => (Finding::Pending, "pending"),
+            _ if self.dependency.applied.contains(&root) => (
+                Finding::Applied(source::done(self.plan.seed, root, delivery)),
+                "applied",
+            ),
+            _ => (Finding::NotApplied, "not applied"),
+        };
+        self.reached.insert(Situation::Found(word));
+        self.checker
+            .verified(self.slots[slot].process(), delivery, root, &finding);
+        let (takes, event) = (
+            self.random.millis(1, 200),
+            Event::Verified {
+                delivery: delivery.id,
+                finding,
+            },
+        );
+        self.worker_after(slot, takes, WorkerStep::Deliver(Box::new(event)));
+    }
+
+    fn called(&mut self, slot: usize, delivery: &Delivery) {
+        let partition = delivery.id.partition.0;
+        let holding = (self.slots[slot].process(), partition, delivery.id.epoch);
+        match self
+            .dependency
+            .owners
+            .get(&partition)
+            .copied()
+            .filter(|(owner, _)| *owner == holding)
+        {
+            Some((_, asked_to)) => {
+                let checked = self
+                    .within_rate()
+                    .and(self.not_paused(partition, asked_to))
+                    .and(self.alone(slot, delivery));
+                self.check(checked);
+            }
+            None => drop(self.dependency.haunted.insert(root_of(delivery))),
+        }
+    }
+
+    fn within_rate(&mut self) -> Result<(), Breach> {
+        let Some(rate) = self.plan.policy.limits.rate else {
+            return Ok(());
+        };
+        let calls = &mut self.dependency.calls;
+        calls.retain(|at| self.now - *at < SPAN);
+        calls.push_back(self.now);
+        // A bucket holds one token at least, and a probe may owe one.
+        let most =
+            f64::from(rate.count) * SPAN.as_secs_f64() * 1.05 + 2.0 * self.plan.workers as f64;
+        if calls.len() as f64 > most {
+            return broken(
+                InvariantId::R12,
+                format!("{} calls in {SPAN:?} at {rate}", calls.len()),
+            );
+        }
+        Ok(())
+    }
+
+    /// A pause holds once it is answered, or was asked before the task was taken over, until a resume is asked.
+    fn not_paused(&self, partition: i32, asked_to: i64) -> Result<(), Breach> {
+        let place = Place::lane(Lane::Control, partition);
+        let known_to = self
+            .cluster
+            .committed(place)
+            .map_or(0, |known| known.offset)
+            .max(asked_to);
+        for request in self
+            .cluster
+            .read(place, 0, usize::MAX, Isolation::Committed)
+            .iter()
+            .rev()
+        {
+            match control::read(request).1 {
+                Ok(Command::Resume) => break,
+                Ok(Command::Pause) if request.offset.0 < known_to => {
+                    return broken(
+                        InvariantId::R13,
+                        format!(
+                            "task {partition} calls behind the pause at {}",
+                            request.offset
+                        ),
+                    );
+                }
+                _ => {}
+            }
+        }
+        Ok(())
+    }
+
+    fn alone(&self, slot: usize, delivery: &Delivery) -> Result<(), Breach> {
+        let worker = &self.slots[slot];
+        for (partition, epoch) in &worker.epochs {
+            if self
+                .cluster
+                .has_pending_offsets(Place::lane(Lane::Source, *partition))
+            {
+                continue;
+            }
+            let own = self.mark(*partition).filter(|mark| {
+                self.checker
+                    .has_formed((worker.process(), *partition, *epoch), mark)
+            });
+            let suspect = own
+                .and_then(|mark| mark.custody.suspect)
+                .map(|offset| Root::source(*partition, offset.0));
+            if suspect.is_some_and(|suspect| suspect != root_of(delivery)) {
+                return broken(
+                    InvariantId::R14,
+                    format!("{:?} is handled while {suspect:?} is named", delivery.id),
+                );
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,112 @@
+//! Seeds with a failure policy: rules, verification, limits, pauses, records that are due later, too old, or lethal.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use redrive_core::class::Class;
+use redrive_core::control::Command;
+use redrive_core::limits::{BreakerPolicy, Fraction, Limits, Rate};
+use redrive_core::options::{BreakerCounts, Options};
+use redrive_core::policy::{FailurePolicy, Policy, UnknownOutcome};
+use redrive_core::position::TierIndex;
+use redrive_core::record::HeaderName;
+use redrive_core::rule::{Condition, Rule};
+
+use super::asking::asked;
+use super::plan::Plan;
+use super::random::Random;
+
+/// The first of them.
+pub(crate) const FIRST: u64 = 1_000_000_001;
+
+/// A plan with a failure policy, where its seed is one of these.
+pub(crate) fn add(mut plan: Plan) -> Plan {
+    if plan.seed < FIRST {
+        return plan;
+    }
+    let mut random = Random::new(plan.seed ^ 0xfa11);
+    for number in 0..random.below(5) {
+        let (at, partition) = (
+            random.time(Duration::ZERO, plan.faults_end),
+            random.index(plan.partitions as usize) as i32,
+        );
+        let until = random.time(at, plan.faults_end);
+        for (at, command) in [(at, Command::Pause), (until, Command::Resume)] {
+            plan.requests.push((
+                at,
+                partition,
+                asked(&format!("{}-{number}", command.word()), command, at),
+            ));
+        }
+    }
+    Plan {
+        policy: Arc::new(policy(&plan.policy, &mut random)),
+        update: None,
+        ..plan
+    }
+}
+
+/// The engine options that go with a policy. They follow from values that its seed has drawn, so that workers and the checker
+/// agree on them.
+pub(crate) fn options(policy: &Policy) -> Options {
+    let mut options = Options::default();
+    options.adaptive_concurrency = !policy.handler_timeout.as_millis().is_multiple_of(3);
+    if policy
+        .limits
+        .breaker
+        .is_some_and(|breaker| breaker.probe_every.as_millis().is_multiple_of(2))
+    {
+        options.breaker_counts = BreakerCounts::Outages;
+    }
+    options
+}
+
+fn policy(plain: &Policy, random: &mut Random) -> Policy {
+    let seconds = Duration::from_secs;
+    let when = Condition {
+        status: vec![429..=429],
+        ..Condition::default()
+    };
+    let rule = Rule {
+        when,
+        class: Class::Throttled,
+        reason: None,
+        tiers: Some(vec![TierIndex(1)]),
+    };
+    let failing = Fraction::new(0.6).unwrap();
+    let breaker = BreakerPolicy {
+        failing,
+        over: seconds(10),
+        min: 5,
+        probe_every: random.millis(3_000, 15_000),
+    };
+    let breaker = random.chance(60).then_some(breaker);
+    Policy {
+        unknown: if random.chance(60) {
+            UnknownOutcome::Verify
+        } else {
+            plain.unknown
+        },
+        concurrency: *random.pick(&[None, Some(1), Some(4)]),
+        failure: FailurePolicy {
+            rules: Vec::from_iter(random.chance(50).then_some(rule)),
+            expires_after: random.chance(25).then_some(seconds(60)),
+            crash_limit: Some(*random.pick(&[1, 2, 5])),
+        },
+        limits: Limits {
+            rate: random.chance(50).then(|| Rate {
+                count: *random.pick(&[1, 5, 20]),
+                per: seconds(1),
+            }),
+            flood: (breaker.is_some() && random.chance(60)).then_some(Rate {
+                count: 1,
+                per: seconds(20),
+            }),
+            breaker,
+            ..Limits::default()
+        },
+        due: (plain.order.gap_timeout().is_none() && random.chance(30))
+            .then_some(HeaderName::from_static("deliver-at")),
+        ..plain.clone()
+    }
+}

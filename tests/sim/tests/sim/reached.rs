@@ -1,0 +1,274 @@
+//! Which situations the seeds have led to, so that a test can tell what they never tried.
+
+use std::collections::BTreeSet;
+
+use redrive_core::class::Reason;
+use redrive_core::control::{Compliance, Reply};
+use redrive_core::event::{
+    AbortCause, Dropped, FateKind, Part, Report, Suspects, TransactionResult,
+};
+use redrive_core::invariant::Breach;
+use redrive_core::replay::ReplayResult;
+
+use super::plan::{LostVerdict, Micro, Strike};
+use super::world::World;
+
+/// A situation that an ordinary run must lead to.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Situation {
+    Struck(Micro, &'static str),
+    Ended(&'static str),
+    ReadBackCommitted,
+    ReadBackAborted,
+    Twin,
+    Blocked,
+    Unblocked,
+    Unanswered,
+    Answering,
+    Answered,
+    Retried,
+    Hopped,
+    Held,
+    Recalled,
+    Full,
+    Breaker(&'static str),
+    Found(&'static str),
+    Paused,
+    Dead(&'static str),
+    Dropped(Dropped),
+    GivenBackWhileRunning,
+    Replayed(ReplayResult),
+    Obeyed(&'static str),
+    Declined(&'static str),
+}
+
+/// What operators ask of cases and of waiting records.
+const COMMANDS: [&str; 6] = ["claim", "release", "close", "reopen", "expedite", "cancel"];
+
+/// All that were reached.
+pub(crate) type Reached = BTreeSet<Situation>;
+
+/// The word of a strike.
+pub(crate) const fn word(strike: Strike) -> &'static str {
+    match strike {
+        Strike::Crash(_) => "crash",
+        Strike::Pause(_) => "pause",
+        Strike::Delay(_) => "delay",
+        Strike::Expel(_) => "expel",
+        Strike::SelfLoss(_) => "self-loss",
+        Strike::Twin => "twin",
+        Strike::Verdict(LostVerdict::RequestLost) => "request-lost",
+        Strike::Verdict(LostVerdict::ReplyLost) => "reply-lost",
+        Strike::Verdict(LostVerdict::RequestLate(_)) => "request-late",
+        Strike::Verdict(LostVerdict::Repeated(_)) => "repeated",
+        Strike::Passing => "passing",
+    }
+}
+
+/// The situations behind a report.
+fn of_report(report: &Report) -> Vec<Situation> {
+    match report {
+        Report::Blocked {
+            part: Part::Records,
+            ..
+        } => vec![Situation::Blocked],
+        Report::Unblocked {
+            part: Part::Records,
+            ..
+        } => vec![Situation::Unblocked],
+        Report::Blocked {
+            part: Part::Requests,
+            ..
+        } => vec![Situation::Unanswered],
+        Report::Unblocked {
+            part: Part::Requests,
+            ..
+        } => vec![Situation::Answering],
+        Report::Answered { reply, .. } => of_reply(reply)
+            .into_iter()
+            .chain([Situation::Answered])
+            .collect(),
+        Report::Replayed(result, _) => vec![Situation::Replayed(*result)],
+        Report::Settled(fates) => fates
+            .iter()
+            .filter_map(|fate| match &fate.kind {
+                FateKind::Emit | FateKind::Obeyed => None,
+                FateKind::Retry(_) => Some(Situation::Retried),
+                FateKind::Hop => Some(Situation::Hopped),
+                FateKind::Hold => Some(Situation::Held),
+                FateKind::Drop(why) => Some(Situation::Dropped(*why)),
+                FateKind::DeadLetter(verdict) => Some(Situation::Dead(match verdict.reason {
+                    Reason::Exhausted => "exhausted",
+                    Reason::Expired => "expired",
+                    Reason::Lethal => "lethal",
+                    Reason::Deadline => "deadline",
+                    Reason::NoOperationId => "no-operation-id",
+                    Reason::NoKey => "no-key",
+                    Reason::NoVersion => "no-version",
+                    Reason::VersionConflict => "version-conflict",
+                    Reason::VersionGap => "version-gap",
+                    Reason::PredecessorDead => "predecessor-dead",
+                    Reason::DecodeFailed => "decode-failed",
+                    Reason::UnknownSchema => "unknown-schema",
+                    Reason::BadControlHeader => "bad-control-header",
+                    Reason::BadHeaderName => "bad-header-name",
+                    Reason::TooLarge => "too-large",
+                    Reason::Refused => "refused",
+                    Reason::Cancelled => "cancelled",
+                    Reason::Pending | Reason::Connect | Reason::Cut | Reason::Timeout => "unknown",
+                    Reason::Http(_) | Reason::Named(_) => "permanent",
+                })),
+            })
+            .collect(),
+        Report::Breaker(state) => vec![Situation::Breaker(state.as_str())],
+        Report::Pause { .. } => vec![Situation::Paused],
+        Report::Full { .. } => vec![Situation::Full],
+        Report::Forgotten { .. }
+        | Report::Trial { .. }
+        | Report::TrialOver { .. }
+        | Report::Room { .. }
+        | Report::CopiesGone { .. }
+        | Report::HeldLost { .. }
+        | Report::Stale { .. }
+        | Report::RepeatsAccepted { .. }
+        | Report::Broken(_) => Vec::new(),
+    }
+}
+
+fn of_reply(reply: &Reply) -> Option<Situation> {
+    let command = reply.head.command.as_deref()?;
+    let word = COMMANDS
+        .into_iter()
+        .find(|word| command.starts_with(word))?;
+    Some(match reply.answer.compliance {
+        Compliance::Obeyed => Situation::Obeyed(word),
+        Compliance::Refused => Situation::Declined(word),
+    })
+}
+
+/// How a transaction ended.
+pub(crate) const fn of_result(result: &TransactionResult) -> Situation {
+    Situation::Ended(match result {
+        TransactionResult::Committed => "committed",
+        TransactionResult::Aborted(AbortCause::Refused {
+            suspects: Suspects::Each(_),
+            ..
+        }) => "refused",
+        TransactionResult::Aborted(AbortCause::Refused { .. }) => "batch refused",
+        TransactionResult::Aborted(_) => "aborted",
+        TransactionResult::Fenced { .. } => "fenced",
+        TransactionResult::Unknown => "unknown",
+    })
+}
+
+/// What must be among them after an ordinary run.
+pub(crate) fn expected() -> Reached {
+    let strikes = ["crash", "pause", "expel", "self-loss", "twin", "delay"];
+    let mut expected: Reached = Micro::TRANSACT
+        .into_iter()
+        .flat_map(|micro| strikes.map(|strike| Situation::Struck(micro, strike)))
+        .collect();
+    let outside = [
+        Micro::Abort,
+        Micro::Renew,
+        Micro::ReadBack,
+        Micro::Restore,
+        Micro::Action,
+        Micro::Event,
+    ];
+    expected.extend(outside.map(|micro| Situation::Struck(micro, "crash")));
+    expected.extend(
+        [
+            "committed",
+            "aborted",
+            "fenced",
+            "unknown",
+            "refused",
+            "batch refused",
+        ]
+        .map(Situation::Ended),
+    );
+    let reasons = [
+        "exhausted",
+        "deadline",
+        "no-operation-id",
+        "bad-control-header",
+        "bad-header-name",
+        "no-key",
+        "no-version",
+        "version-conflict",
+        "version-gap",
+        "predecessor-dead",
+        "too-large",
+        "refused",
+        "unknown",
+        "permanent",
+    ];
+    expected.extend(reasons.map(Situation::Dead));
+    expected.extend([
+        Situation::ReadBackCommitted,
+        Situation::ReadBackAborted,
+        Situation::Twin,
+        Situation::Blocked,
+        Situation::Unblocked,
+        Situation::Unanswered,
+        Situation::Answering,
+        Situation::Answered,
+        Situation::Retried,
+        Situation::Hopped,
+        Situation::Held,
+        Situation::Recalled,
+        Situation::Full,
+        Situation::Dropped(Dropped::Stale),
+        Situation::Dropped(Dropped::Duplicate),
+        Situation::GivenBackWhileRunning,
+    ]);
+    expected
+}
+
+/// And after one with a failure policy.
+pub(crate) fn expected_under_limits() -> Reached {
+    let mut expected = Reached::from([
+        Situation::Paused,
+        Situation::Dead("lethal"),
+        Situation::Dead("expired"),
+    ]);
+    expected.extend(["failing", "dead-letter-flood", "closing", "closed"].map(Situation::Breaker));
+    expected.extend(["applied", "not applied", "pending", "no answer"].map(Situation::Found));
+    expected
+}
+
+/// And after one with operators, who import nothing.
+pub(crate) fn expected_with_operators() -> Reached {
+    let results = ReplayResult::ALL
+        .into_iter()
+        .filter(|result| *result != ReplayResult::Imported);
+    let mut expected: Reached = results.map(Situation::Replayed).collect();
+    expected.extend(COMMANDS.map(Situation::Obeyed));
+    expected.extend(COMMANDS.map(Situation::Declined));
+    expected.extend([
+        Situation::Dead("cancelled"),
+        Situation::Dropped(Dropped::Withdrawn),
+    ]);
+    expected
+}
+
+impl World {
+    /// Takes in what the core tells people.
+    pub(crate) fn report(&mut self, report: &Report) {
+        self.reached.extend(of_report(report));
+        if let Report::CopiesGone { .. } | Report::HeldLost { .. } = report {
+            self.nothing_is_lost(report);
+        }
+        if let Report::Broken(breach) = report {
+            // A planted bug must be seen from outside, not by the core itself.
+            if self.bug.is_none() {
+                let detail = format!("the core reports: {}", breach.detail);
+                self.check(Err(Breach {
+                    id: breach.id,
+                    detail,
+                }));
+            }
+        }
+    }
+}
