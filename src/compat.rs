@@ -9,7 +9,8 @@ pub mod core {
     }
     pub mod case {
         pub use redrive_core::case::{
-            Case, CaseId, Change, Count, Docket, Holder, Receipt, State, Step, Story, Tally,
+            Case, CaseChangeInfo as Story, CaseId, CaseIndex as Docket, Change, Count, Holder,
+            Receipt, State, Step, Tally,
         };
     }
     pub mod class {
@@ -22,37 +23,40 @@ pub mod core {
     }
     pub mod control {
         pub use redrive_core::control::{
-            Answer, BadAnswer, BadRequestId, Command, Compliance, Head, LONGEST_NAME, Refusal,
-            Reply, Request, RequestId, Trace, Withdrawal, is_name, read,
+            Answer, BadAnswer, BadRequestId, Command, Head, LONGEST_NAME, Refusal, Reply, Request,
+            RequestId, RequestStatus as Compliance, Trace, Withdrawal, is_name, read,
         };
     }
     pub mod custody {
-        pub use redrive_core::recovery::{Charge, Custody};
+        pub use redrive_core::recovery::{CrashEvidence as Charge, RecoveryInfo as Custody};
     }
     pub mod decoded {
         pub use redrive_core::decoded::{AsJson, Decoded, Decoding, Found, Undecodable};
     }
     pub mod envelope {
         pub use redrive_core::envelope::{
-            DeliveryId, Envelope, FirstFailure, Identity, LastFailure, Life,
+            DeliveryId, Envelope, FirstFailure, Identity, LastFailure, RetryState as Life,
         };
     }
     pub mod event {
         pub use redrive_core::event::{
-            AbortCause, Action, Delivery, Dropped, Event, Fate, FateKind, Flaw, Generation,
-            LaneStart, Part, Report, Restored, Slot, StopReason, Suspects, Target, TaskCommit,
-            Transaction, TransactionId, TransactionResult, Write,
+            AbortCause, Action, Delivery, Dropped, Event, Fate, FateKind, Generation, LaneStart,
+            Part, RecordDefect as Flaw, Report, Restored, Slot, StopReason, Suspects, Target,
+            TaskCommit, Transaction, TransactionId, TransactionResult, Write,
         };
     }
     pub mod floor {
-        pub use redrive_core::isolation::{Arbiter, Floor, Stance};
+        pub use redrive_core::isolation::{
+            IsolationGrant as Floor, IsolationLock as Arbiter, IsolationRequest as Stance,
+        };
     }
     pub mod forecast {
         pub use redrive_core::forecast::{Backlog, approximate, forecast, per_second};
     }
     pub mod growth {
         pub use redrive_core::repartition::{
-            Census, Gate, Layout, Move, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage,
+            Barrier as Gate, Layout, Move, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage,
+            StateSnapshot as Census,
         };
     }
     pub mod guard {
@@ -87,7 +91,8 @@ pub mod core {
     }
     pub mod limits {
         pub use redrive_core::limits::{
-            BreakerPolicy, ByShare, Fraction, Limits, Rate, Share, Shares, Spread,
+            BreakerPolicy, ByShare, Fraction, Limits, PartitionCounts as Spread, Rate, Share,
+            Shares,
         };
     }
     pub mod loss {
@@ -98,7 +103,7 @@ pub mod core {
     }
     pub mod outcome {
         pub use redrive_core::outcome::{
-            Cause, Failure, Finding, Outcome, Output, OutputName, Verdict,
+            Cause, Failure, Outcome, Output, OutputName, Verdict, VerifyResult as Finding,
         };
     }
     pub mod pointer {
@@ -106,16 +111,17 @@ pub mod core {
     }
     pub mod policy {
         pub use redrive_core::policy::{
-            Contiguous, DeadLetterPolicy, Equal, FailurePolicy, First, Flow, Guard, HeldBounds,
-            IdentityPolicy, InPlace, Ladder, Latest, OnExhausted, OrderKey, OrderPolicy, Outputs,
-            Policy, Source, TombstoneVersion, Twins, UnknownOutcome, WhileRetrying,
+            Contiguous, DeadLetterPolicy, DuplicateInstances as Twins, Equal, FailurePolicy, First,
+            Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Latest, OnExhausted, OrderKey,
+            OrderPolicy, Outputs, Policy, RetrySchedule as Ladder, Source, TombstoneVersion,
+            UnknownOutcome, WhileRetrying,
         };
     }
     pub mod position {
         pub use redrive_core::position::{
-            BadCommitMark, BadOffsetRange, CommitMark, Epoch, Founding, Going, Lane, LaneMark,
-            Offset, OffsetRange, Origin, Partition, Sequence, TierIndex, TopicId, TopicName,
-            WriterId,
+            BadCommitMark, BadOffsetRange, CommitMark, Epoch, InitialPartitionCount as Founding,
+            Lane, LaneMark, Offset, OffsetRange, Origin, Partition, ResumeState as Going, Sequence,
+            TierIndex, TopicId, TopicName, WriterId,
         };
     }
     pub mod processor {
@@ -125,7 +131,7 @@ pub mod core {
         pub use redrive_core::record::{Header, HeaderName, Record};
     }
     pub mod replay {
-        pub use redrive_core::replay::{Errand, Replay, ReplayId, ReplayResult};
+        pub use redrive_core::replay::{Replay, ReplayId, ReplayKind as Errand, ReplayResult};
     }
     pub mod route {
         pub use redrive_core::route::{
@@ -148,7 +154,9 @@ pub mod core {
         pub use redrive_core::status::{Head, KeyStatus, TaskStatus, WorkerStatus};
     }
     pub mod sweep {
-        pub use redrive_core::expiry::{Sieve, Sweep, Swept};
+        pub use redrive_core::expiry::{
+            ExpiryFilter as Sieve, ExpiryScan as Sweep, ExpiryScanResult as Swept,
+        };
     }
     pub mod time {
         pub use redrive_core::time::{Monotonic, Now, Timestamp, in_words, lasting};
@@ -175,8 +183,9 @@ pub mod topology {
         pub use redrive_topology::model::{
             AdminListen, Auth, Body, Cleanup, FRAMING_HEADERS, FailRule, Format, HandlerSpec, Http,
             HttpHandler, HttpProtocol, IDENTITY_HEADERS, Kafka, LogLevel, Membership, OutputSchema,
-            OwnTopic, Passthrough, Payload, Pipeline, Protocol, Said, SchemaRegistry, Shown, Start,
-            Text, Tier, Token, TopicSettings, Topology, Tracing, Verify, VerifyMethod, Workers,
+            OwnTopic, Passthrough, Payload, Pipeline, Protocol, SchemaRegistry, Shown, Start, Text,
+            Tier, Token, TopicSettings, Topology, Tracing, Verify, VerifyMethod,
+            VerifyStatus as Said, Workers,
         };
     }
 }
@@ -224,12 +233,12 @@ pub mod telemetry {
     pub mod event {
         pub use redrive_telemetry::event::{
             APPLY, AccessRefused, BrokerFound, BrokerLost, ClientSampled, ExecutionEnded,
-            ExecutionStarted, FatalError, Happening, HeldMissing, LaneBack, LaneBehindEnd,
-            LaneRemade, LaneVanished, MemberNameGiven, MemberNameTaken, Operated,
-            PartitionsFollowed, Probed, ProducerRemade, Published, Rebalance, RebalanceSeen,
-            RecordsFetched, RecordsLost, Reloaded, RemakeCause, Reported, RoundTrips,
-            SchemasAwaited, SchemasSettled, StateUnusable, StateUsable, SweepFailed, TaskLeft,
-            TaskRestored, TaskRestores, TaskState, TaskWaits, TasksCounted, TimePassed,
+            ExecutionStarted, FatalError, HeldMissing, LaneBack, LaneBehindEnd, LaneRemade,
+            LaneVanished, MemberNameGiven, MemberNameTaken, Operated, PartitionsFollowed, Probed,
+            ProducerRemade, Published, Rebalance, RebalanceSeen, RecordsFetched, RecordsLost,
+            Reloaded, RemakeCause, Reported, RoundTrips, SchemasAwaited, SchemasSettled,
+            StateUnusable, StateUsable, SweepFailed, TaskLeft, TaskRestored, TaskRestores,
+            TaskState, TaskWaits, TasksCounted, TelemetryEvent as Happening, TimePassed,
             TooFewPartitions, TransactionEnded, TransactionLate, VersionsUnknown, WorkerSampled,
             WorkerStarted, WorkerStopped,
         };

@@ -11,7 +11,7 @@ use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
 use crate::cli::response::Line;
-use redrive_core::control::{Command, Compliance};
+use redrive_core::control::{Command, RequestStatus};
 use redrive_core::time::in_words;
 use redrive_kafka::ops::control_client::{Desk, PATIENCE};
 use redrive_ops::lag::task_list::{grouped, named};
@@ -114,7 +114,7 @@ pub(super) fn ask_all(
 const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
 
 fn is_obeyed(line: &Line) -> bool {
-    line.result == Compliance::Obeyed.as_str()
+    line.result == RequestStatus::Obeyed.as_str()
 }
 
 /// One line for all tasks that have not obeyed for one reason.

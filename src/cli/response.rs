@@ -10,7 +10,7 @@ use crate::cli::check::Output;
 use crate::cli::context::{open_transactions, print_warnings};
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
-use redrive_core::control::{Answer, Compliance, RequestId};
+use redrive_core::control::{Answer, RequestId, RequestStatus};
 use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::{Answers, Desk, PATIENCE};
 use redrive_topology::model::{Pipeline, Topology};
@@ -118,7 +118,7 @@ pub(super) fn print(
     }
     let obeyed = lines
         .iter()
-        .all(|line| line.result == Compliance::Obeyed.as_str());
+        .all(|line| line.result == RequestStatus::Obeyed.as_str());
     Ok(if obeyed {
         ExitCode::SUCCESS
     } else {

@@ -8,7 +8,7 @@ use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use crate::runtime::worker::mailbox::Note;
-use redrive_core::limits::{Limits, Spread};
+use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_topology::model::Pipeline;
 
 /// Tells workers of their limits. Clones are one; notes are sent under its lock, so the last one is the newest.
@@ -21,7 +21,7 @@ type Pipelines = BTreeMap<String, Allotted>;
 struct Allotted {
     limits: Limits,
     partitions: u32,
-    spread: Spread,
+    spread: PartitionCounts,
     workers: Vec<Sender<Note>>,
 }
 
@@ -108,7 +108,7 @@ fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
             .as_ref()
             .and_then(|group| groups.get(group))
             .copied();
-        let spread = Spread {
+        let spread = PartitionCounts {
             pipeline: allotted.partitions,
             group: group.unwrap_or(allotted.partitions),
         };

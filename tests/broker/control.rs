@@ -3,7 +3,7 @@
 use std::io::Write as _;
 use std::process::{Command, Output};
 
-use redrive_core::control::{Answer, Command as Asked, Compliance, Request, RequestId};
+use redrive_core::control::{Answer, Command as Asked, Request, RequestId, RequestStatus};
 use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Pipeline, Topology};
@@ -124,7 +124,7 @@ fn what_is_no_request_or_not_known_is_refused_while_the_pipeline_works() {
     let (id, answer) = &answers(kafka, pipeline)[0];
     assert_eq!(
         (id.as_str(), answer.compliance),
-        ("one", Compliance::Refused)
+        ("one", RequestStatus::Refused)
     );
     assert!(answer.words.contains("older"), "{}", answer.words);
     let told: Vec<_> = audits(kafka, &topology, pipeline)

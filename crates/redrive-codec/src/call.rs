@@ -8,10 +8,12 @@ use crate::frame::Side;
 use crate::output::Writer;
 use crate::registry::Awaited;
 use redrive_core::class::Class;
-use redrive_core::decoded::{AsJson, Undecodable};
+use redrive_core::decoded::AsJson;
 use redrive_core::event::Delivery;
 use redrive_core::mask::Mask;
-use redrive_core::outcome::{Cause, ENCODE_FAILED, Failure, Finding, Outcome, Output, OutputName};
+use redrive_core::outcome::{
+    Cause, ENCODE_FAILED, Failure, Outcome, Output, OutputName, VerifyResult,
+};
 use redrive_core::record::Header;
 use redrive_topology::model::Body;
 
@@ -93,11 +95,11 @@ impl Epilogue {
     }
 
     /// Of a verification.
-    pub fn verified(&self, finding: &mut Finding) {
+    pub fn verified(&self, finding: &mut VerifyResult) {
         match finding {
-            Finding::Applied(outcome) => self.handled(outcome),
-            Finding::NoAnswer(failure) => self.scrub(failure),
-            Finding::NotApplied | Finding::Pending => {}
+            VerifyResult::Applied(outcome) => self.handled(outcome),
+            VerifyResult::NoAnswer(failure) => self.scrub(failure),
+            VerifyResult::NotApplied | VerifyResult::Pending => {}
         }
     }
 

@@ -17,8 +17,8 @@ mod entry;
 mod index;
 
 pub use change::Change;
-pub use entry::{Receipt, Step, Story};
-pub use index::{Count, Docket, Tally};
+pub use entry::{CaseChangeInfo, Receipt, Step};
+pub use index::{CaseIndex, Count, Tally};
 
 /// The name of a case: the source record, and which of its dead letters it is, from 1. Text form: `topic/partition/offset#n`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]

@@ -9,7 +9,7 @@ mod command;
 mod reply;
 mod request;
 
-pub use answer::{Answer, BadAnswer, Compliance};
+pub use answer::{Answer, BadAnswer, RequestStatus};
 pub use command::Command;
 pub use reply::{Reply, Trace, Withdrawal};
 pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, is_name, read};

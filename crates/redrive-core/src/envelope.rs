@@ -37,7 +37,7 @@ pub struct Envelope {
     /// The id that a registry has for the schema of its value, where the pipeline decodes that.
     pub schema_id: Option<u32>,
     /// What has happened to it so far.
-    pub life: Life,
+    pub life: RetryState,
 }
 
 /// The two names of a record. `None` stands for the default, which is only spelled out where it is written.
@@ -83,7 +83,7 @@ impl Envelope {
 
 /// What has happened to a record since it was read from the source, or since its last replay.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Life {
+pub struct RetryState {
     /// Deliveries that have ended in an attempt.
     pub attempt: u32,
     /// Handler executions that have ended.

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-use crate::case::Docket;
+use crate::case::CaseIndex;
 use crate::decoded::AsJson;
 use crate::envelope::{DeliveryId, Envelope};
-use crate::expiry::{Sweep, Swept};
+use crate::expiry::{ExpiryScan, ExpiryScanResult};
 use crate::headers::Packed;
-use crate::isolation::Floor;
-use crate::limits::{Limits, Spread};
-use crate::outcome::{Finding, Outcome};
+use crate::isolation::IsolationGrant;
+use crate::limits::{Limits, PartitionCounts};
+use crate::outcome::{Outcome, VerifyResult};
 use crate::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
 use crate::record::Record;
 use crate::time::Timestamp;
@@ -20,7 +20,7 @@ use crate::time::Timestamp;
 pub use report::{Dropped, Fate, FateKind, Report, StopReason};
 pub use restored::{LaneStart, Restored};
 pub use result::{
-    AbortCause, Flaw, Generation, Slot, Suspects, Target, TransactionId, TransactionResult,
+    AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionId, TransactionResult,
 };
 
 mod report;
@@ -117,7 +117,7 @@ pub enum Event {
         /// The epoch of the action.
         epoch: Epoch,
         /// Its cases.
-        docket: Box<Docket>,
+        docket: Box<CaseIndex>,
     },
     /// Answer to [`Action::Seek`].
     Sought {
@@ -140,7 +140,7 @@ pub enum Event {
         /// The epoch of the action.
         epoch: Epoch,
         /// The old keys.
-        found: Swept,
+        found: ExpiryScanResult,
     },
     /// Answer to [`Action::Handle`].
     Handled {
@@ -154,14 +154,14 @@ pub enum Event {
         /// Which delivery.
         delivery: DeliveryId,
         /// What the handler said.
-        finding: Finding,
+        finding: VerifyResult,
     },
     /// These limits hold from now on.
     Limits(Box<Limits>),
     /// The limits are spread over so many partitions. Comes before the first task, and when that changes.
-    Spread(Spread),
+    Spread(PartitionCounts),
     /// Who in this process may call a handler from now on.
-    Floor(Floor),
+    Floor(IsolationGrant),
     /// Answer to [`Action::Transact`].
     Transacted {
         /// Which transaction.
@@ -258,7 +258,7 @@ pub enum Action {
         missing: Offset,
     },
     /// Look for keys to forget; runs beside the worker's loop. At most one is open per task.
-    Sweep(Box<Sweep>),
+    Sweep(Box<ExpiryScan>),
     /// Run the handler once.
     Handle(Delivery),
     /// Ask the handler whether the work of a record was done.

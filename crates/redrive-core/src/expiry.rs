@@ -18,7 +18,7 @@ const PER_KEY: usize = 80;
 
 /// One pass over a task's partition of the state topic. It must see everything that was committed when it was asked for.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Sweep {
+pub struct ExpiryScan {
     /// The task.
     pub partition: Partition,
     /// Its epoch.
@@ -35,7 +35,7 @@ pub struct Sweep {
 
 /// What a pass has found; nothing where it failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Swept {
+pub struct ExpiryScanResult {
     /// The order keys whose last entry is old, with its version.
     pub old: BTreeMap<Bytes, Version>,
     /// Where the first old entry stands that there was no room for.
@@ -44,25 +44,25 @@ pub struct Swept {
 
 /// A pass that is under way.
 #[derive(Debug)]
-pub struct Sieve {
+pub struct ExpiryFilter {
     at: Timestamp,
     age: Duration,
     room: usize,
     used: usize,
-    found: Swept,
+    found: ExpiryScanResult,
 }
 
-impl Sieve {
-    /// Keeps about `room` bytes of keys. `backlog` is the time of the first record of each of [`Sweep::lanes`]: ages are measured
+impl ExpiryFilter {
+    /// Keeps about `room` bytes of keys. `backlog` is the time of the first record of each of [`ExpiryScan::lanes`]: ages are measured
     /// at the earliest, so that what has waited through a standstill meets the versions that it would have met without it.
-    pub fn new(sweep: &Sweep, backlog: &[Timestamp], room: usize) -> Self {
+    pub fn new(sweep: &ExpiryScan, backlog: &[Timestamp], room: usize) -> Self {
         let at = backlog.iter().copied().fold(sweep.at, Timestamp::min);
         Self {
             at,
             age: sweep.age,
             room,
             used: 0,
-            found: Swept::default(),
+            found: ExpiryScanResult::default(),
         }
     }
 
@@ -89,7 +89,7 @@ impl Sieve {
     }
 
     /// The partition is read to its end.
-    pub fn end(self) -> Swept {
+    pub fn end(self) -> ExpiryScanResult {
         self.found
     }
 }

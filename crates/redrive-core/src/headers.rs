@@ -8,7 +8,7 @@ use std::fmt;
 use bytes::Bytes;
 
 use crate::decoded::{Decoded, Found};
-use crate::envelope::{Envelope, Identity, Life};
+use crate::envelope::{Envelope, Identity, RetryState};
 use crate::policy::{IdentityPolicy, Source};
 use crate::position::Origin;
 use crate::record::{Header, Record};
@@ -122,7 +122,7 @@ pub fn from_source(
         gap_due: None,
         schema_id: None,
         order_key: None,
-        life: Life::default(),
+        life: RetryState::default(),
     };
     (envelope, found)
 }

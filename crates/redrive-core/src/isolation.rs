@@ -6,7 +6,7 @@ use crate::position::WriterId;
 
 /// Who may call, as one worker is told.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Floor {
+pub enum IsolationGrant {
     /// Everybody.
     #[default]
     Shared,
@@ -18,7 +18,7 @@ pub enum Floor {
 
 /// What a worker says of itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Stance {
+pub struct IsolationRequest {
     /// It has a suspect to handle.
     pub wants: bool,
     /// It knows that the floor is taken, and has no call under way.
@@ -27,28 +27,28 @@ pub struct Stance {
 
 /// Gives the floor to one worker at a time.
 #[derive(Debug, Default)]
-pub struct Arbiter {
+pub struct IsolationLock {
     holder: Option<WriterId>,
     /// Those that may have a call under way.
     calling: BTreeSet<u64>,
 }
 
-impl Arbiter {
+impl IsolationLock {
     /// Hears a worker, which goes by the answer before it begins another call. Each asks before its first, and then regularly.
-    pub fn hear(&mut self, worker: WriterId, stance: Stance) -> Floor {
+    pub fn hear(&mut self, worker: WriterId, stance: IsolationRequest) -> IsolationGrant {
         if self.holder.is_none_or(|holder| holder == worker) {
             self.holder = stance.wants.then_some(worker);
         }
         let floor = match self.holder {
-            None => Floor::Shared,
+            None => IsolationGrant::Shared,
             Some(holder)
                 if holder == worker && self.calling.iter().all(|other| *other == worker.0) =>
             {
-                Floor::Ours
+                IsolationGrant::Ours
             }
-            Some(_) => Floor::Taken,
+            Some(_) => IsolationGrant::Taken,
         };
-        if floor != Floor::Taken {
+        if floor != IsolationGrant::Taken {
             self.calling.insert(worker.0);
         } else if stance.rests {
             self.calling.remove(&worker.0);

@@ -155,7 +155,7 @@ pub struct BreakerPolicy {
 
 /// Over how many partitions the limits are spread: a worker's part is its tasks divided by these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Spread {
+pub struct PartitionCounts {
     /// Of the pipeline's source: for the flood.
     pub pipeline: u32,
     /// Of the sources of all pipelines of its group, or its own: for the rate.

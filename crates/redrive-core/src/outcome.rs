@@ -151,7 +151,7 @@ pub const AFTER_SUCCESS: [ReasonName; 3] = [NO_OUTPUT, ANSWER_TOO_LARGE, ENCODE_
 /// The answer to the question whether the work of a record was done.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
-pub enum Finding {
+pub enum VerifyResult {
     /// It was, and this is what its execution would have answered.
     Applied(Outcome),
     /// It was not, and will not be by a call that is still under way.

@@ -14,7 +14,7 @@ use crate::record::HeaderName;
 use crate::time::in_words;
 
 pub use dead_letter::DeadLetterPolicy;
-pub use failure::{FailurePolicy, InPlace, Ladder, UnknownOutcome};
+pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
 
 mod dead_letter;
 mod failure;
@@ -43,7 +43,7 @@ pub struct Policy {
     /// The tries inside one delivery.
     pub in_place: InPlace,
     /// The tiers and how often the last is repeated.
-    pub ladder: Ladder,
+    pub ladder: RetrySchedule,
     /// From the first attempt; nothing is scheduled that could end after it.
     pub deadline: Duration,
     /// What an unknown outcome becomes.
@@ -410,7 +410,7 @@ pub enum TombstoneVersion {
 
 /// Who tells two living workers with one name apart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Twins {
+pub enum DuplicateInstances {
     /// They themselves, by the fences that they deal each other.
     Fences,
     /// The group, which knows its members by name and turns the older of two away at once. One that is still fenced after a
@@ -439,7 +439,7 @@ pub struct Flow {
     /// Offsets of idle lanes are committed again this often, so that the broker never expires them.
     pub recommit: Duration,
     /// Who tells two living workers with one name apart.
-    pub twins: Twins,
+    pub twins: DuplicateInstances,
 }
 
 #[cfg(any(test, feature = "test-util"))]

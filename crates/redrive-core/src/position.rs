@@ -6,7 +6,7 @@ use std::str::FromStr;
 use std::sync::Arc;
 
 use crate::loss::Lost;
-use crate::recovery::Custody;
+use crate::recovery::RecoveryInfo;
 
 /// The number of a partition; also the number of the task that owns it in every lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -200,9 +200,9 @@ pub struct WriterId(pub u64);
 /// How many partitions the source had when the pipeline first started. Every mark of the group hands it on, so that a
 /// partition without an offset is either part of that start, where `start` counts, or has appeared later and is new as a whole.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Founding(pub u32);
+pub struct InitialPartitionCount(pub u32);
 
-impl Founding {
+impl InitialPartitionCount {
     /// Whether a partition was there when the pipeline first started.
     pub fn includes(self, partition: Partition) -> bool {
         u32::try_from(partition.0).is_ok_and(|number| number < self.0)
@@ -235,24 +235,24 @@ pub struct CommitMark {
     /// The worker that wrote it.
     pub writer: WriterId,
     /// What the group was founded on.
-    pub founding: Founding,
+    pub founding: InitialPartitionCount,
     /// The id of the source topic that the offset is of, where the broker told one.
     pub topic: Option<TopicId>,
     /// Whether the task goes on from there.
-    pub going: Going,
+    pub going: ResumeState,
     /// Whether an operator has paused it; the state topic says who.
     pub paused: bool,
     /// Whether its tiers may have records to pass over; the state topic says which.
     pub withdraws: bool,
     /// What its owner may have called the handler for.
-    pub custody: Custody,
+    pub custody: RecoveryInfo,
     /// What it has lost that nobody has acknowledged.
     pub lost: Option<Lost>,
 }
 
 /// Whether a task goes on from its committed offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum Going {
+pub enum ResumeState {
     /// It does.
     #[default]
     On,
@@ -283,9 +283,9 @@ impl fmt::Display for CommitMark {
             write!(f, " lost={lost}")?;
         }
         match self.going {
-            Going::On => Ok(()),
-            Going::Holding(count) => write!(f, " held={count}"),
-            Going::Stale => f.write_str(" stale"),
+            ResumeState::On => Ok(()),
+            ResumeState::Holding(count) => write!(f, " held={count}"),
+            ResumeState::Stale => f.write_str(" stale"),
         }
     }
 }
@@ -396,23 +396,23 @@ impl FromStr for CommitMark {
             return Err(bad());
         }
         let (mut sequence, mut writer, mut founding) = (None, None, None);
-        let (mut topic, mut going, mut withdraws) = (None, Going::On, false);
-        let (mut paused, mut custody, mut lost) = (false, Custody::default(), None);
+        let (mut topic, mut going, mut withdraws) = (None, ResumeState::On, false);
+        let (mut paused, mut custody, mut lost) = (false, RecoveryInfo::default(), None);
         for word in words {
             if let Some(number) = word.strip_prefix("seq=") {
                 sequence = number.parse().ok().map(Sequence);
             } else if let Some(id) = word.strip_prefix("by=") {
                 writer = u64::from_str_radix(id, 16).ok().map(WriterId);
             } else if let Some(partitions) = word.strip_prefix("of=") {
-                founding = partitions.parse().ok().map(Founding);
+                founding = partitions.parse().ok().map(InitialPartitionCount);
             } else if let Some(id) = word.strip_prefix("id=") {
                 topic = id.parse().ok();
             } else if let Some(count) = word.strip_prefix("held=") {
-                going = Going::Holding(count.parse().map_err(|_| bad())?);
+                going = ResumeState::Holding(count.parse().map_err(|_| bad())?);
             } else if let Some(text) = word.strip_prefix("lost=") {
                 lost = Lost::read(text);
             } else if word == "stale" {
-                going = Going::Stale;
+                going = ResumeState::Stale;
             } else if word == "paused" {
                 paused = true;
             } else if word == "withdraws" {

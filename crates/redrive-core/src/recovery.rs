@@ -8,7 +8,7 @@ use crate::time::Monotonic;
 /// The part of a commit mark that tells of calls whose results may never be committed. Records are named by their offset in the
 /// source. Text form, each word only where it says something: ` starts=6 doubt=512 doubt-held=90 suspect=17 accused=17`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Custody {
+pub struct RecoveryInfo {
     /// How many owners in a row have called the handler and made no progress.
     pub starts: u32,
     /// So many records behind the committed offset of each lane may have been executed. Only where that can be verified.
@@ -18,19 +18,19 @@ pub struct Custody {
     /// This record is handled, and nothing else in the whole process.
     pub suspect: Option<Offset>,
     /// An earlier owner has died with a suspect.
-    pub charge: Option<Charge>,
+    pub charge: Option<CrashEvidence>,
 }
 
 /// What stands against a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Charge {
+pub enum CrashEvidence {
     /// A process has died with it alone. So does one that is killed from outside while suspects are handled.
     Accused(Offset),
     /// A second one has.
     Lethal(Offset),
 }
 
-impl Charge {
+impl CrashEvidence {
     /// Whom it stands against.
     pub const fn record(self) -> Offset {
         let (Self::Accused(record) | Self::Lethal(record)) = self;
@@ -38,15 +38,15 @@ impl Charge {
     }
 }
 
-impl Custody {
+impl RecoveryInfo {
     /// What stands against whom, now that the owner who wrote this is gone.
-    pub fn charge_after(&self) -> Option<Charge> {
+    pub fn charge_after(&self) -> Option<CrashEvidence> {
         match (self.suspect, self.charge) {
             (None, charge) => charge,
             (Some(suspect), Some(charge)) if charge.record() == suspect => {
-                Some(Charge::Lethal(suspect))
+                Some(CrashEvidence::Lethal(suspect))
             }
-            (Some(suspect), _) => Some(Charge::Accused(suspect)),
+            (Some(suspect), _) => Some(CrashEvidence::Accused(suspect)),
         }
     }
 
@@ -59,15 +59,15 @@ impl Custody {
             "doubt" => self.doubt = value.parse().ok()?,
             "doubt-held" => self.doubt_held = offset,
             "suspect" => self.suspect = offset,
-            "accused" => self.charge = offset.map(Charge::Accused),
-            "lethal" => self.charge = offset.map(Charge::Lethal),
+            "accused" => self.charge = offset.map(CrashEvidence::Accused),
+            "lethal" => self.charge = offset.map(CrashEvidence::Lethal),
             _ => return None,
         }
         Some(())
     }
 }
 
-impl fmt::Display for Custody {
+impl fmt::Display for RecoveryInfo {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.starts > 0 {
             write!(f, " starts={}", self.starts)?;
@@ -82,8 +82,8 @@ impl fmt::Display for Custody {
             .iter()
             .try_for_each(|offset| write!(f, " suspect={offset}"))?;
         match self.charge {
-            Some(Charge::Accused(offset)) => write!(f, " accused={offset}"),
-            Some(Charge::Lethal(offset)) => write!(f, " lethal={offset}"),
+            Some(CrashEvidence::Accused(offset)) => write!(f, " accused={offset}"),
+            Some(CrashEvidence::Lethal(offset)) => write!(f, " lethal={offset}"),
             None => Ok(()),
         }
     }
@@ -91,10 +91,10 @@ impl fmt::Display for Custody {
 
 /// What the owner of a task knows of its custody.
 #[derive(Debug, Default)]
-pub struct Tenure {
+pub struct RecoveryState {
     /// As the owner before left it, with the charge that follows from that.
-    pub inherited: Custody,
-    pub committed: Custody,
+    pub inherited: RecoveryInfo,
+    pub committed: RecoveryInfo,
     pub claim: Claim,
     /// When the last transaction was formed that the group has taken from this owner.
     pub confirmed: Monotonic,

@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 
-pub use barrier::{Gate, PLACED, PLACED_KEY, STAGE_KEY, Stage};
+pub use barrier::{Barrier, PLACED, PLACED_KEY, STAGE_KEY, Stage};
 pub use partitioner::Partitioner;
 
 mod barrier;
@@ -92,7 +92,7 @@ pub struct Move<'a> {
 
 /// The live entries of all partitions of a state topic.
 #[derive(Debug, Default)]
-pub struct Census {
+pub struct StateSnapshot {
     /// The partitions in which a growth is under way.
     pub stages: BTreeMap<Partition, Stage>,
     /// Those to which one has given their keys.
@@ -128,7 +128,7 @@ struct OfKey<'a> {
     blockers: Vec<(Partition, &'a [u8])>,
 }
 
-impl Census {
+impl StateSnapshot {
     /// Takes in a record of the state topic.
     pub fn take(
         &mut self,

@@ -50,12 +50,12 @@ pub struct Replay {
     /// Whether it goes to the handler though its version, or a newer one, is applied.
     pub is_forced: bool,
     /// What its copy on the replay lane asks for; `None` once it was read from anywhere else.
-    pub errand: Option<Errand>,
+    pub errand: Option<ReplayKind>,
 }
 
 /// What a record of the replay lane asks of the owner of its task. Text form: `redrive-errand`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Errand {
+pub enum ReplayKind {
     /// To handle it anew.
     Replay,
     /// The same, and its value is a corrected one.
@@ -68,7 +68,7 @@ pub enum Errand {
     Cancel(String),
 }
 
-impl fmt::Display for Errand {
+impl fmt::Display for ReplayKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Replay => f.write_str("replay"),
@@ -80,7 +80,7 @@ impl fmt::Display for Errand {
     }
 }
 
-impl FromStr for Errand {
+impl FromStr for ReplayKind {
     type Err = UnknownWord;
 
     fn from_str(text: &str) -> Result<Self, UnknownWord> {

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use crate::class::{Class, Reason};
 use crate::classify::Classified;
-use crate::policy::{InPlace, Ladder, Policy, UnknownOutcome};
+use crate::policy::{InPlace, Policy, RetrySchedule, UnknownOutcome};
 use crate::position::TierIndex;
 use crate::time::Timestamp;
 
@@ -154,7 +154,7 @@ fn rung(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierInde
 
 /// The tier that a record hops to which must still wait for `remaining`: the longest whose delay fits, else the
 /// shortest. `None` where there are no tiers.
-pub fn hop(ladder: &Ladder, remaining: Duration) -> Option<TierIndex> {
+pub fn hop(ladder: &RetrySchedule, remaining: Duration) -> Option<TierIndex> {
     let fitting = ladder.tiers().rev().find(|(_, delay)| *delay <= remaining);
     fitting
         .or_else(|| ladder.tiers().next())

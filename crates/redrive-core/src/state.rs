@@ -20,7 +20,7 @@ mod keys;
 mod pause;
 mod withdrawn;
 
-use crate::position::{Founding, Offset, TopicId, TopicName};
+use crate::position::{InitialPartitionCount, Offset, TopicId, TopicName};
 use crate::time::Timestamp;
 use applied::APPLIED;
 use blockers::BLOCKERS;
@@ -82,7 +82,7 @@ pub struct LanePosition {
     /// The time of writing.
     pub at: Timestamp,
     /// What the group was founded on.
-    pub founding: Founding,
+    pub founding: InitialPartitionCount,
     /// The topic of the lane.
     pub topic: TopicName,
     /// Its id, where the broker told one: it differs where the topic was made anew.
@@ -281,7 +281,7 @@ impl LanePosition {
         };
         let offset = Offset(i64::from_be_bytes(rest.array()?));
         let at = Timestamp::from_millis(i64::from_be_bytes(rest.array()?));
-        let founding = Founding(u32::from_be_bytes(rest.array()?));
+        let founding = InitialPartitionCount(u32::from_be_bytes(rest.array()?));
         let topic = TopicName::new(str::from_utf8(rest.part()?).ok()?);
         let id = match rest.part()? {
             [] => None,

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 use crate::closed::Place;
 use crate::lane::LaneState;
 use crate::task::Block;
-use redrive_core::case::{Case, CaseId, Docket};
+use redrive_core::case::{Case, CaseId, CaseIndex};
 use redrive_core::position::{Lane, Offset, Origin};
 use redrive_core::record::Record;
 
@@ -20,7 +20,7 @@ use redrive_core::record::Record;
 #[derive(Debug, Default)]
 pub(crate) struct Casework {
     /// The cases as they are committed; `None` while they are being read.
-    pub(crate) docket: Option<Box<Docket>>,
+    pub(crate) docket: Option<Box<CaseIndex>>,
     /// A settled record has a case to write before that: the records of the task wait, as if they were blocked.
     pub(crate) awaited: Option<Block>,
     /// Cases as requests have left them that are not committed, with the offset of the last.

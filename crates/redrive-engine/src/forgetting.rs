@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 
-use redrive_core::expiry::Swept;
+use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::guard::KeyHash;
 
 /// A few MiB of hashes. A pass during which more keys are renewed forgets nothing more.
@@ -14,7 +14,7 @@ const MOST_RENEWED: usize = 100_000;
 #[derive(Debug, Default)]
 pub(crate) struct Forgetting {
     /// What is left of the answer, once that is there.
-    pub(crate) found: Option<Swept>,
+    pub(crate) found: Option<ExpiryScanResult>,
     /// The order keys whose tombstones are in the open transaction.
     pub(crate) leaving: Vec<Bytes>,
     renewed: BTreeSet<KeyHash>,

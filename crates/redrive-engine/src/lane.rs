@@ -9,7 +9,7 @@ use crate::closed::Place;
 use crate::limiter::Ticket;
 use redrive_core::classify::Classified;
 use redrive_core::control::Reply;
-use redrive_core::envelope::{DeliveryId, Envelope, Life};
+use redrive_core::envelope::{DeliveryId, Envelope, RetryState};
 use redrive_core::event::{Dropped, FateKind};
 use redrive_core::guard::{Entry as Newest, KeyHash};
 use redrive_core::loss::Lost;
@@ -109,7 +109,7 @@ pub(crate) struct Pending {
     /// Executions of this delivery that were begun.
     pub(crate) executions: u32,
     /// What had happened to it before the guard let it have no effect.
-    pub(crate) judged: Option<Box<Life>>,
+    pub(crate) judged: Option<Box<RetryState>>,
     /// Its place among those held behind its key, where it was released from there.
     pub(crate) held: Option<i64>,
     /// A guard that counts has let it through as the next of its key.
@@ -194,7 +194,7 @@ pub(crate) struct Settled {
     pub(crate) key: Option<KeyHash>,
     pub(crate) follows: Option<Place>,
     pub(crate) due: Option<Timestamp>,
-    pub(crate) judged: Option<Box<Life>>,
+    pub(crate) judged: Option<Box<RetryState>>,
     pub(crate) held: Option<i64>,
     pub(crate) admitted: bool,
     /// What becomes of its key by it; only where a guard keeps that.

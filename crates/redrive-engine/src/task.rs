@@ -18,8 +18,10 @@ use redrive_core::guard::{Entry, KeyHash, KeyHasher, VersionTable};
 use redrive_core::limits::ByShare;
 use redrive_core::loss::Lost;
 use redrive_core::policy::{Guard, OrderPolicy, Policy};
-use redrive_core::position::{Epoch, Founding, Lane, OffsetRange, Sequence, TierIndex, TopicId};
-use redrive_core::recovery::{Standing, Tenure};
+use redrive_core::position::{
+    Epoch, InitialPartitionCount, Lane, OffsetRange, Sequence, TierIndex, TopicId,
+};
+use redrive_core::recovery::{RecoveryState, Standing};
 use redrive_core::state::{Keys, Pause};
 use redrive_core::time::Monotonic;
 
@@ -274,7 +276,7 @@ pub(crate) struct Task {
     pub(crate) lanes: Vec<LaneState>,
     /// The highest number that a transaction of this task has used.
     pub(crate) sequence: Sequence,
-    pub(crate) founding: Founding,
+    pub(crate) founding: InitialPartitionCount,
     /// The keys that are being handled, each with the records that wait for it.
     pub(crate) keys: HashMap<KeyHash, VecDeque<Place>, FixedState>,
     hasher: KeyHasher,
@@ -293,7 +295,7 @@ pub(crate) struct Task {
     pub(crate) stale: Option<Stale>,
     /// Records that have the turn of their key and wait for a call.
     pub(crate) at_gate: ByShare<VecDeque<DeliveryId>>,
-    pub(crate) tenure: Tenure,
+    pub(crate) tenure: RecoveryState,
     /// Who has paused it, as far as its requests are read.
     pub(crate) pause: Option<Pause>,
     /// Whether it is paused as far as they are committed.
@@ -317,7 +319,7 @@ impl Task {
             winds_down: None,
             lanes: Vec::new(),
             sequence: Sequence(0),
-            founding: Founding::default(),
+            founding: InitialPartitionCount::default(),
             keys: HashMap::with_hasher(FixedState::with_seed(seed)),
             hasher: KeyHasher::new(seed),
             guarded: None,
@@ -328,7 +330,7 @@ impl Task {
             notes: Notes::default(),
             stale: None,
             at_gate: ByShare::default(),
-            tenure: Tenure::default(),
+            tenure: RecoveryState::default(),
             pause: None,
             pause_is_noted: false,
             catches_up: false,

@@ -11,7 +11,7 @@ use std::task::{Context, Poll, Waker};
 use futures_util::future::BoxFuture;
 
 use redrive_core::event::Delivery;
-use redrive_core::outcome::{Cause, Failure, Finding, Outcome};
+use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 
 mod build;
 pub mod http;
@@ -60,9 +60,9 @@ pub trait Handler: Send + Sync + 'static {
     fn handle(&self, delivery: Delivery) -> impl Future<Output = Outcome> + Send;
 
     /// Says whether the work of a record was done. Called only where the topology has `verify`; by default it cannot tell.
-    fn verify(&self, _delivery: Delivery) -> impl Future<Output = Finding> + Send {
+    fn verify(&self, _delivery: Delivery) -> impl Future<Output = VerifyResult> + Send {
         let detail = "this handler cannot tell whether work was done".to_owned();
-        std::future::ready(Finding::NoAnswer(Failure {
+        std::future::ready(VerifyResult::NoAnswer(Failure {
             cause: Cause::NotSent,
             detail,
             retry_after: None,
@@ -97,7 +97,7 @@ impl AnyHandler {
     }
 
     /// Says whether the work of a record was done.
-    pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, Finding> {
+    pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, VerifyResult> {
         Arc::clone(&self.0).verify(delivery)
     }
 }
@@ -127,7 +127,7 @@ impl std::fmt::Debug for Caller {
 trait Erased: Send + Sync {
     fn caller(self: Arc<Self>) -> Caller;
     fn handle(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Outcome>;
-    fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Finding>;
+    fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, VerifyResult>;
 }
 
 impl<H: Handler> Erased for H {
@@ -150,7 +150,7 @@ impl<H: Handler> Erased for H {
         Box::pin(async move { Handler::handle(&*self, delivery).await })
     }
 
-    fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, Finding> {
+    fn verify(self: Arc<Self>, delivery: Delivery) -> BoxFuture<'static, VerifyResult> {
         Box::pin(async move { Handler::verify(&*self, delivery).await })
     }
 }

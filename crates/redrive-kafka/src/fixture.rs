@@ -6,7 +6,8 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use redrive_core::policy::{
-    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Twins, UnknownOutcome,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    UnknownOutcome,
 };
 use redrive_core::position::TopicName;
 use redrive_topology::environment::Process;
@@ -104,7 +105,7 @@ pub fn pipeline(name: &str) -> Pipeline {
                 cap: Duration::from_secs(2),
                 budget: Duration::from_secs(10),
             },
-            ladder: Ladder {
+            ladder: RetrySchedule {
                 delays: delays.map(|(_, delay)| delay).to_vec(),
                 last_tier_repeats: 1,
             },
@@ -119,7 +120,7 @@ pub fn pipeline(name: &str) -> Pipeline {
                 revoke: Duration::from_secs(5),
                 transaction_timeout: Duration::from_secs(10),
                 recommit: Duration::from_secs(3600),
-                twins: Twins::Fences,
+                twins: DuplicateInstances::Fences,
             },
             concurrency: None,
             failure: Default::default(),

@@ -5,7 +5,7 @@ use std::time::Duration;
 use prometheus::{CounterVec, IntCounterVec, IntGaugeVec, Opts, Registry};
 
 use crate::Telemetry;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use crate::metrics::register;
 
 /// A client told its statistics.
@@ -34,7 +34,7 @@ pub struct RoundTrips {
     pub took: Duration,
 }
 
-impl Happening for ClientSampled {
+impl TelemetryEvent for ClientSampled {
     fn tell(self, t: &Telemetry) {
         let (families, worker) = (&t.metrics.families().client, t.worker.to_string());
         let labels = [t.pipeline.as_str(), &worker, self.client];

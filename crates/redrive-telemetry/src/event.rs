@@ -47,7 +47,7 @@ pub use worker::{
 };
 
 /// Something that is logged and counted by [`Telemetry::emit`].
-pub trait Happening {
+pub trait TelemetryEvent {
     /// Logs and counts it.
     fn tell(self, telemetry: &Telemetry);
 }

@@ -69,7 +69,7 @@ impl Telemetry {
     }
 
     /// Logs and counts what happened.
-    pub fn emit(&self, event: impl event::Happening) {
+    pub fn emit(&self, event: impl event::TelemetryEvent) {
         event.tell(self);
     }
 

@@ -17,7 +17,7 @@ use redrive_core::classify::{classify, classify_unverified};
 use redrive_core::envelope::Envelope;
 use redrive_core::event::Delivery;
 use redrive_core::limits::Fraction;
-use redrive_core::outcome::{Finding, Outcome, Verdict};
+use redrive_core::outcome::{Outcome, Verdict, VerifyResult};
 use redrive_core::time::Timestamp;
 use redrive_core::trace::TraceContext;
 use redrive_topology::model::{Pipeline, Tracing};
@@ -171,13 +171,13 @@ impl Span {
     }
 
     /// Ends that of a verification.
-    pub fn verified(mut self, finding: &Finding) {
+    pub fn verified(mut self, finding: &VerifyResult) {
         let rules = &self.tracer.pipeline.policy.failure.rules;
         (self.result, self.failure) = match finding {
-            Finding::Applied(_) => ("applied", None),
-            Finding::NotApplied => ("not-applied", None),
-            Finding::Pending => ("pending", None),
-            Finding::NoAnswer(failure) => {
+            VerifyResult::Applied(_) => ("applied", None),
+            VerifyResult::NotApplied => ("not-applied", None),
+            VerifyResult::Pending => ("pending", None),
+            VerifyResult::NoAnswer(failure) => {
                 ("failed", Some(classify_unverified(rules, failure).verdict))
             }
         };

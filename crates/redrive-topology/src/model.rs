@@ -16,7 +16,7 @@ use redrive_core::time::Timestamp;
 pub use payload::{Auth, Body, Format, OutputSchema, Payload, SchemaRegistry};
 pub use settings::{CloudEvents, Edition, HttpOptions, OutputHeaders, PipelineSettings};
 pub use telemetry::{LogLevel, Tracing};
-pub use verify::{Said, Verify, VerifyMethod};
+pub use verify::{Verify, VerifyMethod, VerifyStatus};
 
 mod payload;
 mod settings;

@@ -9,7 +9,7 @@ use crate::parser::{Place, Read, Reading};
 use crate::section::{Field, Section};
 use crate::value::or;
 use redrive_core::class::Class;
-use redrive_core::policy::{Guard, InPlace, Ladder, UnknownOutcome};
+use redrive_core::policy::{Guard, InPlace, RetrySchedule, UnknownOutcome};
 use redrive_core::rule::{Condition, Rule};
 use redrive_core::time::in_words;
 
@@ -158,7 +158,11 @@ impl Retry {
     }
 
     /// The ladder, once it is known that its first step can be taken.
-    pub(crate) fn ladder(&self, reading: &Reading<'_>, handler_timeout: Duration) -> Read<Ladder> {
+    pub(crate) fn ladder(
+        &self,
+        reading: &Reading<'_>,
+        handler_timeout: Duration,
+    ) -> Read<RetrySchedule> {
         let tiers = self.tiers.as_ref().map_err(|reported| *reported)?;
         let deadline = self.deadline?;
         if let Some((first, at)) = tiers.first()
@@ -177,7 +181,7 @@ impl Retry {
             return Err(reading.report_with_hint(Code::DeadlineTooShort, at, message, hint));
         }
         let delays = tiers.iter().map(|(delay, _)| *delay).collect();
-        Ok(Ladder {
+        Ok(RetrySchedule {
             delays,
             last_tier_repeats: self.last_tier_repeats,
         })

@@ -9,7 +9,7 @@ use crate::model::{Membership, Protocol, Workers};
 use crate::parser::Reading;
 use crate::section::Section;
 use crate::value::or;
-use redrive_core::policy::{Flow, Twins};
+use redrive_core::policy::{DuplicateInstances, Flow};
 use redrive_core::time::in_words;
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -40,7 +40,7 @@ impl crate::model::Topology {
                 .is_some_and(|settings| settings.static_needs_name)
             {
                 (pipeline.workers.membership, pipeline.policy.flow.twins) =
-                    (Membership::Dynamic, Twins::Fences);
+                    (Membership::Dynamic, DuplicateInstances::Fences);
             }
         }
         self
@@ -134,11 +134,11 @@ pub(crate) fn read(
         transaction_timeout,
         recommit: RECOMMIT,
         twins: match (workers.membership, protocol) {
-            (Membership::Dynamic, _) => Twins::Fences,
+            (Membership::Dynamic, _) => DuplicateInstances::Fences,
             (Membership::Static, Some(Protocol::Classic) | None) => {
-                Twins::GroupWithin(session_timeout)
+                DuplicateInstances::GroupWithin(session_timeout)
             }
-            (Membership::Static, Some(Protocol::Consumer)) => Twins::Group,
+            (Membership::Static, Some(Protocol::Consumer)) => DuplicateInstances::Group,
         },
     };
     (workers, flow, static_membership)

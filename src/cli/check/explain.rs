@@ -19,7 +19,7 @@ use redrive_core::policy::Policy;
 use redrive_core::position::Lane;
 use redrive_core::route::{self, Next, Step};
 use redrive_core::time::{Timestamp, in_words};
-use redrive_topology::model::{HandlerSpec, Pipeline, Said};
+use redrive_topology::model::{HandlerSpec, Pipeline, VerifyStatus};
 
 mod question;
 
@@ -124,23 +124,25 @@ impl Explanation {
                     return Self::Plain("impossible", "this pipeline has no `verify`");
                 };
                 match (verify.said(rules, &answer.cause), classify(rules, answer)) {
-                    (Some(Said::Applied), failure) if is_2xx(answer) && failure.rule.is_some() => {
+                    (Some(VerifyStatus::Applied), failure)
+                        if is_2xx(answer) && failure.rule.is_some() =>
+                    {
                         Course {
                             in_place: Vec::new(),
                             verifies: true,
                             ..course(failure)
                         }
                     }
-                    (Some(Said::Applied), _) => {
+                    (Some(VerifyStatus::Applied), _) => {
                         return Self::Plain(
                             "applied",
                             "the record is done, with this body as its result",
                         );
                     }
-                    (Some(Said::NotApplied), _) => {
+                    (Some(VerifyStatus::NotApplied), _) => {
                         return Self::Plain("not-applied", "the record may be executed again");
                     }
-                    (Some(Said::Pending), _) => {
+                    (Some(VerifyStatus::Pending), _) => {
                         let verdict = Verdict {
                             class: Class::Unknown,
                             reason: Reason::Pending,

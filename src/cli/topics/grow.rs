@@ -20,7 +20,7 @@ use crate::cli::{BadInput, pipeline_of};
 use redrive_core::policy::OrderKey;
 use redrive_core::position::{Partition, TopicName};
 use redrive_core::repartition::{
-    Census, Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage,
+    Layout, PLACED, PLACED_KEY, Partitioner, Put, STAGE_KEY, Stage, StateSnapshot,
 };
 use redrive_kafka::admin;
 use redrive_kafka::admin::group_info::{Group, until_answered};
@@ -167,8 +167,8 @@ pub(super) fn run(
     Ok(planned(verdict))
 }
 
-fn census(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<Census> {
-    let mut census = Census::default();
+fn census(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<StateSnapshot> {
+    let mut census = StateSnapshot::default();
     StateLog::open(kafka, pipeline)?.read(|it| {
         census.take(
             it.partition,
@@ -267,7 +267,7 @@ impl Growth<'_> {
         )))
     }
 
-    fn look(&self, census: &Census) -> anyhow::Result<Report> {
+    fn look(&self, census: &StateSnapshot) -> anyhow::Result<Report> {
         let Layout {
             partitioner,
             partitions,
@@ -337,7 +337,7 @@ impl Growth<'_> {
     }
 
     /// What of a lane has to be read before keys move.
-    fn unread(&self, topic: &TopicName, census: &Census) -> anyhow::Result<Option<String>> {
+    fn unread(&self, topic: &TopicName, census: &StateSnapshot) -> anyhow::Result<Option<String>> {
         let is_source = *topic == self.pipeline.source;
         if self.pipeline.policy.order.key == OrderKey::Partition
             || (is_source && self.args.accept_misplaced)

@@ -4,7 +4,7 @@ use crate::runtime::worker::fetch_requests::Demand;
 use crate::runtime::worker::{Step, UnderWay, Worker, WorkerError};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{AbortCause, Action, Delivery, Event, Transaction, TransactionResult};
-use redrive_core::outcome::{Finding, Outcome};
+use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
@@ -138,7 +138,7 @@ impl Worker {
             Err(failure) => {
                 self.due.push_back(Event::Verified {
                     delivery: delivery.id,
-                    finding: Finding::NoAnswer(failure),
+                    finding: VerifyResult::NoAnswer(failure),
                 });
             }
         }

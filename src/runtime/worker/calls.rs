@@ -14,7 +14,7 @@ use crate::runtime::worker::mailbox::Note;
 use redrive_codec::Epilogue;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Delivery;
-use redrive_core::outcome::{Finding, Outcome};
+use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_core::position::Partition;
 use redrive_core::trace;
 use redrive_handler::{AnyHandler, Begun, Caller};
@@ -122,7 +122,7 @@ impl Deliveries {
             if let Some(span) = span {
                 span.verified(&finding);
             }
-            if let Finding::Applied(outcome) = &mut finding {
+            if let VerifyResult::Applied(outcome) = &mut finding {
                 trace::pass_on(&delivery.envelope.foreign, outcome);
             }
             // A worker that is gone waits for no answer.

@@ -3,12 +3,12 @@
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use redrive_core::isolation::{Arbiter, Floor, Stance};
+use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 use redrive_core::position::WriterId;
 use redrive_core::time::Monotonic;
 
 /// One for the process, however many topologies it runs: an abort ends them all.
-static ARBITER: LazyLock<Mutex<Arbiter>> = LazyLock::new(Mutex::default);
+static ARBITER: LazyLock<Mutex<IsolationLock>> = LazyLock::new(Mutex::default);
 
 /// A worker that has nothing to say asks no more often, so that records cost no lock.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -17,7 +17,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Seat {
     worker: WriterId,
-    floor: Floor,
+    floor: IsolationGrant,
     ask_at: Monotonic,
 }
 
@@ -25,14 +25,18 @@ impl Seat {
     pub(crate) fn new(worker: WriterId) -> Self {
         Self {
             worker,
-            floor: Floor::Shared,
+            floor: IsolationGrant::Shared,
             ask_at: Monotonic::default(),
         }
     }
 
     /// Who may call, where that has changed. The core must hear it before any other event.
-    pub(crate) fn ask(&mut self, stance: Stance, now: Monotonic) -> Option<Floor> {
-        if self.floor == Floor::Shared && !stance.wants && now < self.ask_at {
+    pub(crate) fn ask(
+        &mut self,
+        stance: IsolationRequest,
+        now: Monotonic,
+    ) -> Option<IsolationGrant> {
+        if self.floor == IsolationGrant::Shared && !stance.wants && now < self.ask_at {
             return None;
         }
         self.ask_at = now.plus(ASK_EVERY);
@@ -47,6 +51,6 @@ impl Drop for Seat {
     }
 }
 
-fn arbiter() -> MutexGuard<'static, Arbiter> {
+fn arbiter() -> MutexGuard<'static, IsolationLock> {
     ARBITER.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -6,8 +6,8 @@ use std::sync::mpsc::{Receiver, Sender, channel};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use redrive_core::envelope::DeliveryId;
-use redrive_core::limits::{Limits, Spread};
-use redrive_core::outcome::{Finding, Outcome};
+use redrive_core::limits::{Limits, PartitionCounts};
+use redrive_core::outcome::{Outcome, VerifyResult};
 use redrive_kafka::consumer::reader::{LaneId, Wake};
 use redrive_kafka::restore::restorer::Found;
 use redrive_kafka::transaction::Answer;
@@ -20,13 +20,13 @@ pub(crate) enum Note {
     /// Executions that were not ready at once have ended.
     Handled(Vec<(DeliveryId, Outcome)>),
     /// A verification has ended.
-    Verified(DeliveryId, Finding),
+    Verified(DeliveryId, VerifyResult),
     /// From the transactor.
     Transactor(Answer),
     /// From the lookup.
     Looked(Found),
     /// These limits hold from now on, over so many partitions.
-    Allotted(Box<Limits>, Spread),
+    Allotted(Box<Limits>, PartitionCounts),
     /// The schema registry has answered.
     Schemas,
     /// The process is to end.

@@ -5,11 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use redrive_core::envelope::{DeliveryId, Envelope, Identity, Life};
+use redrive_core::envelope::{DeliveryId, Envelope, Identity, RetryState};
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_core::policy::{
-    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Twins, UnknownOutcome,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    UnknownOutcome,
 };
 use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName};
@@ -80,7 +81,7 @@ fn policy() -> Policy {
             cap: LONG,
             budget: LONG,
         },
-        ladder: Ladder {
+        ladder: RetrySchedule {
             delays: Vec::new(),
             last_tier_repeats: 1,
         },
@@ -95,7 +96,7 @@ fn policy() -> Policy {
             revoke: LONG,
             transaction_timeout: LONG,
             recommit: LONG,
-            twins: Twins::Fences,
+            twins: DuplicateInstances::Fences,
         },
         concurrency: None,
         failure: Default::default(),
@@ -187,7 +188,7 @@ pub(crate) fn envelope(value: Option<&[u8]>) -> Envelope {
         gap_due: None,
         schema_id: None,
         order_key: None,
-        life: Life::default(),
+        life: RetryState::default(),
     }
 }
 

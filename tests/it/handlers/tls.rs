@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use redrive_core::outcome::{Cause, Finding, Outcome};
+use redrive_core::outcome::{Cause, Outcome, VerifyResult};
 use redrive_topology::model::{HttpHandler, HttpProtocol};
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -134,7 +134,7 @@ async fn a_question_trusts_the_private_authority_though_executions_are_plain() {
     let finding = declared("http://localhost/", &keys)
         .verify(delivery(envelope(None)))
         .await;
-    assert_eq!(finding, Finding::Applied(Outcome::done()));
+    assert_eq!(finding, VerifyResult::Applied(Outcome::done()));
     assert_eq!(serving.join().unwrap(), 1);
 }
 

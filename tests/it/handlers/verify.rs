@@ -1,7 +1,7 @@
 //! The question whether work was done: what is sent, and what each answer is taken for.
 
 use bytes::Bytes;
-use redrive_core::outcome::{Cause, Finding, Outcome};
+use redrive_core::outcome::{Cause, Outcome, VerifyResult};
 use redrive_handler::AnyHandler;
 
 use super::place::{declared, delivery, envelope, status};
@@ -18,7 +18,7 @@ fn asking(server: &Server, path: &str, more: &str) -> AnyHandler {
     )
 }
 
-async fn ask(handler: &AnyHandler, id: &str) -> Finding {
+async fn ask(handler: &AnyHandler, id: &str) -> VerifyResult {
     let mut envelope = envelope(Some(b"card"));
     envelope.identity.operation_id = Some(Bytes::from(id.to_owned()));
     handler.verify(delivery(envelope)).await
@@ -26,7 +26,7 @@ async fn ask(handler: &AnyHandler, id: &str) -> Finding {
 
 async fn unanswered(handler: &AnyHandler, id: &str) -> Cause {
     let finding = ask(handler, id).await;
-    let Finding::NoAnswer(failure) = finding else {
+    let VerifyResult::NoAnswer(failure) = finding else {
         panic!("`{id}`: {finding:?}")
     };
     failure.cause
@@ -45,8 +45,8 @@ async fn by_id(body: &'static str) -> Server {
     .await
 }
 
-fn applied(body: &'static str) -> Finding {
-    Finding::Applied(Outcome::output(&envelope(None), Some(body.into())))
+fn applied(body: &'static str) -> VerifyResult {
+    VerifyResult::Applied(Outcome::output(&envelope(None), Some(body.into())))
 }
 
 #[tokio::test]
@@ -56,10 +56,10 @@ async fn each_status_has_its_finding_and_any_other_is_no_answer() {
     assert_eq!(ask(&handler, "200").await, applied("receipt"));
     assert_eq!(
         ask(&handler, "204").await,
-        Finding::Applied(Outcome::done())
+        VerifyResult::Applied(Outcome::done())
     );
-    assert_eq!(ask(&handler, "404").await, Finding::NotApplied);
-    assert_eq!(ask(&handler, "202").await, Finding::Pending);
+    assert_eq!(ask(&handler, "404").await, VerifyResult::NotApplied);
+    assert_eq!(ask(&handler, "202").await, VerifyResult::Pending);
     for other in [201, 302, 401, 410, 500] {
         assert_eq!(
             unanswered(&handler, &other.to_string()).await,
@@ -74,7 +74,7 @@ async fn the_topology_may_give_statuses_other_meanings() {
     let lists = "handler.http.verify.applied = [409]\nhandler.http.verify.not-applied = [204]";
     let handler = asking(&server, PATH, lists);
     assert_eq!(ask(&handler, "409").await, applied("receipt"));
-    assert_eq!(ask(&handler, "204").await, Finding::NotApplied);
+    assert_eq!(ask(&handler, "204").await, VerifyResult::NotApplied);
     assert_eq!(unanswered(&handler, "404").await, status(404));
 }
 
@@ -88,9 +88,9 @@ async fn an_applied_answer_is_judged_as_that_of_its_execution_would_have_been() 
     );
     assert!(matches!(
         ask(&handler, "200").await,
-        Finding::Applied(Outcome::Failed(_))
+        VerifyResult::Applied(Outcome::Failed(_))
     ));
-    assert_eq!(ask(&handler, "404").await, Finding::NotApplied);
+    assert_eq!(ask(&handler, "404").await, VerifyResult::NotApplied);
 }
 
 #[tokio::test]
@@ -105,11 +105,11 @@ async fn only_a_rule_that_looks_beyond_the_status_overrules_it() {
     };
     assert!(matches!(
         ask(&ruled("header.server = 'gateway'"), "a").await,
-        Finding::NoAnswer(_)
+        VerifyResult::NoAnswer(_)
     ));
     assert_eq!(
         ask(&ruled("status = '4xx'"), "a").await,
-        Finding::NotApplied
+        VerifyResult::NotApplied
     );
 }
 
@@ -164,7 +164,7 @@ async fn an_id_that_would_lead_elsewhere_is_never_asked_for_in_a_path() {
     }
     assert_eq!(
         ask(&asking(&server, "/ops?id={operation-id}", ""), "..").await,
-        Finding::NotApplied
+        VerifyResult::NotApplied
     );
     assert_eq!(server.only().line, "GET /ops?id=.. HTTP/1.1");
 }
@@ -186,7 +186,7 @@ async fn half_an_answer_is_none_whatever_its_head_said() {
 async fn a_question_has_its_own_time_limit() {
     let server = Server::start(|_| async { Reply::SendAndHang(Vec::new()) }).await;
     let handler = asking(&server, PATH, "handler.http.verify.timeout = '2s'");
-    let Finding::NoAnswer(failure) = ask(&handler, "a").await else {
+    let VerifyResult::NoAnswer(failure) = ask(&handler, "a").await else {
         panic!()
     };
     assert_eq!(
@@ -220,5 +220,5 @@ async fn a_refused_token_is_renewed_for_a_question_too() {
     std::fs::remove_file(&path).unwrap();
     assert_eq!(unanswered(&handler, "a").await, Cause::NoToken);
     std::fs::write(&path, "new").unwrap();
-    assert_eq!(ask(&handler, "a").await, Finding::NotApplied);
+    assert_eq!(ask(&handler, "a").await, VerifyResult::NotApplied);
 }

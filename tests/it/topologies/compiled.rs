@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use redrive_core::class::Class;
 use redrive_core::policy::{
-    Equal, Flow, Guard, InPlace, Ladder, Latest, OrderKey, OrderPolicy, Policy, Source,
-    TombstoneVersion, Twins, UnknownOutcome,
+    DuplicateInstances, Equal, Flow, Guard, InPlace, Latest, OrderKey, OrderPolicy, Policy,
+    RetrySchedule, Source, TombstoneVersion, UnknownOutcome,
 };
 use redrive_core::position::{Lane, TierIndex, TopicName};
 use redrive_core::record::HeaderName;
@@ -53,7 +53,7 @@ fn what_is_left_out_has_the_documented_start_value() {
     let delays = vec![Duration::from_secs(5), Duration::from_secs(60)];
     assert_eq!(
         policy.ladder,
-        Ladder {
+        RetrySchedule {
             delays,
             last_tier_repeats: 1
         }
@@ -73,7 +73,7 @@ fn what_is_left_out_has_the_documented_start_value() {
             revoke: Duration::from_secs(5),
             transaction_timeout: Duration::from_secs(10),
             recommit: HOUR,
-            twins: Twins::Fences,
+            twins: DuplicateInstances::Fences,
         }
     );
     let Workers {

@@ -35,7 +35,7 @@ pub struct Step {
 
 /// What was done to a case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Story {
+pub struct CaseChangeInfo {
     /// `dead-letter`, `import`, `replay`, or the word of an operator's [change](super::Change).
     pub what: String,
     /// The person.
@@ -51,12 +51,12 @@ impl Step {
     pub fn new(
         id: CaseId,
         case: Case,
-        Story {
+        CaseChangeInfo {
             what,
             by,
             ticket,
             note,
-        }: &Story,
+        }: &CaseChangeInfo,
     ) -> Self {
         let parts = [
             ("what", Some(what)),
@@ -76,10 +76,10 @@ impl Step {
     }
 
     /// What was done; empty where that cannot be read.
-    pub fn story(&self) -> Story {
+    pub fn story(&self) -> CaseChangeInfo {
         let story: Value = serde_json::from_slice(&self.story).unwrap_or_default();
         let text = |name| Some(story.get(name)?.as_str()?.to_owned());
-        Story {
+        CaseChangeInfo {
             what: text("what").unwrap_or_default(),
             by: text("by"),
             ticket: text("ticket"),

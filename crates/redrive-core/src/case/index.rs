@@ -9,7 +9,7 @@ use crate::time::Timestamp;
 
 /// The last change of every case of one partition of the topic of cases.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct Docket {
+pub struct CaseIndex {
     slots: BTreeMap<Key, Slot>,
     places: Vec<(TopicName, Partition)>,
     holders: Vec<Holder>,
@@ -67,7 +67,7 @@ struct Kind {
     reference: Option<Seconds>,
 }
 
-impl Docket {
+impl CaseIndex {
     /// A case, with its times cut to seconds.
     pub fn case(&self, id: &CaseId) -> Option<Case> {
         let key = Key {

@@ -36,10 +36,10 @@ fn case(state: State, holder: Option<&str>) -> Case {
 }
 
 fn step() -> Step {
-    let story = Story {
+    let story = CaseChangeInfo {
         what: "claim".to_owned(),
         by: Some("ada".to_owned()),
-        ..Story::default()
+        ..CaseChangeInfo::default()
     };
     Step::new(
         id("orders/3/17#1"),
@@ -165,7 +165,7 @@ fn each_state_keeps_its_number_and_its_word() {
         let step = Step::new(
             step().id,
             case(word.parse().unwrap(), None),
-            &Story::default(),
+            &CaseChangeInfo::default(),
         );
         assert_eq!(step.to_bytes()[1], number, "{word}");
         assert_eq!(Step::read(KEY, Some(&step.to_bytes())), Some(step));
@@ -177,7 +177,7 @@ fn nobody_can_act_on_a_case_whose_step_is_cut_or_of_a_newer_format() {
     let cut = (0..42).map(|length| STEP[..length].to_vec());
     for value in cut.chain([[&[2], &STEP[1..]].concat(), [&[1, 99], &STEP[2..]].concat()]) {
         let Step { id, case, .. } = Step::read(KEY, Some(&value.into())).unwrap();
-        let mut docket = Docket::default();
+        let mut docket = CaseIndex::default();
         docket.set(&id, &case);
         docket.forget(at(4_000_000_000));
         let kept = docket.case(&id).unwrap();
@@ -223,7 +223,7 @@ fn a_receipt_is_read_by_its_own_replay_only() {
 
 #[test]
 fn a_docket_keeps_origins_apart_and_gives_back_the_last_change() {
-    let mut docket = Docket::default();
+    let mut docket = CaseIndex::default();
     for name in ["a/0/5#1", "a/0/5#3", "a/0/6#7", "a/1/5#8", "b/0/5#9"] {
         docket.set(&id(name), &case(State::Open, None));
     }
@@ -249,7 +249,7 @@ fn a_docket_keeps_origins_apart_and_gives_back_the_last_change() {
 
 #[test]
 fn a_tally_follows_changes_leases_retention_and_what_is_forgotten() {
-    let mut docket = Docket::default();
+    let mut docket = CaseIndex::default();
     (1..=3)
         .for_each(|number| docket.set(&id(&format!("a/0/5#{number}")), &case(State::Open, None)));
     docket.set(&id("a/0/5#1"), &case(State::Claimed, Some("ada")));
@@ -260,7 +260,7 @@ fn a_tally_follows_changes_leases_retention_and_what_is_forgotten() {
             ..case(State::Recovered, Some("fix"))
         },
     );
-    let counts = |docket: &Docket, kept_since, now| {
+    let counts = |docket: &CaseIndex, kept_since, now| {
         let Tally { states, references } = docket.tally(at(kept_since), at(now));
         let states: Vec<_> = states
             .iter()

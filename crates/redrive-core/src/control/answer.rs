@@ -19,14 +19,14 @@ const LONGEST_WORDS: usize = 2 << 10;
 
 /// Whether a request was carried out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Compliance {
+pub enum RequestStatus {
     /// It was.
     Obeyed,
     /// It was not, and nothing was changed.
     Refused,
 }
 
-impl Compliance {
+impl RequestStatus {
     /// The word in answers, audits and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -40,7 +40,7 @@ impl Compliance {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
     /// Whether it was carried out.
-    pub compliance: Compliance,
+    pub compliance: RequestStatus,
     /// What was done, or why it was not.
     pub words: String,
     /// When that was decided.
@@ -65,8 +65,8 @@ impl Answer {
     /// The answer to a request that was carried out, with what was done, or refused.
     pub fn new(result: Result<String, Refusal>, at: Timestamp, writer: WriterId) -> Self {
         let (compliance, words) = match result {
-            Ok(words) => (Compliance::Obeyed, words),
-            Err(refusal) => (Compliance::Refused, refusal.to_string()),
+            Ok(words) => (RequestStatus::Obeyed, words),
+            Err(refusal) => (RequestStatus::Refused, refusal.to_string()),
         };
         Self {
             compliance,
@@ -116,8 +116,8 @@ impl Answer {
         let text = value.strip_prefix(&[FORMAT])?;
         let value: Value = serde_json::from_slice(text).ok()?;
         let compliance = match value.get("result")?.as_str()? {
-            "obeyed" => Compliance::Obeyed,
-            "refused" => Compliance::Refused,
+            "obeyed" => RequestStatus::Obeyed,
+            "refused" => RequestStatus::Refused,
             _ => return None,
         };
         Some(Self {

@@ -275,7 +275,7 @@ fn junk_on_the_lane_is_no_request_and_is_told_in_few_bytes() {
             Timestamp::from_millis(0),
             WriterId(1),
         );
-        assert_eq!(answer.compliance, Compliance::Refused);
+        assert_eq!(answer.compliance, RequestStatus::Refused);
         let audit = Reply {
             head,
             place,

@@ -4,7 +4,7 @@ use crate::breaker::BreakerState;
 use crate::control::Reply;
 use crate::event::{Part, Target};
 use crate::position::{Lane, OffsetRange, Origin, Partition};
-use crate::recovery::Charge;
+use crate::recovery::CrashEvidence;
 use crate::replay::ReplayResult;
 use crate::state::Pause;
 
@@ -91,7 +91,7 @@ pub enum Report {
         /// How often it was started without progress.
         starts: u32,
         /// What stands against one of them.
-        charge: Option<Charge>,
+        charge: Option<CrashEvidence>,
     },
     /// They are handled side by side again.
     TrialOver {

@@ -1,6 +1,6 @@
 //! What a worker finds of a task that it takes over.
 
-use crate::position::{CommitMark, Founding, Offset, TopicId};
+use crate::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
 use crate::state::{Keys, Pause, Withdrawn};
 
 /// What Kafka knows of a task when it is taken over.
@@ -9,7 +9,7 @@ pub struct Restored {
     /// The mark at the source partition's committed offset.
     pub mark: Option<CommitMark>,
     /// What the group was founded on; handed on with every commit.
-    pub founding: Founding,
+    pub founding: InitialPartitionCount,
     /// Where each lane that is read goes on, in the order of [`crate::policy::Policy::lanes`].
     pub lanes: Vec<LaneStart>,
     /// The id of each lane's topic, in the same order, where the broker told one.

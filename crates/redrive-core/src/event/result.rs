@@ -64,7 +64,7 @@ pub enum AbortCause {
         /// The task that writes it.
         partition: Partition,
         /// What is wrong with it.
-        flaw: Flaw,
+        flaw: RecordDefect,
         /// Which writes it can be.
         suspects: Suspects,
         /// The client's words.
@@ -74,7 +74,7 @@ pub enum AbortCause {
 
 /// What is wrong with a record that is refused as it is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Flaw {
+pub enum RecordDefect {
     /// It, or the batch that it was sent in, is larger than the topic or the client takes.
     TooLarge,
     /// The broker says that it is invalid.

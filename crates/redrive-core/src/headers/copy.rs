@@ -6,11 +6,11 @@ use super::read::{
 };
 use super::{BadControlHeader, NoOperationId, from_source, name};
 use crate::case::CaseId;
-use crate::envelope::{Envelope, Identity, Life};
+use crate::envelope::{Envelope, Identity, RetryState};
 use crate::guard::Version;
 use crate::policy::Policy;
 use crate::record::{Header, Record};
-use crate::replay::{Errand, Replay};
+use crate::replay::{Replay, ReplayKind};
 use crate::time::Timestamp;
 
 /// A record of the replay lane.
@@ -19,7 +19,7 @@ pub struct Copied {
     /// The record as it was at its origin, or as it was corrected.
     pub envelope: Envelope,
     /// What is asked for.
-    pub errand: Errand,
+    pub errand: ReplayKind,
     /// `redrive-due`: it is to wait in a tier first.
     pub due: Option<Timestamp>,
     /// Whose replay it is, where that is said.
@@ -38,8 +38,8 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
     };
     let errand = control
         .optional(&name::ERRAND, parsed)?
-        .unwrap_or(Errand::Replay);
-    if matches!(errand, Errand::Expedite | Errand::Cancel(_)) {
+        .unwrap_or(ReplayKind::Replay);
+    if matches!(errand, ReplayKind::Expedite | ReplayKind::Cancel(_)) {
         return Ok(Copied {
             envelope: read_held(record)?,
             errand,
@@ -55,11 +55,11 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
     let count = |name| {
         Ok(control
             .optional(name, natural)?
-            .filter(|_| errand == Errand::Import)
+            .filter(|_| errand == ReplayKind::Import)
             .unwrap_or(0))
     };
     let life = life(&control, count(&name::ATTEMPT)?, count(&name::EXECUTIONS)?)?;
-    let life = Life {
+    let life = RetryState {
         replay: Some(
             Replay {
                 errand: Some(errand.clone()),
@@ -111,7 +111,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
         life,
         ..found
     };
-    if errand == Errand::Import {
+    if errand == ReplayKind::Import {
         envelope.life.last_failure = Some(last_failure(&control)?);
         envelope.life.is_by_reference = control.optional(&name::PAYLOAD_REF, id)?.is_some();
     }
@@ -125,7 +125,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
 }
 
 /// The headers of a waiting record, for its copy on the replay lane.
-pub fn with_errand(mut headers: Vec<Header>, errand: &Errand) -> Vec<Header> {
+pub fn with_errand(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header> {
     headers.retain(|header| header.name != name::ERRAND);
     headers.push(Header {
         name: name::ERRAND,

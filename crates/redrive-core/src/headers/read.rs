@@ -8,7 +8,7 @@ use bytes::Bytes;
 use super::copy::replay;
 use super::{PREFIX, foreign, is_foreign, name};
 use crate::class::{Class, Reason};
-use crate::envelope::{Envelope, FirstFailure, Identity, LastFailure, Life};
+use crate::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
 use crate::guard::Version;
 use crate::history::History;
 use crate::position::{Offset, Origin, Partition, TopicName};
@@ -193,7 +193,7 @@ pub(super) fn life(
     control: &Control<'_>,
     attempt: u32,
     executions: u32,
-) -> Result<Life, BadControlHeader> {
+) -> Result<RetryState, BadControlHeader> {
     let history: History = control
         .optional(&name::HISTORY, parsed)?
         .unwrap_or_default();
@@ -201,13 +201,13 @@ pub(super) fn life(
         .optional(&name::IN_DOUBT, parsed)?
         .unwrap_or_default();
     let replay = replay(control)?.map(Into::into);
-    let mut life = Life {
+    let mut life = RetryState {
         attempt,
         executions,
         history,
         in_doubt,
         replay,
-        ..Life::default()
+        ..RetryState::default()
     };
     // A replay keeps how it began.
     if executions == 0 && life.replay.is_some() {
@@ -291,9 +291,9 @@ pub fn lenient(record: Record, here: Origin) -> Envelope {
         None,
         None,
         None,
-        Life {
+        RetryState {
             replay,
-            ..Life::default()
+            ..RetryState::default()
         },
     );
     Envelope {

@@ -153,7 +153,7 @@ fn control_headers_on_the_source_are_ignored_and_dropped() {
     ];
     let (envelope, found) = from_source(record(forged), None, origin(), &IdentityPolicy::default());
     assert_eq!(found, Ok(()));
-    assert_eq!(envelope.life, Life::default());
+    assert_eq!(envelope.life, RetryState::default());
     assert!(envelope.foreign.is_empty());
 }
 

@@ -2,7 +2,7 @@
 
 use super::{LONGEST_DETAIL, Packed, Packer, Payload, is_foreign, name};
 use crate::class::{Class, Reason};
-use crate::envelope::{Envelope, FirstFailure, Identity, LastFailure, Life};
+use crate::envelope::{Envelope, FirstFailure, Identity, LastFailure, RetryState};
 use crate::outcome::Verdict;
 use crate::record::Header;
 use crate::time::Timestamp;
@@ -156,7 +156,7 @@ impl Packer {
         }
     }
 
-    fn counts(&mut self, life: &Life) {
+    fn counts(&mut self, life: &RetryState) {
         self.number(&name::ATTEMPT, life.attempt);
         self.number(&name::EXECUTIONS, life.executions);
     }

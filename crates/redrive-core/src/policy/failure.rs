@@ -31,14 +31,14 @@ pub struct InPlace {
 
 /// The ordered tiers of a pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Ladder {
+pub struct RetrySchedule {
     /// The delay of each tier, rising. May be empty.
     pub delays: Vec<Duration>,
     /// How often the last tier is used before a record is exhausted, at least 1.
     pub last_tier_repeats: u32,
 }
 
-impl Ladder {
+impl RetrySchedule {
     /// The delay of a tier of this ladder.
     pub fn delay(&self, tier: TierIndex) -> Option<Duration> {
         self.delays.get(tier.index()).copied()

@@ -31,7 +31,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
             cap: Duration::from_secs(2),
             budget: Duration::from_secs(10),
         },
-        ladder: Ladder {
+        ladder: RetrySchedule {
             delays,
             last_tier_repeats: 1,
         },
@@ -50,7 +50,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
             revoke: Duration::from_secs(5),
             transaction_timeout: Duration::from_secs(10),
             recommit: Duration::from_secs(3600),
-            twins: Twins::Fences,
+            twins: DuplicateInstances::Fences,
         },
     }
 }

@@ -47,14 +47,14 @@ impl Stage {
 
 /// What growths have left in one partition.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Gate {
+pub struct Barrier {
     /// One is under way.
     pub is_closed: bool,
     /// One has given the partition its keys.
     pub is_placed: bool,
 }
 
-impl Gate {
+impl Barrier {
     /// Takes in a record of the state topic.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
         match key {

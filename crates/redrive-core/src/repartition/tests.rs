@@ -81,7 +81,7 @@ fn moved(key: OrderKey, entries: &[Put]) -> Option<Vec<Put>> {
 }
 
 fn moved_under(order: &OrderPolicy, entries: &[Put]) -> Option<Vec<Put>> {
-    let mut census = Census::default();
+    let mut census = StateSnapshot::default();
     for put in entries {
         census.take(put.partition, &put.key, put.value.as_deref(), || {
             put.headers.clone()
@@ -250,7 +250,7 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
     let policy = crate::policy::fixture::policy(&[5]);
     let (at, founding, topic) = (
         Timestamp::from_millis(0),
-        crate::position::Founding(2),
+        crate::position::InitialPartitionCount(2),
         policy.source.clone(),
     );
     let noted = LanePosition {
@@ -261,7 +261,7 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
         topic,
         id: None,
     };
-    let (mut census, pause) = (Census::default(), Pause::default().to_bytes());
+    let (mut census, pause) = (StateSnapshot::default(), Pause::default().to_bytes());
     census.take(
         Partition(0),
         &position_key("source"),

@@ -6,7 +6,7 @@ use std::time::Duration;
 use super::{Applied, BadStateEntry, Blockers, StateEntry, TaskClock, is_held_key};
 use crate::guard::{Entry, KeyHasher, VersionTable, fingerprint};
 use crate::policy::{Guard, OrderPolicy};
-use crate::position::{Going, Offset};
+use crate::position::{Offset, ResumeState};
 use crate::record::Header;
 use crate::repartition::PLACED_KEY;
 use crate::time::Timestamp;
@@ -156,10 +156,10 @@ impl Keys {
     }
 
     /// How many held records are missing of those that the task's last commit has counted.
-    pub fn lost(&self, going: Going) -> usize {
+    pub fn lost(&self, going: ResumeState) -> usize {
         match going {
-            Going::Holding(count) if !self.has_grown => count.saturating_sub(self.held.len()),
-            Going::Holding(_) | Going::On | Going::Stale => 0,
+            ResumeState::Holding(count) if !self.has_grown => count.saturating_sub(self.held.len()),
+            ResumeState::Holding(_) | ResumeState::On | ResumeState::Stale => 0,
         }
     }
 

@@ -49,7 +49,7 @@ fn exact() -> LanePosition {
         offset: Offset(100),
         standing: Standing::Exact,
         at: Timestamp::from_millis(1_700_000_000_000),
-        founding: Founding(6),
+        founding: InitialPartitionCount(6),
         topic: TopicName::new("orders"),
         id: Some(TopicId([
             1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 13, 14, 15, 16,
@@ -61,7 +61,7 @@ fn at_least() -> LanePosition {
     LanePosition {
         offset: Offset(7),
         standing: Standing::AtLeast,
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         id: None,
         ..exact()
     }

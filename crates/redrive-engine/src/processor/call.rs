@@ -17,9 +17,9 @@ use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::{Action, Delivery};
 use redrive_core::invariant::InvariantId;
 use redrive_core::outcome::{
-    Cause, Failure, Finding, NO_OUTPUT, Outcome, Output, OutputName, Verdict,
+    Cause, Failure, NO_OUTPUT, Outcome, Output, OutputName, Verdict, VerifyResult,
 };
-use redrive_core::recovery::Charge;
+use redrive_core::recovery::CrashEvidence;
 use redrive_core::route::{self, Next, Step};
 use redrive_core::time::{Now, in_words};
 
@@ -42,7 +42,8 @@ impl Processor {
         let asks = pending.asks_first(&self.policy);
         if task.tenure.suspect.is_some()
             && (!asks || task.tenure.asking_kills)
-            && task.tenure.inherited.charge == Some(Charge::Lethal(pending.envelope.origin.offset))
+            && task.tenure.inherited.charge
+                == Some(CrashEvidence::Lethal(pending.envelope.origin.offset))
         {
             return Some((
                 Reason::Lethal,
@@ -161,10 +162,9 @@ impl Processor {
         if self.trials.tasks.contains(&id.partition)
             && let Some(task) = self.tasks.get_mut(&id.partition)
         {
-            task.tenure
-                .inherited
-                .charge
-                .take_if(|charge| *charge == Charge::Accused(pending.envelope.origin.offset));
+            task.tenure.inherited.charge.take_if(|charge| {
+                *charge == CrashEvidence::Accused(pending.envelope.origin.offset)
+            });
         }
         match self.checked(outcome) {
             Outcome::Done(outputs) => {
@@ -177,12 +177,12 @@ impl Processor {
         }
     }
 
-    pub(super) fn verified(&mut self, id: DeliveryId, finding: Finding, now: Now) {
+    pub(super) fn verified(&mut self, id: DeliveryId, finding: VerifyResult, now: Now) {
         let Some(mut pending) = self.answered(id) else {
             return;
         };
         match finding {
-            Finding::Applied(outcome) => {
+            VerifyResult::Applied(outcome) => {
                 // An execution of this delivery has counted as a failure, and stays one: all of them may be timing out.
                 if pending.executions == 0 || self.gate.breaker.state().is_open() {
                     self.gate
@@ -198,8 +198,8 @@ impl Processor {
                     }
                 }
             }
-            Finding::NotApplied => self.not_applied(id, pending, now),
-            Finding::Pending => {
+            VerifyResult::NotApplied => self.not_applied(id, pending, now),
+            VerifyResult::Pending => {
                 self.gate.breaker.probe_again(pending.period, now.mono);
                 let verdict = Verdict {
                     class: Class::Unknown,
@@ -216,17 +216,17 @@ impl Processor {
                     route::after_pending(&self.policy, now.wall, pending.envelope.life.deadline_at);
                 self.take_step(id, pending, step, verdict, now);
             }
-            Finding::NoAnswer(Failure {
+            VerifyResult::NoAnswer(Failure {
                 cause: Cause::NoToken,
                 ..
             }) => {
                 self.gate.breaker.open(Trip::NoToken, now.mono);
                 self.pause(id, pending, Duration::ZERO, now);
             }
-            Finding::NoAnswer(failure) if failure.cause.precedes_call() => {
+            VerifyResult::NoAnswer(failure) if failure.cause.precedes_call() => {
                 self.not_called(id, pending, failure, now)
             }
-            Finding::NoAnswer(failure) => {
+            VerifyResult::NoAnswer(failure) => {
                 let classified = classify_unverified(&self.policy.failure.rules, &failure);
                 let sign = self
                     .gate

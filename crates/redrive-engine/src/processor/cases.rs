@@ -10,7 +10,9 @@ use super::Processor;
 use super::write::{entry, payload_of};
 use crate::lane::{Disposition, Settled};
 use crate::task::Block;
-use redrive_core::case::{Case, CaseId, Change, Docket, Holder, Receipt, State, Step, Story};
+use redrive_core::case::{
+    Case, CaseChangeInfo, CaseId, CaseIndex, Change, Holder, Receipt, State, Step,
+};
 use redrive_core::class::Reason;
 use redrive_core::control::{Head, Trace};
 use redrive_core::envelope::Envelope;
@@ -18,7 +20,7 @@ use redrive_core::event::{Dropped, Report, Target, Write};
 use redrive_core::headers::Payload;
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Epoch, Lane, Origin, Partition};
-use redrive_core::replay::{Errand, Replay, ReplayResult};
+use redrive_core::replay::{Replay, ReplayKind, ReplayResult};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 
 /// What one transaction does to the cases of one task.
@@ -31,7 +33,7 @@ pub(super) struct Filing {
 
 /// Writes the steps and the receipt of one settled record.
 struct Clerk<'a> {
-    docket: &'a Docket,
+    docket: &'a CaseIndex,
     filing: &'a mut Filing,
     partition: Partition,
     now: Timestamp,
@@ -44,7 +46,7 @@ impl Processor {
         &mut self,
         partition: Partition,
         epoch: Epoch,
-        docket: Box<Docket>,
+        docket: Box<CaseIndex>,
         now: Now,
     ) {
         let Some(task) = self
@@ -133,7 +135,7 @@ impl Processor {
         } else {
             None
         };
-        let story = Story {
+        let story = CaseChangeInfo {
             what: change.word().to_owned(),
             by: head.by.clone(),
             ticket: head.ticket.clone(),
@@ -195,7 +197,7 @@ impl Processor {
 
 impl Filing {
     /// It is committed: what people are to hear of it.
-    pub(super) fn commit(&self, docket: &mut Docket) -> impl Iterator<Item = Report> + use<'_> {
+    pub(super) fn commit(&self, docket: &mut CaseIndex) -> impl Iterator<Item = Report> + use<'_> {
         self.cases
             .iter()
             .for_each(|(id, case)| docket.set(id, case));
@@ -218,7 +220,7 @@ pub(super) fn is_imported(envelope: &Envelope) -> bool {
         .life
         .replay
         .as_ref()
-        .is_some_and(|replay| replay.errand == Some(Errand::Import))
+        .is_some_and(|replay| replay.errand == Some(ReplayKind::Import))
 }
 
 impl Clerk<'_> {
@@ -276,10 +278,10 @@ impl Clerk<'_> {
         self.write(&Step::new(
             id.clone(),
             case,
-            &Story {
+            &CaseChangeInfo {
                 what,
                 note,
-                ..Story::default()
+                ..CaseChangeInfo::default()
             },
         ));
         id
@@ -358,7 +360,7 @@ impl Clerk<'_> {
             let case = case
                 .unwrap_or(Case::open(self.now, *origin_timestamp))
                 .next(state, Some(holder), self.now);
-            let edited = (is_first && replay.errand == Some(Errand::Edit))
+            let edited = (is_first && replay.errand == Some(ReplayKind::Edit))
                 .then(|| format!("with the value of `{copy}`"));
             let forced = (is_first && replay.is_forced).then(|| "forced past the guard".to_owned());
             let notes: Vec<String> = edited
@@ -370,10 +372,10 @@ impl Clerk<'_> {
             self.write(&Step::new(
                 id,
                 case,
-                &Story {
+                &CaseChangeInfo {
                     what: "replay".to_owned(),
                     note,
-                    ..Story::default()
+                    ..CaseChangeInfo::default()
                 },
             ));
         }

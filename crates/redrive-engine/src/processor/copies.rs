@@ -15,7 +15,7 @@ use redrive_core::headers::{self, Copied, NoOperationId};
 use redrive_core::outcome::Verdict;
 use redrive_core::position::Origin;
 use redrive_core::record::Record;
-use redrive_core::replay::Errand;
+use redrive_core::replay::ReplayKind;
 use redrive_core::route;
 use redrive_core::time::{Now, Timestamp};
 
@@ -46,11 +46,11 @@ impl Processor {
             Err(bad) => return self.unbelievable(id, record, here, &bad, now),
         };
         let admission = match errand {
-            Errand::Replay | Errand::Edit | Errand::Import => {
+            ReplayKind::Replay | ReplayKind::Edit | ReplayKind::Import => {
                 self.admission(id, &envelope, (&errand, operator.as_deref()), now.wall)
             }
             // Its request was judged.
-            Errand::Expedite | Errand::Cancel(_) => Admission::Taken,
+            ReplayKind::Expedite | ReplayKind::Cancel(_) => Admission::Taken,
         };
         match admission {
             Admission::Taken => {}
@@ -67,7 +67,7 @@ impl Processor {
             envelope.life.last_failure.as_ref().map(|last| last.class),
         );
         match errand {
-            Errand::Import => {
+            ReplayKind::Import => {
                 if let Some(id) = self.default_id.of(&envelope) {
                     envelope.identity.event_id = Some(id);
                 }
@@ -84,7 +84,7 @@ impl Processor {
                     fate: Disposition::DeadLetter(verdict),
                 }
             }
-            Errand::Cancel(words) => {
+            ReplayKind::Cancel(words) => {
                 envelope.order_key = order_key_in(&decoding);
                 let verdict = Verdict {
                     class: class.unwrap_or(Class::Permanent),
@@ -92,8 +92,8 @@ impl Processor {
                 };
                 self.dead(id, envelope.into(), verdict, words, now)
             }
-            Errand::Expedite => self.ordered(id, envelope.into(), decoding, None, now),
-            Errand::Replay | Errand::Edit => {
+            ReplayKind::Expedite => self.ordered(id, envelope.into(), decoding, None, now),
+            ReplayKind::Replay | ReplayKind::Edit => {
                 let wait = due.map(|due| due.since(record.timestamp));
                 self.anew(id, (envelope.into(), named), decoding, wait, now)
             }
@@ -142,7 +142,7 @@ impl Processor {
         &mut self,
         id: DeliveryId,
         envelope: &Envelope,
-        (errand, operator): (&Errand, Option<&str>),
+        (errand, operator): (&ReplayKind, Option<&str>),
         now: Timestamp,
     ) -> Admission {
         let Some(number) = envelope.life.replay.as_ref().and_then(|replay| replay.case) else {
@@ -170,8 +170,11 @@ impl Processor {
             return Admission::NotYet;
         };
         let is_free = match errand {
-            Errand::Import => !docket.has_record(&case, envelope.origin_timestamp),
-            Errand::Replay | Errand::Edit | Errand::Expedite | Errand::Cancel(_) => {
+            ReplayKind::Import => !docket.has_record(&case, envelope.origin_timestamp),
+            ReplayKind::Replay
+            | ReplayKind::Edit
+            | ReplayKind::Expedite
+            | ReplayKind::Cancel(_) => {
                 docket.case(&case).is_none_or(|case| {
                     // It may have been claimed since the replay was planned.
                     let is_of_another = case
@@ -184,7 +187,7 @@ impl Processor {
         };
         match casework.copied.get(&case) {
             // Whether that is the same record shows once it is committed.
-            Some(_) if *errand == Errand::Import => Admission::NotYet,
+            Some(_) if *errand == ReplayKind::Import => Admission::NotYet,
             None if is_free => {
                 casework.copied.insert(case, id.offset);
                 Admission::Taken

@@ -6,7 +6,7 @@ use crate::task::{Phase, Task};
 use redrive_core::event::{Action, LaneStart, Report, Restored};
 use redrive_core::limits::Share;
 use redrive_core::position::{Lane, Partition};
-use redrive_core::recovery::{Claim, Custody, Standing};
+use redrive_core::recovery::{Claim, RecoveryInfo, Standing};
 use redrive_core::time::Now;
 
 impl Processor {
@@ -16,7 +16,7 @@ impl Processor {
             return;
         };
         let left = found.mark.map(|mark| mark.custody).unwrap_or_default();
-        let mut inherited = Custody::default();
+        let mut inherited = RecoveryInfo::default();
         if let Some(most) = self.policy.most_in_doubt() {
             let is_stale = found
                 .lanes
@@ -48,7 +48,7 @@ impl Processor {
                 task.tenure.asking_kills =
                     left.suspect.is_some() && left.charge == inherited.charge;
                 self.trials.tasks.insert(partition);
-                let Custody { starts, charge, .. } = inherited;
+                let RecoveryInfo { starts, charge, .. } = inherited;
                 self.actions.push_back(Action::Report(Report::Trial {
                     partition,
                     starts,
@@ -119,10 +119,10 @@ impl Processor {
     }
 
     /// What the mark says that a transaction commits which takes `counts` records of the lanes.
-    pub(super) fn custody_after(&self, task: &Task, counts: &[usize]) -> Custody {
+    pub(super) fn custody_after(&self, task: &Task, counts: &[usize]) -> RecoveryInfo {
         let (tenure, leaves) = (&task.tenure, matches!(task.phase, Phase::GivingBack { .. }));
         let has_claimed = tenure.claim != Claim::None;
-        let mut custody = Custody {
+        let mut custody = RecoveryInfo {
             suspect: tenure.suspect,
             ..tenure.inherited
         };

@@ -17,7 +17,7 @@ use crate::forgetting::Forgetting;
 use crate::lane::Presence;
 use crate::task::Task;
 use redrive_core::event::{Action, Report, Write};
-use redrive_core::expiry::{Sweep, Swept};
+use redrive_core::expiry::{ExpiryScan, ExpiryScanResult};
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::state::applied_key;
 use redrive_core::time::Now;
@@ -55,7 +55,13 @@ impl Processor {
         }
     }
 
-    pub(super) fn swept(&mut self, partition: Partition, epoch: Epoch, found: Swept, now: Now) {
+    pub(super) fn swept(
+        &mut self,
+        partition: Partition,
+        epoch: Epoch,
+        found: ExpiryScanResult,
+        now: Now,
+    ) {
         let task = self
             .tasks
             .get_mut(&partition)
@@ -186,7 +192,7 @@ impl Processor {
             return;
         };
         guarded.forgetting = Some(Forgetting::default());
-        let sweep = Sweep {
+        let sweep = ExpiryScan {
             partition,
             epoch: task.epoch,
             from,

@@ -15,7 +15,7 @@ use redrive_core::breaker::{BreakerState, Trip};
 use redrive_core::class::Reason;
 use redrive_core::envelope::{DeliveryId, Envelope};
 use redrive_core::event::{Action, Report};
-use redrive_core::limits::{ByShare, Limits, Rate, Share, Spread};
+use redrive_core::limits::{ByShare, Limits, PartitionCounts, Rate, Share};
 use redrive_core::options::Options;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Partition};
@@ -28,7 +28,7 @@ const LEAST_FLOOD: u32 = 5;
 #[derive(Debug, Default)]
 pub(super) struct Gate {
     pub(super) limits: Limits,
-    pub(super) spread: Spread,
+    pub(super) spread: PartitionCounts,
     pub(super) bucket: Bucket,
     pub(super) breaker: Breaker,
     /// `None` if the concurrency limit is fixed.

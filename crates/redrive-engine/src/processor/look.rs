@@ -12,14 +12,14 @@ use redrive_core::class::{Class, Reason};
 use redrive_core::classify::classify_undecodable;
 use redrive_core::control::Reply;
 use redrive_core::decoded::{Decoded, Decoding, Undecodable, schema_id_in};
-use redrive_core::envelope::{DeliveryId, Envelope, FirstFailure, LastFailure, Life};
+use redrive_core::envelope::{DeliveryId, Envelope, FirstFailure, LastFailure, RetryState};
 use redrive_core::guard::extract::{no_key, no_version, version_of};
 use redrive_core::headers::{self, BadControlHeader, NoOperationId, Waiting};
 use redrive_core::outcome::Verdict;
 use redrive_core::policy::{Guard, TombstoneVersion};
 use redrive_core::position::{Lane, Origin};
 use redrive_core::record::Record;
-use redrive_core::replay::{Errand, Replay};
+use redrive_core::replay::{Replay, ReplayKind};
 use redrive_core::route;
 use redrive_core::time::{Now, Timestamp};
 
@@ -110,9 +110,9 @@ impl Processor {
             Look::Deliver { envelope, .. } | Look::Decided { envelope, .. } => envelope,
             Look::Wait { .. } | Look::Skips { .. } => return look,
         };
-        Arc::make_mut(&mut envelope).life = Life {
+        Arc::make_mut(&mut envelope).life = RetryState {
             replay: envelope.life.replay.clone(),
-            ..Life::default()
+            ..RetryState::default()
         };
         let detail = format!(
             "`{unnamed}` header names are not UTF-8; the whole record stands at its origin"
@@ -280,7 +280,7 @@ impl Processor {
         {
             *replay = Arc::new(Replay {
                 case: None,
-                errand: Some(Errand::Replay),
+                errand: Some(ReplayKind::Replay),
                 ..Replay::clone(replay)
             });
         }

@@ -16,7 +16,7 @@ use redrive_core::headers;
 use redrive_core::policy::{Guard, Policy};
 use redrive_core::position::{Lane, Offset, Origin, Partition};
 use redrive_core::record::Record;
-use redrive_core::replay::Errand;
+use redrive_core::replay::ReplayKind;
 use redrive_core::state::{PAUSE_KEY, Pause, withdrawn_value};
 use redrive_core::time::{Now, Timestamp};
 
@@ -131,11 +131,11 @@ impl Processor {
                 let (errand, is) = if matches!(command, Command::Cancel { .. }) {
                     let by = head.by.as_deref().unwrap_or_default();
                     (
-                        Errand::Cancel(format!("cancelled by `{by}`{ticket}")),
+                        ReplayKind::Cancel(format!("cancelled by `{by}`{ticket}")),
                         "is not handled, and ends as a dead letter `cancelled`",
                     )
                 } else {
-                    (Errand::Expedite, "is due now")
+                    (ReplayKind::Expedite, "is due now")
                 };
                 let withdrawal = self
                     .withdraw(place, (lane, *offset), &errand)

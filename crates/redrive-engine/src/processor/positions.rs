@@ -17,7 +17,7 @@ use super::{Processor, Timer};
 use crate::lane::{LaneState, Noted, Presence};
 use crate::task::{Phase, Stale, Task};
 use redrive_core::event::{Target, Write};
-use redrive_core::position::{CommitMark, Epoch, Going, Lane, Offset, Partition};
+use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition, ResumeState};
 use redrive_core::state::{LanePosition, Standing, position_key};
 use redrive_core::time::{Monotonic, Now};
 
@@ -65,20 +65,20 @@ impl Processor {
             lost: lost_after(task, counts),
             custody: self.custody_after(task, counts),
             going: match (&task.stale, accepts) {
-                (Some(Stale::Asked(_) | Stale::Accepted), Accepts::Nothing) => Going::Stale,
+                (Some(Stale::Asked(_) | Stale::Accepted), Accepts::Nothing) => ResumeState::Stale,
                 (Some(_), Accepts::Repeats) | (None, _) if self.policy.order.holds() => {
                     let taken = task
                         .lanes
                         .iter()
                         .zip(counts)
                         .flat_map(|(lane, count)| lane.ready_records().take(*count));
-                    Going::Holding(
+                    ResumeState::Holding(
                         task.guarded
                             .as_ref()
                             .map_or(0, |guarded| guarded.held.standing_after(taken)),
                     )
                 }
-                (Some(_), Accepts::Repeats) | (None, _) => Going::On,
+                (Some(_), Accepts::Repeats) | (None, _) => ResumeState::On,
             },
         }
     }

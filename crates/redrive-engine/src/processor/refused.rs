@@ -8,8 +8,8 @@ use super::look::note_failure;
 use super::write::size_for;
 use crate::lane::{Disposition, Form, Settled, Stage};
 use redrive_core::class::{Class, Reason};
-use redrive_core::envelope::{DeliveryId, Life};
-use redrive_core::event::{Flaw, Target};
+use redrive_core::envelope::{DeliveryId, RetryState};
+use redrive_core::event::{RecordDefect, Target};
 use redrive_core::outcome::Verdict;
 use redrive_core::time::Now;
 
@@ -28,7 +28,7 @@ impl Processor {
     pub(super) fn give_way(
         &mut self,
         id: DeliveryId,
-        refusal: (Target, Flaw, &str),
+        refusal: (Target, RecordDefect, &str),
         now: Now,
     ) -> bool {
         let (target, flaw, words) = refusal;
@@ -45,8 +45,8 @@ impl Processor {
             Way::Lesser(form) => settled.form = form,
             Way::DeadLetter(class) => {
                 let reason = match flaw {
-                    Flaw::TooLarge => Reason::TooLarge,
-                    Flaw::Invalid => Reason::Refused,
+                    RecordDefect::TooLarge => Reason::TooLarge,
+                    RecordDefect::Invalid => Reason::Refused,
                 };
                 let size = size_for(settled, target, &self.policy);
                 let mut detail =
@@ -186,7 +186,7 @@ fn way(settled: &Settled, target: Target) -> Way {
 }
 
 /// A delivery that succeeded counts where its record goes on all the same.
-fn count_success(life: &mut Life) {
+fn count_success(life: &mut RetryState) {
     life.executions = life.executions.saturating_add(1);
     life.attempt = life.attempt.saturating_add(1);
 }

@@ -12,7 +12,7 @@ use super::blocks::Purpose;
 use crate::lane::{LaneState, Settled};
 use crate::task::Task;
 use redrive_core::envelope::DeliveryId;
-use redrive_core::event::{Flaw, Part, Suspects, Target};
+use redrive_core::event::{Part, RecordDefect, Suspects, Target};
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::time::Now;
 
@@ -204,7 +204,7 @@ impl Processor {
         &mut self,
         (writers, tried): (&Writers, &BTreeSet<DeliveryId>),
         suspects: &Suspects,
-        refusal: (Target, Flaw, &str),
+        refusal: (Target, RecordDefect, &str),
         now: Now,
     ) -> Found {
         let (Suspects::Each(places) | Suspects::OneOf(places)) = suspects;

@@ -7,17 +7,19 @@
 use bytes::Bytes;
 
 use super::*;
-use redrive_core::case::Docket;
+use redrive_core::case::CaseIndex;
 use redrive_core::class::{Class, Reason};
 use redrive_core::event::{
-    AbortCause, Delivery, Flaw, Generation, Part, Slot, Suspects, Target, Transaction,
+    AbortCause, Delivery, Generation, Part, RecordDefect, Slot, Suspects, Target, Transaction,
     TransactionResult, Write,
 };
 use redrive_core::headers::Packed;
 use redrive_core::outcome::{Cause, Failure, Outcome, Output, OutputName};
 use redrive_core::policy::fixture::policy;
-use redrive_core::policy::{Flow, Twins};
-use redrive_core::position::{CommitMark, Founding, Going, Offset, Sequence, TierIndex};
+use redrive_core::policy::{DuplicateInstances, Flow};
+use redrive_core::position::{
+    CommitMark, InitialPartitionCount, Offset, ResumeState, Sequence, TierIndex,
+};
 use redrive_core::record::{Header, Record};
 use redrive_core::state::{LanePosition, Standing, StateEntry};
 use redrive_core::time::Timestamp;
@@ -71,7 +73,7 @@ struct Worker {
     /// What becomes of transactions that hold nothing else.
     notes_by_themselves: Answers,
     /// The cases that it finds at once; `None` where the test tells them.
-    docket: Option<Docket>,
+    docket: Option<CaseIndex>,
     others: Vec<Action>,
 }
 
@@ -90,18 +92,18 @@ impl Worker {
             transactions: Vec::new(),
             notes: Vec::new(),
             notes_by_themselves: Answers::ByTheTest,
-            docket: Some(Docket::default()),
+            docket: Some(CaseIndex::default()),
             others: Vec::new(),
         }
     }
 
     /// A worker that has task 0, with everything committed up to 0.
     fn running(policy: Policy) -> Self {
-        Self::finding(policy, Some(Docket::default()))
+        Self::finding(policy, Some(CaseIndex::default()))
     }
 
     /// The same, with these cases.
-    fn finding(policy: Policy, docket: Option<Docket>) -> Self {
+    fn finding(policy: Policy, docket: Option<CaseIndex>) -> Self {
         let lanes = policy
             .lanes()
             .map(|_| LaneStart::Committed(Offset(0)))
@@ -117,7 +119,7 @@ impl Worker {
             epoch,
             found: Box::new(Restored {
                 mark: None,
-                founding: Founding(1),
+                founding: InitialPartitionCount(1),
                 lanes,
                 topics: Vec::new(),
                 keys: None,

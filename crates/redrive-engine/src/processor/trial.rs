@@ -9,10 +9,10 @@ use std::collections::BTreeSet;
 
 use super::Processor;
 use crate::task::Task;
-use redrive_core::isolation::{Floor, Stance};
+use redrive_core::isolation::{IsolationGrant, IsolationRequest};
 use redrive_core::limits::Share;
 use redrive_core::position::{Offset, Partition};
-use redrive_core::recovery::{Charge, Claim, Standing};
+use redrive_core::recovery::{Claim, CrashEvidence, Standing};
 use redrive_core::time::Now;
 
 /// The trials of a worker.
@@ -20,23 +20,23 @@ use redrive_core::time::Now;
 pub(super) struct Trials {
     /// Tasks that are on trial, or whose marks may still name a suspect.
     pub(super) tasks: BTreeSet<Partition>,
-    pub(super) floor: Floor,
+    pub(super) floor: IsolationGrant,
     wants_floor: bool,
 }
 
 impl Trials {
     /// Whether records that are no suspects must wait.
     pub(super) fn hold_others(&self) -> bool {
-        self.wants_floor || self.floor == Floor::Taken
+        self.wants_floor || self.floor == IsolationGrant::Taken
     }
 }
 
 impl Processor {
-    /// What this worker says to the [`Arbiter`](redrive_core::isolation::Arbiter) of its process.
-    pub fn stance(&self) -> Stance {
-        Stance {
+    /// What this worker says to the [`IsolationLock`](redrive_core::isolation::IsolationLock) of its process.
+    pub fn stance(&self) -> IsolationRequest {
+        IsolationRequest {
             wants: self.trials.wants_floor,
-            rests: self.trials.floor == Floor::Taken && self.running == 0,
+            rests: self.trials.floor == IsolationGrant::Taken && self.running == 0,
         }
     }
 
@@ -92,9 +92,9 @@ impl Processor {
         let is_unmarked = marked().next().is_none();
         self.trials.wants_floor = next.is_some() || !is_unmarked;
         // Task after task: taking turns, kills at a fixed time after each start would hit the same suspect again.
-        if let Some((partition, suspect)) =
-            next.filter(|_| is_unmarked && self.trials.floor == Floor::Ours && self.running == 0)
-        {
+        if let Some((partition, suspect)) = next.filter(|_| {
+            is_unmarked && self.trials.floor == IsolationGrant::Ours && self.running == 0
+        }) {
             self.tasks
                 .entry(partition)
                 .and_modify(|task| task.tenure.suspect = Some(suspect));
@@ -128,7 +128,7 @@ fn next_suspect(task: &Task) -> Option<Offset> {
             .front()
             .and_then(|id| task.lanes.get(id.lane.index()));
         (
-            task.tenure.inherited.charge.map(Charge::record) != Some(*suspect),
+            task.tenure.inherited.charge.map(CrashEvidence::record) != Some(*suspect),
             lane.map(|lane| lane.done),
         )
     };

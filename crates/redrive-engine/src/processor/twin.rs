@@ -23,7 +23,7 @@
 use std::time::Duration;
 
 use redrive_core::event::{Generation, Slot};
-use redrive_core::policy::Twins;
+use redrive_core::policy::DuplicateInstances;
 use redrive_core::time::Monotonic;
 
 /// So many fences in one generation, with hardly a commit in between, end a worker that was there first.
@@ -107,10 +107,10 @@ impl Twin {
     }
 
     /// Says after how many fences this worker has to end, where it has to; its producer must not be made anew then.
-    pub(super) fn fenced(&mut self, fence: Fence, twins: Twins) -> Option<usize> {
+    pub(super) fn fenced(&mut self, fence: Fence, twins: DuplicateInstances) -> Option<usize> {
         match (twins, fence.slot) {
-            (Twins::Group, _) | (_, Slot::Second) => return None,
-            (Twins::Fences | Twins::GroupWithin(_), Slot::First) => {}
+            (DuplicateInstances::Group, _) | (_, Slot::Second) => return None,
+            (DuplicateInstances::Fences | DuplicateInstances::GroupWithin(_), Slot::First) => {}
         }
         self.commits = 0;
         let Fence {
@@ -136,10 +136,12 @@ impl Twin {
         streak.fences = streak.fences.saturating_add(1);
         let go_on = streak.fences >= FENCES;
         let ends = match (twins, self.standing) {
-            (Twins::Fences, Standing::Newcomer | Standing::Leaving) => true,
-            (Twins::Fences, Standing::Settled) => go_on,
-            (Twins::GroupWithin(session), _) => go_on && at.since(streak.since) > session,
-            (Twins::Group, _) => false,
+            (DuplicateInstances::Fences, Standing::Newcomer | Standing::Leaving) => true,
+            (DuplicateInstances::Fences, Standing::Settled) => go_on,
+            (DuplicateInstances::GroupWithin(session), _) => {
+                go_on && at.since(streak.since) > session
+            }
+            (DuplicateInstances::Group, _) => false,
         };
         ends.then_some(streak.fences)
     }

@@ -17,7 +17,7 @@ use redrive_core::event::{Action, Dropped, Write};
 use redrive_core::headers::{self, name};
 use redrive_core::position::{Lane, Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
-use redrive_core::replay::Errand;
+use redrive_core::replay::ReplayKind;
 use redrive_core::state::{Withdrawn, withdrawn_key};
 use redrive_core::time::Timestamp;
 
@@ -74,7 +74,7 @@ impl Processor {
         &mut self,
         request: &Origin,
         (word, offset): (&str, Offset),
-        errand: &Errand,
+        errand: &ReplayKind,
     ) -> Result<Withdrawal, String> {
         let lane = self
             .tier_named(word)

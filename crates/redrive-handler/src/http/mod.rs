@@ -25,7 +25,7 @@ use crate::http::verify::Verifier;
 use crate::passthrough::Answer;
 use crate::{BuildHandlerError, Handler};
 use redrive_core::event::Delivery;
-use redrive_core::outcome::{Cause, Failure, Finding, Outcome};
+use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_topology::model::{HttpHandler, HttpOptions, Pipeline};
 
 mod answer;
@@ -163,14 +163,14 @@ impl Handler for Http {
         }
     }
 
-    async fn verify(&self, delivery: Delivery) -> Finding {
+    async fn verify(&self, delivery: Delivery) -> VerifyResult {
         let Some(verifier) = &self.verifier else {
-            return Finding::NoAnswer(not_sent("the handler has no `verify`".to_owned()));
+            return VerifyResult::NoAnswer(not_sent("the handler has no `verify`".to_owned()));
         };
         verifier
             .ask(self, &delivery)
             .await
-            .unwrap_or_else(Finding::NoAnswer)
+            .unwrap_or_else(VerifyResult::NoAnswer)
     }
 }
 

@@ -13,8 +13,8 @@ use crate::http::client::Client;
 use crate::http::{Http, client, request, value};
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::event::Delivery;
-use redrive_core::outcome::{Cause, Failure, Finding};
-use redrive_topology::model::{HttpHandler, Said, Verify};
+use redrive_core::outcome::{Cause, Failure, VerifyResult};
+use redrive_topology::model::{HttpHandler, Verify, VerifyStatus};
 
 /// The operation id cannot be put into the URL.
 const UNVERIFIABLE: ReasonName = ReasonName::from_static("unverifiable-id");
@@ -56,7 +56,11 @@ impl Verifier {
     }
 
     /// One question and its whole answer.
-    pub(super) async fn ask(&self, http: &Http, delivery: &Delivery) -> Result<Finding, Failure> {
+    pub(super) async fn ask(
+        &self,
+        http: &Http,
+        delivery: &Delivery,
+    ) -> Result<VerifyResult, Failure> {
         let url = self.url(&delivery.envelope.operation_id()).ok_or_else(|| Failure {
             cause: Cause::Named { class: Class::Unknown, reason: UNVERIFIABLE },
             detail: "with this operation id the path of `verify.url` would lead elsewhere: put `{operation-id}` into its query".to_owned(),
@@ -70,11 +74,11 @@ impl Verifier {
             .said(&http.reader.rules, &failure.cause)
             .ok_or(failure)?
         {
-            Said::Applied => Ok(Finding::Applied(
+            VerifyStatus::Applied => Ok(VerifyResult::Applied(
                 http.reader.result(whole, &delivery.envelope),
             )),
-            Said::NotApplied => Ok(Finding::NotApplied),
-            Said::Pending => Ok(Finding::Pending),
+            VerifyStatus::NotApplied => Ok(VerifyResult::NotApplied),
+            VerifyStatus::Pending => Ok(VerifyResult::Pending),
         }
     }
 

@@ -153,7 +153,7 @@ impl<'a> StateLog<'a> {
                 }
                 // Behind everything that was committed when it was asked for.
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
-                    drop(ends.remove(&Partition(partition)))
+                    ends.remove(&Partition(partition));
                 }
                 Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
                     return Err(self.cannot(read_failure(&self.consumer, &error)));

@@ -17,7 +17,7 @@ use crate::consumer::epochs::Epochs;
 use crate::ops::control_client::DeskError;
 use crate::ops::range_reader::Logs;
 use crate::restore::restorer::{Found, LONG, TRY};
-use redrive_core::case::{Docket, Step};
+use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Event;
 use redrive_core::position::{Epoch, Partition};
@@ -151,7 +151,7 @@ impl Work {
             self.records.pop();
         }
         let topic = &self.pipeline.cases.name;
-        let mut dockets: BTreeMap<Partition, Box<Docket>> = BTreeMap::new();
+        let mut dockets: BTreeMap<Partition, Box<CaseIndex>> = BTreeMap::new();
         // A topic that is gone has no cases when it is back.
         if !self.cases.is_empty() && logs.partitions(topic)?.is_some() {
             // The group's offsets were fetched stable before: whatever an earlier owner has committed is below these ends.

@@ -1,7 +1,7 @@
 //! Reads the state topic for keys to forget.
 //!
 //! Owns a thread, so that neither a take-over nor a release waits for a sweep, and consumers for the length of one pass. What is old
-//! is decided by the [`Sieve`].
+//! is decided by the [`ExpiryFilter`].
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -18,7 +18,7 @@ use crate::client::error::ClientError;
 use crate::client::stopwatch::Stopwatch;
 use crate::consumer::epochs::Epochs;
 use crate::restore::restorer::{Client, Found, TRY, ends_reading};
-use redrive_core::expiry::{Sieve, Sweep, Swept};
+use redrive_core::expiry::{ExpiryFilter, ExpiryScan, ExpiryScanResult};
 use redrive_core::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
@@ -32,7 +32,7 @@ const SILENT: Duration = Duration::from_secs(90);
 
 /// The thread that sweeps.
 #[derive(Debug)]
-pub struct Sweeper(SideThread<Sweep>);
+pub struct Sweeper(SideThread<ExpiryScan>);
 
 impl Sweeper {
     /// Starts the thread; `answer` is called from it.
@@ -46,7 +46,7 @@ impl Sweeper {
         let started =
             SideThread::start(format!("{}-sweep", pipeline.name), move |inbox, ending| {
                 for sweep in inbox {
-                    let Sweep {
+                    let ExpiryScan {
                         partition, epoch, ..
                     } = sweep;
                     let wanted = || !ending.has_begun() && epochs.is_current(partition, epoch);
@@ -67,7 +67,7 @@ impl Sweeper {
     }
 
     /// Has one pass made, for as long as its epoch is current. Answered by [`Found::Swept`].
-    pub fn sweep(&self, sweep: Sweep) {
+    pub fn sweep(&self, sweep: ExpiryScan) {
         self.0.order(sweep);
     }
 }
@@ -84,9 +84,9 @@ impl<'a> Pass<'a> {
     fn run(
         kafka: &Kafka,
         pipeline: &Pipeline,
-        sweep: &Sweep,
+        sweep: &ExpiryScan,
         wanted: &'a dyn Fn() -> bool,
-    ) -> Result<Swept, String> {
+    ) -> Result<ExpiryScanResult, String> {
         let client = |config| Client::new(&config, kafka).map_err(|error| error.to_string());
         let (reader, partition) = (
             client(config::state_consumer(kafka, pipeline))?,
@@ -109,7 +109,10 @@ impl<'a> Pass<'a> {
             });
             read.map_err(|error| failed(topic, error))?;
         }
-        let (mut sieve, topic) = (Sieve::new(sweep, &backlog, ROOM), &pipeline.state.name);
+        let (mut sieve, topic) = (
+            ExpiryFilter::new(sweep, &backlog, ROOM),
+            &pipeline.state.name,
+        );
         let read = pass.read(topic, sweep.from, |entry| {
             sieve.take(Offset(entry.offset()), entry.key(), entry.payload());
             ControlFlow::Continue(())

@@ -24,7 +24,7 @@ use crate::consumer::reader::LaneId;
 use crate::restore::start;
 use crate::restore::start::{LogRange, Resolver};
 use redrive_core::guard::KeyHasher;
-use redrive_core::position::{Epoch, Founding, Offset, Partition, TopicName};
+use redrive_core::position::{Epoch, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
 mod found;
@@ -183,7 +183,7 @@ struct Asker {
     pipeline: Pipeline,
     /// Of the keys whose versions are read.
     hasher: KeyHasher,
-    founding: Cell<Option<Founding>>,
+    founding: Cell<Option<InitialPartitionCount>>,
     /// Asks for ends without regard to open transactions; made when it is first needed.
     impatient: RefCell<Option<Client>>,
     /// The state partitions that are being read.
@@ -399,7 +399,7 @@ impl Asker {
     }
 
     /// Asked for once: it never changes while the group has offsets, and what appears after this was asked is new.
-    fn founding(&self) -> Result<Founding, ClientError> {
+    fn founding(&self) -> Result<InitialPartitionCount, ClientError> {
         if let Some(founding) = self.founding.get() {
             return Ok(founding);
         }
@@ -408,7 +408,7 @@ impl Asker {
         Ok(founding)
     }
 
-    fn resolver(&self, founding: Founding) -> Resolver<'_> {
+    fn resolver(&self, founding: InitialPartitionCount) -> Resolver<'_> {
         let Self {
             consumer,
             kafka,

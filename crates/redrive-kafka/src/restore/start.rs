@@ -10,7 +10,7 @@ use crate::client::config;
 use crate::client::context::Context;
 use crate::client::error::ClientError;
 use crate::client::rebootstrap::Moored;
-use redrive_core::position::{CommitMark, Founding, Offset, Partition, TopicName};
+use redrive_core::position::{CommitMark, InitialPartitionCount, Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
 
@@ -28,7 +28,7 @@ pub(crate) struct Resolver<'a> {
     pub(crate) consumer: &'a BaseConsumer<Context>,
     pub(crate) kafka: &'a Kafka,
     pub(crate) pipeline: &'a Pipeline,
-    pub(crate) founding: Founding,
+    pub(crate) founding: InitialPartitionCount,
     pub(crate) patience: Duration,
 }
 
@@ -40,7 +40,7 @@ impl Resolver<'_> {
         log: LogRange,
     ) -> Result<Offset, ClientError> {
         // It has appeared since the pipeline first started: everything in it is new.
-        if self.founding != Founding::default() && !self.founding.includes(partition) {
+        if self.founding != InitialPartitionCount::default() && !self.founding.includes(partition) {
             return Ok(log.start);
         }
         match &self.pipeline.start {
@@ -100,7 +100,7 @@ pub(crate) fn founding(
     kafka: &Kafka,
     pipeline: &Pipeline,
     patience: Duration,
-) -> Result<Founding, ClientError> {
+) -> Result<InitialPartitionCount, ClientError> {
     let config = config::impatient_consumer(kafka, pipeline);
     let consumer: Moored<BaseConsumer<Context>> =
         config::create(&config, Context::new("lookup"), kafka)?;
@@ -124,7 +124,7 @@ pub(crate) fn is_committed(
 }
 
 struct GroupOffsets {
-    founding: Founding,
+    founding: InitialPartitionCount,
     /// The source partitions without a committed offset.
     missing: Vec<Partition>,
 }
@@ -160,7 +160,7 @@ fn group_offsets(
         }
     }
     let founding = if missing.len() == partitions {
-        Founding(u32::try_from(partitions).unwrap_or(u32::MAX))
+        InitialPartitionCount(u32::try_from(partitions).unwrap_or(u32::MAX))
     } else {
         founded.unwrap_or_default()
     };

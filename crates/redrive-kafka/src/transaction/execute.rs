@@ -17,7 +17,8 @@ use crate::transaction::producer::{Producer, SendError, Trouble};
 use crate::transaction::producer_pair::HealError;
 use crate::transaction::{Answer, Fatal, Work};
 use redrive_core::event::{
-    AbortCause, Flaw, Generation, Slot, Suspects, Target, Transaction, TransactionResult, Write,
+    AbortCause, Generation, RecordDefect, Slot, Suspects, Target, Transaction, TransactionResult,
+    Write,
 };
 use redrive_core::position::{Lane, LaneMark, Partition, TopicName};
 use redrive_telemetry::event::RemakeCause;
@@ -452,7 +453,7 @@ fn explicit_partition(write: &Write) -> Option<Partition> {
 /// Which of the records that met an error are to blame for it.
 fn suspects(
     places: Vec<usize>,
-    flaw: Flaw,
+    flaw: RecordDefect,
     transaction: &Transaction,
     batch_bytes: usize,
 ) -> Suspects {
@@ -464,8 +465,8 @@ fn suspects(
             .is_some_and(|write| bytes_of(write) > batch_bytes)
     };
     let alone: Vec<usize> = match flaw {
-        Flaw::TooLarge => places.iter().copied().filter(is_alone).collect(),
-        Flaw::Invalid => Vec::new(),
+        RecordDefect::TooLarge => places.iter().copied().filter(is_alone).collect(),
+        RecordDefect::Invalid => Vec::new(),
     };
     if alone.is_empty() {
         Suspects::OneOf(places)

@@ -3,7 +3,7 @@
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::transaction::producer::{Trouble, flaw_of};
-use redrive_core::event::{AbortCause, Flaw};
+use redrive_core::event::{AbortCause, RecordDefect};
 
 /// Why a transaction is given up before its commit was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -30,7 +30,7 @@ pub(super) enum Wear {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blame {
     /// The record is refused as it is, or one of its batch is.
-    Record(Flaw),
+    Record(RecordDefect),
     /// The topic cannot be written.
     Topic,
     /// No answer in time; the topic's metadata may show why.

@@ -24,7 +24,9 @@ use crate::client::config;
 use crate::client::rebootstrap::Moored;
 use crate::fixture;
 use redrive_core::event::{AbortCause, Generation, Target, TaskCommit, Write};
-use redrive_core::position::{Epoch, Founding, Going, Lane, Offset, Sequence, TierIndex, WriterId};
+use redrive_core::position::{
+    Epoch, InitialPartitionCount, Lane, Offset, ResumeState, Sequence, TierIndex, WriterId,
+};
 use redrive_telemetry::metrics::Metrics;
 
 mod calls;
@@ -207,9 +209,9 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
         withdraws: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
-        founding: Founding::default(),
+        founding: InitialPartitionCount::default(),
         topic: None,
-        going: Going::On,
+        going: ResumeState::On,
         paused: false,
         lost: None,
         custody: Default::default(),

@@ -16,8 +16,8 @@ use redrive_core::event::{
     Generation, Target, TaskCommit, Transaction, TransactionId, TransactionResult, Write,
 };
 use redrive_core::position::{
-    CommitMark, Epoch, Founding, Going, Lane, Offset, Partition, Sequence, TierIndex, TopicName,
-    WriterId,
+    CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, ResumeState, Sequence,
+    TierIndex, TopicName, WriterId,
 };
 use redrive_core::record::{Header, HeaderName};
 use redrive_telemetry::Telemetry;
@@ -228,9 +228,9 @@ fn mark(number: u64) -> CommitMark {
         withdraws: false,
         sequence: Sequence(number),
         writer: WriterId(0xab),
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         topic: None,
-        going: Going::On,
+        going: ResumeState::On,
         paused: false,
         lost: None,
         custody: Default::default(),

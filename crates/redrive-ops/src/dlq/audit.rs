@@ -4,7 +4,7 @@ use serde_json::{Value, json};
 
 use crate::dlq::dead_letter::record;
 use crate::dlq::{DlqError, Office};
-use redrive_core::control::Compliance;
+use redrive_core::control::RequestStatus;
 use redrive_core::mask::MASKED;
 use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::Actor;
@@ -23,13 +23,13 @@ pub struct Action<'a> {
 impl Office {
     /// Notes that something was done, with its counts.
     pub fn audit(&self, action: &Action<'_>, words: &str, counts: Value) -> Result<(), DlqError> {
-        self.note(self.audited(action, Compliance::Obeyed, words, counts))
+        self.note(self.audited(action, RequestStatus::Obeyed, words, counts))
     }
 
     /// Notes that something was refused, and gives the refusal back. Where the audit cannot be written, that is said too.
     pub fn refuse(&self, action: &Action<'_>, why: &str) -> DlqError {
         let (words, _) = why.split_once('\n').unwrap_or((why, ""));
-        match self.note(self.audited(action, Compliance::Refused, words, Value::Null)) {
+        match self.note(self.audited(action, RequestStatus::Refused, words, Value::Null)) {
             Ok(()) => DlqError::Refused(why.to_owned()),
             Err(error) => {
                 DlqError::Refused(format!("{why}\nthis refusal is not in the audit: {error}"))
@@ -41,7 +41,7 @@ impl Office {
     pub(super) fn audited(
         &self,
         action: &Action<'_>,
-        result: Compliance,
+        result: RequestStatus,
         words: &str,
         counts: Value,
     ) -> Line<'_> {

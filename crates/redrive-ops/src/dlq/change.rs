@@ -14,7 +14,7 @@ use crate::dlq::select::Shelf;
 use crate::dlq::versions::Versions;
 use crate::dlq::{DlqError, Office};
 use redrive_core::case::{Case, CaseId, Change, State};
-use redrive_core::control::{Command, Compliance};
+use redrive_core::control::{Command, RequestStatus};
 use redrive_core::policy::{First, Guard};
 use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::{Actor, Desk, PATIENCE};
@@ -303,6 +303,6 @@ impl Wish {
 
 impl Response {
     pub fn is_obeyed(&self) -> bool {
-        self.result == Compliance::Obeyed.as_str()
+        self.result == RequestStatus::Obeyed.as_str()
     }
 }

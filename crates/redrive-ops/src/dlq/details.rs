@@ -10,7 +10,7 @@ use crate::dlq::filter::Terms;
 use crate::dlq::select::Shelf;
 use crate::dlq::view::{Line, Sight};
 use crate::dlq::{DlqError, Office};
-use redrive_core::case::{State, Step, Story};
+use redrive_core::case::{CaseChangeInfo, State, Step};
 use redrive_core::class::Reason;
 use redrive_core::headers::name;
 use redrive_core::history::{Entry, History};
@@ -137,7 +137,7 @@ impl Office {
         let jobs: BTreeMap<&str, _> = jobs.iter().map(|job| (job.id.as_str(), job)).collect();
         let moment = |step: &Step| {
             let (
-                Story {
+                CaseChangeInfo {
                     what,
                     by,
                     ticket,

@@ -20,13 +20,13 @@ use crate::dlq::replay::{BATCH_BYTES, draw_id, weight};
 use crate::dlq::select::Shelf;
 use crate::dlq::versions::Versions;
 use crate::dlq::{DlqError, Office};
-use redrive_core::case::{Docket, State};
+use redrive_core::case::{CaseIndex, State};
 use redrive_core::class::{Class, Reason};
-use redrive_core::control::Compliance;
+use redrive_core::control::RequestStatus;
 use redrive_core::headers::{self, name};
 use redrive_core::position::Partition;
 use redrive_core::repartition::Partitioner;
-use redrive_core::replay::{Errand, ReplayId, ReplayResult};
+use redrive_core::replay::{ReplayId, ReplayKind, ReplayResult};
 use redrive_kafka::admin::max_message_bytes;
 use redrive_kafka::ops::control_client::{DeskError, PATIENCE};
 use redrive_kafka::ops::producer::{Line, Scribe};
@@ -64,7 +64,7 @@ struct Sorter<'a> {
     office: &'a Office,
     tasks: NonZeroU32,
     versions: Versions<'a>,
-    dockets: BTreeMap<Partition, Docket>,
+    dockets: BTreeMap<Partition, CaseIndex>,
     counts: Imported,
 }
 
@@ -115,7 +115,7 @@ impl Office {
         )?;
         let mut results = Results::follow(self, &id, &self.case_ends()?, None)?;
         let (mut batch, mut bytes) = (
-            vec![self.audited(action, Compliance::Obeyed, id.as_str(), json!(preview))],
+            vec![self.audited(action, RequestStatus::Obeyed, id.as_str(), json!(preview))],
             0,
         );
         let mut counts = self.sort(source, |whence, task, letter| {
@@ -249,7 +249,7 @@ impl Office {
         own.extend([
             header(name::REPLAY_ID, id),
             header(name::REPLAYS, replays),
-            header(name::ERRAND, Errand::Import),
+            header(name::ERRAND, ReplayKind::Import),
         ]);
         if attempts > 0 && letter.text(&name::EXECUTIONS).is_none() {
             // Another system counts attempts and tells no more of them; a record that had any has these.

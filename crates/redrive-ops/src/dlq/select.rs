@@ -13,7 +13,7 @@ use crate::dlq::filter::{Filter, Terms};
 use crate::dlq::foreign::System;
 use crate::dlq::referred::Referred;
 use crate::dlq::{DlqError, Office};
-use redrive_core::case::{Case, CaseId, Docket, State, Step};
+use redrive_core::case::{Case, CaseId, CaseIndex, State, Step};
 use redrive_core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 
@@ -52,7 +52,7 @@ pub struct Cursor(Timestamp, Offset, Partition);
 #[derive(Debug, Default)]
 struct Changed {
     /// The cases that something has happened to.
-    dockets: BTreeMap<Partition, Docket>,
+    dockets: BTreeMap<Partition, CaseIndex>,
     /// The time of the oldest first step. The first step of an older dead letter is missing.
     oldest: BTreeMap<Partition, Timestamp>,
 }
@@ -199,7 +199,7 @@ impl Office {
             self.case_ranges(&Shelf::Own)?
         };
         for range in &ranges {
-            let (task, mut first, mut docket) = (range.partition, None, Docket::default());
+            let (task, mut first, mut docket) = (range.partition, None, CaseIndex::default());
             self.logs.read(std::slice::from_ref(range), |_, record| {
                 first = Some(record.timestamp);
                 ControlFlow::Break(())

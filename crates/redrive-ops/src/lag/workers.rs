@@ -8,7 +8,7 @@ use crate::lag::report::{Blocked, Calls, Held, Paused, PipelineLag, Worker};
 use crate::lag::task_list::grouped;
 use crate::lag::{calls, cases};
 use redrive_core::breaker::BreakerState;
-use redrive_core::position::{Going, Lane, Partition};
+use redrive_core::position::{Lane, Partition, ResumeState};
 use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::Reading;
 use redrive_kafka::consumer::reader::LaneId;
@@ -154,8 +154,8 @@ impl<'a> Crew<'a> {
     fn held(&self, task: Partition, reading: &Reading, now: Timestamp) -> Held {
         let keys = self.owner(task).and_then(|(_, news)| news.keys);
         let committed = match reading.marks.get(&task).map(|mark| mark.going) {
-            Some(Going::Holding(records)) => records,
-            Some(Going::On | Going::Stale) | None => 0,
+            Some(ResumeState::Holding(records)) => records,
+            Some(ResumeState::On | ResumeState::Stale) | None => 0,
         };
         Held {
             partition: task.0,

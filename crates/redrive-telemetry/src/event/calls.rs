@@ -6,12 +6,12 @@ use tracing::{info, warn};
 
 use crate::Telemetry;
 use crate::cause;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use crate::failure_log::Entry;
 use redrive_core::time::lasting;
 
 // A `detail` is the handler's text. As a string field, its control characters are escaped in both log formats.
-impl Happening for Entry {
+impl TelemetryEvent for Entry {
     fn tell(self, t: &Telemetry) {
         match self {
             Self::First(kind, failures) => {
@@ -78,7 +78,7 @@ pub struct LimitsSampled {
     pub has_breaker: bool,
 }
 
-impl Happening for LimitsSampled {
+impl TelemetryEvent for LimitsSampled {
     fn tell(self, t: &Telemetry) {
         let (families, worker) = (t.metrics.families(), t.worker.to_string());
         let labels = [t.pipeline.as_str(), &worker];

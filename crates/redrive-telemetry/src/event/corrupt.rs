@@ -5,7 +5,7 @@ use tracing::info;
 
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::Part;
 use redrive_core::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
@@ -21,7 +21,7 @@ pub struct CorruptBatch<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for CorruptBatch<'_> {
+impl TelemetryEvent for CorruptBatch<'_> {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,

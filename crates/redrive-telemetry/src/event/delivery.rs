@@ -5,7 +5,7 @@ use std::time::Duration;
 use tracing::debug;
 
 use crate::Telemetry;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::Delivery;
 use redrive_core::outcome::Outcome;
 use redrive_core::trace::TraceContext;
@@ -17,7 +17,7 @@ pub struct ExecutionStarted<'a> {
     pub delivery: &'a Delivery,
 }
 
-impl Happening for ExecutionStarted<'_> {
+impl TelemetryEvent for ExecutionStarted<'_> {
     fn tell(self, t: &Telemetry) {
         if let (Some(late), Some(lane)) = (self.delivery.lateness, t.lane(self.delivery.id.lane)) {
             lane.lateness.observe(late.as_secs_f64());
@@ -36,7 +36,7 @@ pub struct ExecutionEnded<'a> {
     pub took: Duration,
 }
 
-impl Happening for ExecutionEnded<'_> {
+impl TelemetryEvent for ExecutionEnded<'_> {
     fn tell(self, t: &Telemetry) {
         t.series
             .executions

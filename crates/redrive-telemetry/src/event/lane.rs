@@ -5,7 +5,7 @@ use tracing::{info, warn};
 
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::position::{Lane, Offset, Partition};
 use redrive_core::time::Monotonic;
 
@@ -20,7 +20,7 @@ pub struct LaneVanished {
     pub now: Monotonic,
 }
 
-impl Happening for LaneVanished {
+impl TelemetryEvent for LaneVanished {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         let (pipeline, worker, lane) = (&t.pipeline, t.worker, t.lane_label(self.lane));
@@ -52,7 +52,7 @@ pub struct LaneBack {
     pub now: Monotonic,
 }
 
-impl Happening for LaneBack {
+impl TelemetryEvent for LaneBack {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         if let Some(by) = self.blocked {
@@ -78,7 +78,7 @@ pub struct LaneRemade {
     pub left: Offset,
 }
 
-impl Happening for LaneRemade {
+impl TelemetryEvent for LaneRemade {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,
@@ -103,7 +103,7 @@ pub struct IdsRepeat {
     pub partition: Partition,
 }
 
-impl Happening for IdsRepeat {
+impl TelemetryEvent for IdsRepeat {
     fn tell(self, t: &Telemetry) {
         warn!(
             pipeline = t.pipeline,

@@ -6,7 +6,7 @@ use tracing::error;
 use tracing::{info, warn};
 
 use crate::Telemetry;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::breaker::BreakerState;
 use redrive_core::limits::Share;
 use redrive_core::status::WorkerStatus;
@@ -17,7 +17,7 @@ use redrive_topology::model::Pipeline;
 #[derive(Clone, Copy, Debug)]
 pub struct WorkerSampled<'a>(pub &'a WorkerStatus);
 
-impl Happening for WorkerSampled<'_> {
+impl TelemetryEvent for WorkerSampled<'_> {
     fn tell(self, t: &Telemetry) {
         let (Self(status), families, worker) = (self, t.metrics.families(), t.worker.to_string());
         let labels @ [pipeline, worker] = [t.pipeline.as_str(), &worker];

@@ -5,7 +5,7 @@ use tracing::info;
 
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::Part;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
@@ -24,7 +24,7 @@ pub struct TooFewPartitions<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for TooFewPartitions<'_> {
+impl TelemetryEvent for TooFewPartitions<'_> {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,
@@ -55,7 +55,7 @@ pub struct PartitionsFollowed {
     pub now: Monotonic,
 }
 
-impl Happening for PartitionsFollowed {
+impl TelemetryEvent for PartitionsFollowed {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock()

@@ -6,7 +6,7 @@ use std::net::SocketAddr;
 use tracing::{info, warn};
 
 use crate::Telemetry;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use crate::metrics::Metrics;
 
 /// It was asked whether the process is ready.
@@ -100,7 +100,7 @@ pub enum Published<'a> {
     Again,
 }
 
-impl Happening for Published<'_> {
+impl TelemetryEvent for Published<'_> {
     fn tell(self, t: &Telemetry) {
         match self {
             Self::Skew(millis) => {

@@ -4,7 +4,7 @@ use tracing::{info, warn};
 
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::Part;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
@@ -20,7 +20,7 @@ pub struct SchemasAwaited<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for SchemasAwaited<'_> {
+impl TelemetryEvent for SchemasAwaited<'_> {
     fn tell(self, t: &Telemetry) {
         let Self {
             partitions,
@@ -44,7 +44,7 @@ pub struct SchemasSettled<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for SchemasSettled<'_> {
+impl TelemetryEvent for SchemasSettled<'_> {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock()

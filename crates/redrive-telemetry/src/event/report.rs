@@ -5,14 +5,14 @@ use tracing::{debug, info, warn};
 
 use crate::Telemetry;
 use crate::blocked::{BlockedBy, Repeated};
-use crate::event::{Happening, Partitions};
+use crate::event::{Partitions, TelemetryEvent};
 use redrive_core::breaker::{BreakerState, Trip};
 use redrive_core::class::Reason;
 use redrive_core::control::{Reply, RequestId};
 use redrive_core::event::{Fate, FateKind, Part, Report, Target};
 use redrive_core::outcome::Verdict;
 use redrive_core::position::{Lane, Partition};
-use redrive_core::recovery::Charge;
+use redrive_core::recovery::CrashEvidence;
 use redrive_core::time::Monotonic;
 
 /// So many records are named in one line.
@@ -27,7 +27,7 @@ pub struct Reported<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for Reported<'_> {
+impl TelemetryEvent for Reported<'_> {
     fn tell(self, t: &Telemetry) {
         match self.report {
             Report::Blocked {
@@ -258,17 +258,17 @@ fn breaker(t: &Telemetry, state: BreakerState) {
     );
 }
 
-fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<Charge>) {
+fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<CrashEvidence>) {
     let (offset, what) = match charge {
         None => (
             None,
             "its records are handled one at a time, to find one that ends the process",
         ),
-        Some(Charge::Accused(offset)) => (
+        Some(CrashEvidence::Accused(offset)) => (
             Some(offset.0),
             "the process died with this source record alone, which is tried once more",
         ),
-        Some(Charge::Lethal(offset)) => (
+        Some(CrashEvidence::Lethal(offset)) => (
             Some(offset.0),
             "the process died twice with this source record alone: it is a dead letter `lethal`",
         ),

@@ -5,7 +5,7 @@ use tracing::warn;
 
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::Part;
 use redrive_core::position::{Offset, Partition};
 use redrive_core::time::Monotonic;
@@ -19,7 +19,7 @@ pub struct SweepFailed<'a> {
     pub detail: &'a str,
 }
 
-impl Happening for SweepFailed<'_> {
+impl TelemetryEvent for SweepFailed<'_> {
     fn tell(self, t: &Telemetry) {
         let Self { partition, detail } = self;
         warn!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a sweep failed: old keys stay until the next");
@@ -35,7 +35,7 @@ pub struct HeldMissing {
     pub offset: Offset,
 }
 
-impl Happening for HeldMissing {
+impl TelemetryEvent for HeldMissing {
     fn tell(self, t: &Telemetry) {
         let Self { partition, offset } = self;
         error!(
@@ -60,7 +60,7 @@ pub struct StateUnusable<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for StateUnusable<'_> {
+impl TelemetryEvent for StateUnusable<'_> {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,
@@ -83,7 +83,7 @@ pub struct StateUsable {
     pub now: Monotonic,
 }
 
-impl Happening for StateUsable {
+impl TelemetryEvent for StateUsable {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock()

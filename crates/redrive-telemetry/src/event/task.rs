@@ -6,7 +6,7 @@ use tracing::error;
 use tracing::{info, warn};
 
 use crate::Telemetry;
-use crate::event::{Happening, Partitions};
+use crate::event::{Partitions, TelemetryEvent};
 use redrive_core::position::{Lane, Offset, Partition};
 
 /// Which way partitions went.
@@ -43,7 +43,7 @@ pub struct RebalanceSeen<'a> {
     pub partitions: &'a [Partition],
 }
 
-impl Happening for RebalanceSeen<'_> {
+impl TelemetryEvent for RebalanceSeen<'_> {
     fn tell(self, t: &Telemetry) {
         t.metrics
             .families()
@@ -75,7 +75,7 @@ pub struct TaskRestored {
     pub took: Duration,
 }
 
-impl Happening for TaskRestored {
+impl TelemetryEvent for TaskRestored {
     fn tell(self, t: &Telemetry) {
         t.series.restore.observe(self.took.as_secs_f64());
         let Self { partition, took } = self;
@@ -94,7 +94,7 @@ pub struct TaskRestores {
     pub end: Offset,
 }
 
-impl Happening for TaskRestores {
+impl TelemetryEvent for TaskRestores {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,
@@ -114,7 +114,7 @@ pub struct VersionsUnknown {
     pub next: Offset,
 }
 
-impl Happening for VersionsUnknown {
+impl TelemetryEvent for VersionsUnknown {
     fn tell(self, t: &Telemetry) {
         let Self { partition, next } = self;
         warn!(
@@ -139,7 +139,7 @@ pub struct TaskWaits<'a> {
     pub detail: &'a str,
 }
 
-impl Happening for TaskWaits<'_> {
+impl TelemetryEvent for TaskWaits<'_> {
     fn tell(self, t: &Telemetry) {
         let Self { partition, detail } = self;
         warn!(
@@ -159,7 +159,7 @@ pub struct TaskLeft {
     pub partition: Partition,
 }
 
-impl Happening for TaskLeft {
+impl TelemetryEvent for TaskLeft {
     fn tell(self, t: &Telemetry) {
         t.forget(self.partition);
         t.blocked_clock().forget(self.partition);
@@ -201,7 +201,7 @@ pub struct TasksCounted {
     pub count: usize,
 }
 
-impl Happening for TasksCounted {
+impl TelemetryEvent for TasksCounted {
     fn tell(self, t: &Telemetry) {
         t.series.tasks.set(self.state, self.count);
     }
@@ -216,7 +216,7 @@ pub struct RecordsFetched {
     pub bytes: usize,
 }
 
-impl Happening for RecordsFetched {
+impl TelemetryEvent for RecordsFetched {
     fn tell(self, t: &Telemetry) {
         if let Some(lane) = t.lane(self.lane) {
             lane.bytes
@@ -238,7 +238,7 @@ pub struct RecordsLost {
     pub to: Offset,
 }
 
-impl Happening for RecordsLost {
+impl TelemetryEvent for RecordsLost {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,
@@ -273,7 +273,7 @@ pub struct LaneBehindEnd {
     pub end: Offset,
 }
 
-impl Happening for LaneBehindEnd {
+impl TelemetryEvent for LaneBehindEnd {
     fn tell(self, t: &Telemetry) {
         let Self {
             partition,

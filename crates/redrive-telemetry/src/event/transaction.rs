@@ -5,7 +5,7 @@ use std::time::Duration;
 use tracing::{debug, warn};
 
 use crate::Telemetry;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::TransactionResult;
 
 /// A transaction came to a result.
@@ -19,7 +19,7 @@ pub struct TransactionEnded<'a> {
     pub took: Duration,
 }
 
-impl Happening for TransactionEnded<'_> {
+impl TelemetryEvent for TransactionEnded<'_> {
     fn tell(self, t: &Telemetry) {
         let series = &t.series.transactions;
         series.seconds.observe(self.took.as_secs_f64());
@@ -85,7 +85,7 @@ pub struct TransactionLate {
     pub age: Duration,
 }
 
-impl Happening for TransactionLate {
+impl TelemetryEvent for TransactionLate {
     fn tell(self, t: &Telemetry) {
         warn!(
             pipeline = t.pipeline,
@@ -131,7 +131,7 @@ pub struct ProducerRemade<'a> {
     pub detail: &'a str,
 }
 
-impl Happening for ProducerRemade<'_> {
+impl TelemetryEvent for ProducerRemade<'_> {
     fn tell(self, t: &Telemetry) {
         let cause = self.cause.as_str();
         t.metrics

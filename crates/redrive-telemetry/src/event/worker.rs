@@ -7,7 +7,7 @@ use tracing::{info, warn};
 
 use crate::Telemetry;
 use crate::blocked::BlockedBy;
-use crate::event::Happening;
+use crate::event::TelemetryEvent;
 use redrive_core::event::StopReason;
 use redrive_core::time::{Monotonic, in_words};
 
@@ -18,7 +18,7 @@ pub struct WorkerStarted<'a> {
     pub transactional_ids: &'a [String],
 }
 
-impl Happening for WorkerStarted<'_> {
+impl TelemetryEvent for WorkerStarted<'_> {
     fn tell(self, t: &Telemetry) {
         let ids = self.transactional_ids.join(", ");
         info!(
@@ -37,7 +37,7 @@ pub struct WorkerStopped<'a> {
     pub reason: &'a StopReason,
 }
 
-impl Happening for WorkerStopped<'_> {
+impl TelemetryEvent for WorkerStopped<'_> {
     fn tell(self, t: &Telemetry) {
         match self.reason {
             StopReason::Drained => {
@@ -70,7 +70,7 @@ pub struct FatalError<'a> {
     pub detail: &'a str,
 }
 
-impl Happening for FatalError<'_> {
+impl TelemetryEvent for FatalError<'_> {
     fn tell(self, t: &Telemetry) {
         error!(
             pipeline = t.pipeline,
@@ -88,7 +88,7 @@ pub struct AccessRefused<'a> {
     pub detail: &'a str,
 }
 
-impl Happening for AccessRefused<'_> {
+impl TelemetryEvent for AccessRefused<'_> {
     fn tell(self, t: &Telemetry) {
         error!(
             pipeline = t.pipeline,
@@ -112,7 +112,7 @@ pub struct MemberNameTaken<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for MemberNameTaken<'_> {
+impl TelemetryEvent for MemberNameTaken<'_> {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock().block_whole(BlockedBy::MemberName);
@@ -135,7 +135,7 @@ pub struct MemberNameGiven {
     pub now: Monotonic,
 }
 
-impl Happening for MemberNameGiven {
+impl TelemetryEvent for MemberNameGiven {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock().unblock_whole(BlockedBy::MemberName);
@@ -156,7 +156,7 @@ pub struct BrokerLost<'a> {
     pub now: Monotonic,
 }
 
-impl Happening for BrokerLost<'_> {
+impl TelemetryEvent for BrokerLost<'_> {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock().block_whole(BlockedBy::Broker);
@@ -176,7 +176,7 @@ pub struct BrokerFound {
     pub now: Monotonic,
 }
 
-impl Happening for BrokerFound {
+impl TelemetryEvent for BrokerFound {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
         t.blocked_clock().unblock_whole(BlockedBy::Broker);
@@ -195,7 +195,7 @@ pub struct TimePassed {
     pub now: Monotonic,
 }
 
-impl Happening for TimePassed {
+impl TelemetryEvent for TimePassed {
     fn tell(self, t: &Telemetry) {
         t.pass(self.now);
     }
@@ -205,7 +205,7 @@ impl Happening for TimePassed {
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionsUnassigned;
 
-impl Happening for PartitionsUnassigned {
+impl TelemetryEvent for PartitionsUnassigned {
     fn tell(self, t: &Telemetry) {
         warn!(
             pipeline = t.pipeline,

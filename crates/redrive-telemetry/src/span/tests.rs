@@ -7,7 +7,7 @@ use opentelemetry_sdk::trace::SpanExporter;
 
 use super::*;
 use crate::metrics::Metrics;
-use redrive_core::envelope::{DeliveryId, Identity, Life};
+use redrive_core::envelope::{DeliveryId, Identity, RetryState};
 use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
@@ -68,7 +68,7 @@ fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
         },
         origin_timestamp: Timestamp::from_millis(0),
         identity: Identity::default(),
-        life: Life::default(),
+        life: RetryState::default(),
         foreign,
         key: None,
         value: None,

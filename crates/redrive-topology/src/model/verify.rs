@@ -43,7 +43,7 @@ impl VerifyMethod {
 
 /// What an answer says of the work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Said {
+pub enum VerifyStatus {
     /// It was done.
     Applied,
     /// It was not.
@@ -58,7 +58,7 @@ impl Verify {
 
     /// What an answer says; `None` where it does not tell. A rule of this stage that matches by code or header knows
     /// more than the status does: the 404 of a gateway is not that of the service.
-    pub fn said(&self, rules: &[Rule], cause: &Cause) -> Option<Said> {
+    pub fn said(&self, rules: &[Rule], cause: &Cause) -> Option<VerifyStatus> {
         let Cause::Status { status, .. } = cause else {
             return None;
         };
@@ -70,9 +70,9 @@ impl Verify {
             return None;
         }
         [
-            (&self.applied, Said::Applied),
-            (&self.not_applied, Said::NotApplied),
-            (&self.pending, Said::Pending),
+            (&self.applied, VerifyStatus::Applied),
+            (&self.not_applied, VerifyStatus::NotApplied),
+            (&self.pending, VerifyStatus::Pending),
         ]
         .into_iter()
         .find_map(|(statuses, said)| statuses.contains(status).then_some(said))

@@ -6,9 +6,9 @@ use std::time::Duration;
 use redrive_core::control::{self, Command};
 use redrive_core::event::{Delivery, Event, Restored};
 use redrive_core::invariant::{Breach, InvariantId};
-use redrive_core::outcome::{Cause, Failure, Finding, Outcome};
+use redrive_core::outcome::{Cause, Failure, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane, Offset};
-use redrive_core::recovery::Charge;
+use redrive_core::recovery::CrashEvidence;
 
 use super::checker::{Holding, broken};
 use super::cluster::Place;
@@ -70,7 +70,7 @@ impl World {
             Some(Bug::DoubtForgotten) => mark.custody.doubt = 0,
             Some(Bug::PauseForgotten) => mark.paused = false,
             Some(Bug::CondemnedAtOnce) => {
-                mark.custody.charge = mark.custody.suspect.map(Charge::Accused)
+                mark.custody.charge = mark.custody.suspect.map(CrashEvidence::Accused)
             }
             _ => {}
         }
@@ -112,14 +112,14 @@ impl World {
         };
         let (finding, word) = match self.random.below(10) {
             draw if draw == 0 || self.mood.0 != Mood::Well => {
-                (Finding::NoAnswer(silent), "no answer")
+                (VerifyResult::NoAnswer(silent), "no answer")
             }
-            1 => (Finding::Pending, "pending"),
+            1 => (VerifyResult::Pending, "pending"),
             _ if self.dependency.applied.contains(&root) => (
-                Finding::Applied(source::done(self.plan.seed, root, delivery)),
+                VerifyResult::Applied(source::done(self.plan.seed, root, delivery)),
                 "applied",
             ),
-            _ => (Finding::NotApplied, "not applied"),
+            _ => (VerifyResult::NotApplied, "not applied"),
         };
         self.reached.insert(Situation::Found(word));
         self.checker

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use redrive_core::event::{AbortCause, Event};
-use redrive_core::limits::Spread;
+use redrive_core::limits::PartitionCounts;
 use redrive_core::position::WriterId;
 
 use super::cluster::group::Shuffle;
@@ -46,7 +46,7 @@ impl World {
             self.plan.partitions as u32
         };
         machine.handle(
-            Event::Spread(Spread {
+            Event::Spread(PartitionCounts {
                 pipeline: all,
                 group: all,
             }),

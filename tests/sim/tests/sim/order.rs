@@ -13,9 +13,9 @@ use proptest::prelude::*;
 
 use redrive_core::guard::Version;
 use redrive_core::policy::{
-    Contiguous, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace, Ladder, Latest,
-    OnExhausted, OrderPolicy, Outputs, Policy, Source, TombstoneVersion, Twins, UnknownOutcome,
-    WhileRetrying,
+    Contiguous, DuplicateInstances, Equal, First, Flow, Guard, HeldBounds, IdentityPolicy, InPlace,
+    Latest, OnExhausted, OrderPolicy, Outputs, Policy, RetrySchedule, Source, TombstoneVersion,
+    UnknownOutcome, WhileRetrying,
 };
 use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
@@ -107,7 +107,7 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
             cap: DAY,
             budget: DAY,
         },
-        ladder: Ladder {
+        ladder: RetrySchedule {
             delays,
             last_tier_repeats: 1,
         },
@@ -122,7 +122,7 @@ fn policy(order: OrderPolicy, window: usize) -> Policy {
             revoke: DAY,
             transaction_timeout: DAY,
             recommit: DAY,
-            twins: Twins::Fences,
+            twins: DuplicateInstances::Fences,
         },
         concurrency: None,
         failure: Default::default(),

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use redrive_core::event::Target;
 use redrive_core::policy::{
-    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Source, Twins,
-    UnknownOutcome,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    Source, UnknownOutcome,
 };
 use redrive_core::position::{TierIndex, TopicName};
 use redrive_core::record::{HeaderName, Record};
@@ -384,7 +384,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             cap: Duration::from_secs(2),
             budget: random.millis(500, 10_000),
         },
-        ladder: Ladder {
+        ladder: RetrySchedule {
             delays,
             last_tier_repeats: random.between(1, 3) as u32,
         },
@@ -411,7 +411,7 @@ fn policy(random: &mut Random, tiers: usize) -> Policy {
             revoke: Duration::from_secs(3),
             transaction_timeout: Duration::from_secs(10),
             recommit: *random.pick(&[Duration::from_secs(3600), Duration::from_secs(45)]),
-            twins: Twins::Fences,
+            twins: DuplicateInstances::Fences,
         },
     }
 }

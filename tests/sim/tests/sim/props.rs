@@ -11,18 +11,19 @@ use proptest::prelude::*;
 use redrive_core::class::{Class, Reason};
 use redrive_core::classify::Classified;
 use redrive_core::control::{self, Answer, Reply, Trace};
-use redrive_core::envelope::{Envelope, FirstFailure, LastFailure, Life};
+use redrive_core::envelope::{Envelope, FirstFailure, LastFailure, RetryState};
 use redrive_core::headers::{
     self, LONGEST_DETAIL, PREFIX, Packer, cut_detail, from_source, read_waiting,
 };
 use redrive_core::history::{self, History};
 use redrive_core::outcome::Verdict;
 use redrive_core::policy::{
-    Flow, IdentityPolicy, InPlace, Ladder, OrderPolicy, Outputs, Policy, Twins, UnknownOutcome,
+    DuplicateInstances, Flow, IdentityPolicy, InPlace, OrderPolicy, Outputs, Policy, RetrySchedule,
+    UnknownOutcome,
 };
 use redrive_core::position::{
-    CommitMark, Founding, Going, LaneMark, Offset, OffsetRange, Origin, Partition, Sequence,
-    TopicId, TopicName, WriterId,
+    CommitMark, InitialPartitionCount, LaneMark, Offset, OffsetRange, Origin, Partition,
+    ResumeState, Sequence, TopicId, TopicName, WriterId,
 };
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::route::{Step, after_attempt, hop};
@@ -81,7 +82,7 @@ fn verdict() -> impl Strategy<Value = Verdict> {
 }
 
 /// What has happened to a record that failed at least once.
-fn life() -> impl Strategy<Value = Life> {
+fn life() -> impl Strategy<Value = RetryState> {
     let failures = vec((verdict(), 0i64..NOW, 0u8..4), 1..60);
     (failures, ".{0,2000}", 1u32..1000, 0u32..1000).prop_map(|(failures, detail, attempt, more)| {
         let lane = |tier: u8| {
@@ -97,7 +98,7 @@ fn life() -> impl Strategy<Value = Life> {
         }
         let (first, at, tier) = failures[0].clone();
         let (last, ..) = failures[failures.len() - 1].clone();
-        Life {
+        RetryState {
             attempt,
             executions: attempt + more,
             first_attempt_at: Some(Timestamp::from_millis(at)),
@@ -114,7 +115,7 @@ fn life() -> impl Strategy<Value = Life> {
                 detail: cut_detail(detail),
             }),
             history,
-            ..Life::default()
+            ..RetryState::default()
         }
     })
 }
@@ -135,19 +136,19 @@ fn envelope() -> impl Strategy<Value = Envelope> {
     })
 }
 
-fn ladder() -> impl Strategy<Value = Ladder> {
+fn ladder() -> impl Strategy<Value = RetrySchedule> {
     (vec(1u64..10_000_000, 0..6), 1u32..5).prop_map(|(mut millis, last_tier_repeats)| {
         millis.sort_unstable();
         millis.dedup();
         let delays = millis.into_iter().map(Duration::from_millis).collect();
-        Ladder {
+        RetrySchedule {
             delays,
             last_tier_repeats,
         }
     })
 }
 
-fn policy(ladder: Ladder) -> Policy {
+fn policy(ladder: RetrySchedule) -> Policy {
     Policy {
         name: "orders".to_owned(),
         source: TopicName::new("orders"),
@@ -181,7 +182,7 @@ fn policy(ladder: Ladder) -> Policy {
             revoke: DAY,
             transaction_timeout: DAY,
             recommit: DAY,
-            twins: Twins::Fences,
+            twins: DuplicateInstances::Fences,
         },
         concurrency: None,
         failure: Default::default(),
@@ -203,7 +204,7 @@ prop_compose! {
             offset: Offset(offset),
             standing: if exact { Standing::Exact } else { Standing::AtLeast },
             at: Timestamp::from_millis(at),
-            founding: Founding(founding),
+            founding: InitialPartitionCount(founding),
             topic: TopicName::new(&topic),
             id: id.map(TopicId),
         }
@@ -309,7 +310,7 @@ proptest! {
             record.headers.into_iter().filter(|header| !header.name.as_str().starts_with(PREFIX)).collect();
         prop_assert_eq!(envelope.foreign, expected);
         prop_assert_eq!((envelope.key, envelope.value), (record.key, record.value));
-        prop_assert_eq!(envelope.life, Life::default());
+        prop_assert_eq!(envelope.life, RetryState::default());
     }
 
     #[test]
@@ -333,7 +334,7 @@ proptest! {
             }
             Err(_) => {
                 let saved = headers::lenient(copy, origin());
-                prop_assert_eq!(saved.life, Life::default());
+                prop_assert_eq!(saved.life, RetryState::default());
             }
         }
     }
@@ -398,9 +399,9 @@ proptest! {
         let mark = CommitMark {
             sequence: Sequence(sequence),
             writer: WriterId(writer),
-            founding: Founding(partitions),
+            founding: InitialPartitionCount(partitions),
             topic: topic.map(TopicId),
-            going: if stale { Going::Stale } else { Going::On },
+            going: if stale { ResumeState::Stale } else { ResumeState::On },
             paused: false,
             withdraws,
             custody: Default::default(),

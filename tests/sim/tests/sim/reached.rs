@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use redrive_core::class::Reason;
-use redrive_core::control::{Compliance, Reply};
+use redrive_core::control::{Reply, RequestStatus};
 use redrive_core::event::{
     AbortCause, Dropped, FateKind, Part, Report, Suspects, TransactionResult,
 };
@@ -141,8 +141,8 @@ fn of_reply(reply: &Reply) -> Option<Situation> {
         .into_iter()
         .find(|word| command.starts_with(word))?;
     Some(match reply.answer.compliance {
-        Compliance::Obeyed => Situation::Obeyed(word),
-        Compliance::Refused => Situation::Declined(word),
+        RequestStatus::Obeyed => Situation::Obeyed(word),
+        RequestStatus::Refused => Situation::Declined(word),
     })
 }
 

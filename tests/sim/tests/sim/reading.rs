@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use redrive_core::case::{Docket, Step};
+use redrive_core::case::{CaseIndex, Step};
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::{Event, LaneStart, Restored};
-use redrive_core::position::{Epoch, Founding, Lane, Offset, Partition};
+use redrive_core::position::{Epoch, InitialPartitionCount, Lane, Offset, Partition};
 
 use super::cluster::log::Isolation;
 use super::cluster::{Place, Topic};
@@ -51,7 +51,7 @@ impl World {
                 None => LaneStart::Fresh(Offset(0)),
             })
             .collect();
-        let founding = Founding(self.plan.partitions as u32);
+        let founding = InitialPartitionCount(self.plan.partitions as u32);
         let keys = self.keys(slot, partition);
         let mut found = Restored {
             mark,
@@ -106,7 +106,7 @@ impl World {
             let wait = self.random.millis(5, 50);
             return self.worker_after(slot, wait, WorkerStep::ReadCases(partition, epoch));
         }
-        let mut docket = Box::<Docket>::default();
+        let mut docket = Box::<CaseIndex>::default();
         for record in self
             .cluster
             .read(place, 0, usize::MAX, Isolation::Committed)

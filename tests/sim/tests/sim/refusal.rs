@@ -1,6 +1,6 @@
 //! Records that the simulated brokers refuse as they are, and whom the client names for it.
 
-use redrive_core::event::{AbortCause, Flaw, Suspects, Target, Write};
+use redrive_core::event::{AbortCause, RecordDefect, Suspects, Target, Write};
 use redrive_core::record::{Header, Record};
 
 use super::cluster::Place;
@@ -76,9 +76,9 @@ impl World {
         }
         let invalid = root.is_some_and(|root| temper(self.plan.seed, root, 4).is_multiple_of(5));
         let flaw = if invalid {
-            Flaw::Invalid
+            RecordDefect::Invalid
         } else {
-            Flaw::TooLarge
+            RecordDefect::TooLarge
         };
         if let Some(root) = root {
             self.checker.note_refused(root, place.topic, record);

@@ -87,7 +87,7 @@ fn a_task_taken_over_without_the_topic_of_a_lane_begins_at_once_and_reads_the_ot
     ];
     let found = Restored {
         mark: None,
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         lanes: lanes_found,
         topics: vec![None; 4],
         keys: None,

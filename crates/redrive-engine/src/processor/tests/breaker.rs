@@ -6,7 +6,7 @@ use super::*;
 use redrive_core::breaker::BreakerState::{Closed, Closing, Open};
 use redrive_core::breaker::Trip;
 use redrive_core::control::Command;
-use redrive_core::limits::{BreakerPolicy, Fraction, Rate, Spread};
+use redrive_core::limits::{BreakerPolicy, Fraction, PartitionCounts, Rate};
 use redrive_core::policy::UnknownOutcome;
 use redrive_core::rule::{Condition, Rule};
 
@@ -214,7 +214,7 @@ fn behind_a_flood_no_unknown_outcome_is_repeated_whatever_its_class() {
 fn a_worker_has_its_part_of_the_flood_and_five_at_least() {
     for (partitions, dead) in [(2, 11), (20, 6)] {
         let mut deployment = flooding();
-        deployment.worker.tell(Event::Spread(Spread {
+        deployment.worker.tell(Event::Spread(PartitionCounts {
             pipeline: partitions,
             group: 100,
         }));

@@ -3,7 +3,7 @@
 use super::deployment::Deployment;
 use super::*;
 use redrive_core::case::{Case, Change, State, Step};
-use redrive_core::control::{Answer, Command, Compliance, Request};
+use redrive_core::control::{Answer, Command, Request, RequestStatus};
 
 pub(super) const CLAIM: Change = Change::Claim(Duration::from_secs(60));
 
@@ -57,7 +57,7 @@ pub(super) fn told(writes: &[Write]) -> Vec<String> {
     steps(writes).into_iter().map(told).collect()
 }
 
-pub(super) fn answers(writes: &[Write]) -> Vec<(Compliance, String)> {
+pub(super) fn answers(writes: &[Write]) -> Vec<(RequestStatus, String)> {
     let cases = writes.iter().filter(|write| write.target == Target::Cases);
     let read = cases.filter_map(|write| Answer::read(write.key.as_ref()?, write.value.as_deref()));
     read.map(|(_, answer)| answer.unwrap())
@@ -71,7 +71,7 @@ pub(super) fn refusal(deployment: &mut Deployment, by: &str, command: Command) -
     deployment.append(P, Lane::Control, request(0, by, command));
     deployment.run(200);
     let [(compliance, words)] = answers(&deployment.written[before..]).try_into().unwrap();
-    (compliance == Compliance::Refused).then_some(words)
+    (compliance == RequestStatus::Refused).then_some(words)
 }
 
 /// Its first record is a dead letter, and its handler is mended.
@@ -85,7 +85,7 @@ pub(super) fn with_a_letter(policy: Policy) -> Deployment {
 }
 
 /// A worker whose first record is a dead letter in the open transaction.
-pub(super) fn dying(docket: Option<Docket>) -> Worker {
+pub(super) fn dying(docket: Option<CaseIndex>) -> Worker {
     let mut worker = Worker::finding(once(policy(&[5])), docket);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Permanent));
@@ -94,7 +94,7 @@ pub(super) fn dying(docket: Option<Docket>) -> Worker {
 
 /// The cases of the task are read at last, and it has one in this state.
 pub(super) fn finds(worker: &mut Worker, state: State) {
-    let (mut docket, at) = (Box::<Docket>::default(), Timestamp::from_millis(WALL));
+    let (mut docket, at) = (Box::<CaseIndex>::default(), Timestamp::from_millis(WALL));
     docket.set(
         &"orders/0/0#1".parse().unwrap(),
         &Case {
@@ -112,7 +112,7 @@ pub(super) fn finds(worker: &mut Worker, state: State) {
 
 #[test]
 fn a_dead_letter_and_its_case_are_one_transaction_and_an_abort_uses_no_number_up() {
-    let mut worker = dying(Some(Docket::default()));
+    let mut worker = dying(Some(CaseIndex::default()));
     for result in [passing(), TransactionResult::Committed] {
         let writes = worker.end(result).writes;
         assert_eq!(
@@ -150,7 +150,11 @@ fn a_success_does_not_wait_for_the_cases_unless_its_output_is_refused() {
     let mut worker = Worker::finding(policy(&[]), None);
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
-    let (flaw, suspects, detail) = (Flaw::TooLarge, Suspects::Each(vec![0]), String::new());
+    let (flaw, suspects, detail) = (
+        RecordDefect::TooLarge,
+        Suspects::Each(vec![0]),
+        String::new(),
+    );
     let cause = AbortCause::Refused {
         target: Target::Output,
         partition: P,
@@ -214,7 +218,8 @@ fn of_two_who_claim_at_once_the_second_is_told_who_has_the_case() {
     deployment.append(P, Lane::Control, request(0, "ada", change(1, CLAIM)));
     deployment.append(P, Lane::Control, request(1, "bob", change(1, CLAIM)));
     deployment.run(200);
-    let [(Compliance::Obeyed, _), (Compliance::Refused, why)] = &answers(&deployment.written)[..]
+    let [(RequestStatus::Obeyed, _), (RequestStatus::Refused, why)] =
+        &answers(&deployment.written)[..]
     else {
         panic!("{:?}", answers(&deployment.written))
     };
@@ -256,7 +261,7 @@ fn a_case_of_which_nothing_is_written_is_open() {
 #[test]
 fn a_request_that_is_quicker_than_the_verdict_of_its_dead_letter_changes_the_case_that_was_written()
 {
-    let mut worker = dying(Some(Docket::default()));
+    let mut worker = dying(Some(CaseIndex::default()));
     let (id, opened) = (
         "orders/0/0#1".parse().unwrap(),
         Timestamp::from_millis(WALL + 5_000),

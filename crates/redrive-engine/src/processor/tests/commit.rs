@@ -92,7 +92,7 @@ fn a_task_with_large_records_leaves_the_others_their_turn() {
     for (partition, epoch) in [P, other].into_iter().zip(epochs.clone()) {
         let found = Restored {
             mark: None,
-            founding: Founding(1),
+            founding: InitialPartitionCount(1),
             lanes: lanes.clone(),
             topics: Vec::new(),
             keys: None,
@@ -330,7 +330,7 @@ fn a_refused_write_of_no_record_stops_its_own_task_only() {
     let epoch = worker.core.tasks[&other].epoch;
     let found = Restored {
         mark: None,
-        founding: Founding(2),
+        founding: InitialPartitionCount(2),
         lanes: vec![LaneStart::Committed(Offset(0))],
         topics: Vec::new(),
         keys: None,
@@ -353,7 +353,7 @@ fn a_refused_write_of_no_record_stops_its_own_task_only() {
     let cause = AbortCause::Refused {
         target: Target::State,
         partition: P,
-        flaw: Flaw::TooLarge,
+        flaw: RecordDefect::TooLarge,
         suspects: Suspects::OneOf(vec![7]),
         detail: "too large".to_owned(),
     };
@@ -374,9 +374,9 @@ fn after_a_commit_without_an_answer_the_mark_decides() {
         Some(CommitMark {
             writer: WriterId(by),
             sequence: Sequence(sequence),
-            founding: Founding(1),
+            founding: InitialPartitionCount(1),
             topic: None,
-            going: Going::On,
+            going: ResumeState::On,
             paused: false,
             withdraws: false,
             lost: None,
@@ -425,7 +425,7 @@ fn a_first_start_is_committed_before_anything_is_read() {
         epoch,
         found: Box::new(Restored {
             mark: None,
-            founding: Founding(1),
+            founding: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
             keys: None,
@@ -526,7 +526,7 @@ fn one_that_is_told_to_end_leaves_its_identity_to_whoever_takes_it() {
 
 #[test]
 fn where_the_group_tells_twins_apart_a_fence_ends_nothing() {
-    let mut worker = settled_worker(|flow| flow.twins = Twins::Group);
+    let mut worker = settled_worker(|flow| flow.twins = DuplicateInstances::Group);
     for _ in 0..20 {
         worker.wait(2_500);
         worker.end(fenced(Slot::First));
@@ -537,7 +537,7 @@ fn where_the_group_tells_twins_apart_a_fence_ends_nothing() {
 #[test]
 fn what_the_group_does_not_end_within_a_session_the_fences_do() {
     let session = Duration::from_secs(15);
-    let mut worker = settled_worker(|flow| flow.twins = Twins::GroupWithin(session));
+    let mut worker = settled_worker(|flow| flow.twins = DuplicateInstances::GroupWithin(session));
     let mut fences = 0;
     while ends_for(&worker).is_none() {
         worker.wait(2_500);

@@ -72,7 +72,7 @@ pub(super) fn results(writes: &[Write], replay: &str) -> Vec<&'static str> {
 
 /// A worker whose first record is a dead letter, and the copy of that.
 fn dead() -> (Worker, Record) {
-    let mut worker = dying(Some(Docket::default()));
+    let mut worker = dying(Some(CaseIndex::default()));
     let copy = copy_of(
         &worker.end(TransactionResult::Committed).writes[0],
         "a",

@@ -76,7 +76,7 @@ fn worker(policy: Policy) -> Worker {
     worker.tell(Event::Assigned(vec![P]));
     let found = Restored {
         mark: None,
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys,

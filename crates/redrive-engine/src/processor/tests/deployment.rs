@@ -3,9 +3,9 @@
 use super::*;
 use redrive_core::breaker::BreakerState;
 use redrive_core::control::{Command, Request};
-use redrive_core::isolation::Floor;
-use redrive_core::limits::Spread;
-use redrive_core::outcome::Finding;
+use redrive_core::isolation::IsolationGrant;
+use redrive_core::limits::PartitionCounts;
+use redrive_core::outcome::VerifyResult;
 use redrive_core::state::Withdrawn;
 use redrive_core::status::TaskStatus;
 
@@ -26,7 +26,7 @@ pub(super) struct Deployment {
     pub(super) worker: Worker,
     pub(super) handler: Handler,
     /// The answers to the next verifications; behind them nothing is applied.
-    pub(super) findings: VecDeque<Finding>,
+    pub(super) findings: VecDeque<VerifyResult>,
     /// How long a call takes, in ms.
     pub(super) takes: u64,
     pub(super) aborts: bool,
@@ -80,7 +80,7 @@ impl Deployment {
         };
         self.answers.clear();
         let all = self.tasks.unsigned_abs();
-        self.worker.tell(Event::Spread(Spread {
+        self.worker.tell(Event::Spread(PartitionCounts {
             pipeline: all,
             group: all,
         }));
@@ -90,7 +90,7 @@ impl Deployment {
                     .iter()
                     .filter(|write| write.partition == partition)
             };
-            let (mut docket, mut withdrawn) = (Docket::default(), Withdrawn::default());
+            let (mut docket, mut withdrawn) = (CaseIndex::default(), Withdrawn::default());
             cases::steps(own())
                 .iter()
                 .for_each(|step| docket.set(&step.id, &step.case));
@@ -276,7 +276,10 @@ impl Deployment {
         for action in std::mem::take(&mut self.worker.others) {
             match action {
                 Action::Verify(delivery) => {
-                    let finding = self.findings.pop_front().unwrap_or(Finding::NotApplied);
+                    let finding = self
+                        .findings
+                        .pop_front()
+                        .unwrap_or(VerifyResult::NotApplied);
                     self.answers.push_back((
                         at + self.takes,
                         Event::Verified {
@@ -317,8 +320,8 @@ impl Deployment {
             }
         }
         let core = &self.worker.core;
-        let floor = (core.stance().wants && core.trials.floor == Floor::Shared)
-            .then_some(Event::Floor(Floor::Ours));
+        let floor = (core.stance().wants && core.trials.floor == IsolationGrant::Shared)
+            .then_some(Event::Floor(IsolationGrant::Ours));
         let event = floor.or_else(|| self.commit()).or_else(|| self.fetch());
         event.map(|event| self.worker.tell(event)).is_some()
     }

@@ -2,7 +2,7 @@
 
 use super::guarding::{Guarding, contiguous, echo, guarded, latest, versioned, word};
 use super::*;
-use redrive_core::expiry::{Sieve, Sweep};
+use redrive_core::expiry::{ExpiryFilter, ExpiryScan};
 use redrive_core::policy::{Equal, Latest};
 
 const AGE: u64 = 100_000;
@@ -17,7 +17,7 @@ fn aged(mut policy: Policy, millis: u64) -> Guarding {
 }
 
 impl Guarding {
-    fn asked_sweep(&mut self) -> Option<Box<Sweep>> {
+    fn asked_sweep(&mut self) -> Option<Box<ExpiryScan>> {
         match self
             .worker
             .others
@@ -32,7 +32,7 @@ impl Guarding {
     /// The answer to the pass that is asked for, by the log as it is now.
     fn pass(&mut self, backlog: &[Timestamp], room: usize) -> Event {
         let sweep = self.asked_sweep().unwrap();
-        let mut sieve = Sieve::new(&sweep, backlog, room);
+        let mut sieve = ExpiryFilter::new(&sweep, backlog, room);
         for (offset, write) in (0..)
             .map(Offset)
             .zip(&self.state)
@@ -235,7 +235,7 @@ fn what_was_found_for_a_task_that_was_lost_since_forgets_nothing() {
         let keys = Some(Box::new(guarding.keys()));
         let found = Restored {
             mark: None,
-            founding: Founding(1),
+            founding: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
             keys,

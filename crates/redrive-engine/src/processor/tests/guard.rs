@@ -222,7 +222,7 @@ fn a_task_whose_versions_are_not_known_does_not_begin() {
         .collect();
     let found = Restored {
         mark: None,
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys: None,

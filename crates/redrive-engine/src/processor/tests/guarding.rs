@@ -143,7 +143,7 @@ impl Guarding {
             .collect();
         Restored {
             mark: None,
-            founding: Founding(1),
+            founding: InitialPartitionCount(1),
             lanes,
             topics: Vec::new(),
             keys,
@@ -363,7 +363,7 @@ impl Guarding {
             .end(TransactionResult::Aborted(AbortCause::Refused {
                 target,
                 partition: P,
-                flaw: Flaw::TooLarge,
+                flaw: RecordDefect::TooLarge,
                 suspects: Suspects::Each(vec![place.unwrap()]),
                 detail: "too large".to_owned(),
             }));

@@ -3,7 +3,7 @@
 use super::deployment::*;
 use super::*;
 use redrive_core::control::Command;
-use redrive_core::isolation::{Arbiter, Floor, Stance};
+use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 
 fn mortal(tasks: i32, kills: fn(&Delivery) -> bool) -> Deployment {
     let mut policy = once(policy(&[5]));
@@ -194,18 +194,18 @@ fn a_stop_in_order_clears_the_starts_and_a_rebalance_keeps_them() {
 #[test]
 fn a_trial_waits_for_the_floor_and_leaves_it_when_it_is_paused() {
     let mut deployment = on_trial();
-    deployment.worker.tell(Event::Floor(Floor::Taken));
+    deployment.worker.tell(Event::Floor(IsolationGrant::Taken));
     assert_eq!(
         (deployment.run(1_000).len(), deployment.worker.core.stance()),
         (
             0,
-            Stance {
+            IsolationRequest {
                 wants: true,
                 rests: true
             }
         )
     );
-    deployment.worker.tell(Event::Floor(Floor::Ours));
+    deployment.worker.tell(Event::Floor(IsolationGrant::Ours));
     deployment.ask(Command::Pause);
     deployment.run(1_000);
     assert_eq!(
@@ -219,21 +219,27 @@ fn a_trial_waits_for_the_floor_and_leaves_it_when_it_is_paused() {
 
 #[test]
 fn the_floor_is_given_once_every_other_worker_rests_or_has_ended() {
-    let (mut arbiter, [one, two, three]) = (Arbiter::default(), [1, 2, 3].map(WriterId));
-    let stance = |wants, rests| Stance { wants, rests };
+    let (mut arbiter, [one, two, three]) = (IsolationLock::default(), [1, 2, 3].map(WriterId));
+    let stance = |wants, rests| IsolationRequest { wants, rests };
     assert_eq!(
         [two, three].map(|worker| arbiter.hear(worker, stance(false, false))),
-        [Floor::Shared; 2]
+        [IsolationGrant::Shared; 2]
     );
-    assert_eq!(arbiter.hear(one, stance(true, false)), Floor::Taken);
-    assert_eq!(arbiter.hear(two, stance(true, true)), Floor::Taken);
-    assert_eq!(arbiter.hear(one, stance(true, true)), Floor::Taken);
+    assert_eq!(
+        arbiter.hear(one, stance(true, false)),
+        IsolationGrant::Taken
+    );
+    assert_eq!(arbiter.hear(two, stance(true, true)), IsolationGrant::Taken);
+    assert_eq!(arbiter.hear(one, stance(true, true)), IsolationGrant::Taken);
     arbiter.leaves(three);
-    assert_eq!(arbiter.hear(one, stance(true, true)), Floor::Ours);
-    assert_eq!(arbiter.hear(one, stance(false, false)), Floor::Shared);
+    assert_eq!(arbiter.hear(one, stance(true, true)), IsolationGrant::Ours);
+    assert_eq!(
+        arbiter.hear(one, stance(false, false)),
+        IsolationGrant::Shared
+    );
     assert_eq!(
         arbiter.hear(two, stance(true, true)),
-        Floor::Taken,
+        IsolationGrant::Taken,
         "the first may call again"
     );
 }

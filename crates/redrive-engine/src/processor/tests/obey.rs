@@ -1,7 +1,7 @@
 //! Requests of operators: answered once, before everything else, and whatever else cannot be written.
 
 use super::*;
-use redrive_core::control::{Answer, Command, Compliance, Head, Reply, Request, RequestId};
+use redrive_core::control::{Answer, Command, Head, Reply, Request, RequestId, RequestStatus};
 use redrive_core::position::{OffsetRange, TopicName};
 
 fn asked(offset: i64, id: &str) -> Record {
@@ -27,7 +27,7 @@ fn asked(offset: i64, id: &str) -> Record {
 }
 
 /// The answers in a transaction: request, and whether it was obeyed.
-fn answers(transaction: &Transaction) -> Vec<(String, Compliance)> {
+fn answers(transaction: &Transaction) -> Vec<(String, RequestStatus)> {
     let cases = transaction
         .writes
         .iter()
@@ -77,7 +77,7 @@ fn a_request_is_answered_and_audited_in_the_transaction_that_moves_its_lane() {
     let mut worker = Worker::running(policy(&[5]));
     worker.fetch(Lane::Control, vec![asked(0, "one"), asked(1, "two")]);
     let transaction = worker.end(TransactionResult::Committed);
-    let refused = |id: &str| (id.to_owned(), Compliance::Refused);
+    let refused = |id: &str| (id.to_owned(), RequestStatus::Refused);
     assert_eq!(answers(&transaction), [refused("one"), refused("two")]);
     assert_eq!(
         (
@@ -123,7 +123,7 @@ fn what_is_no_request_leaves_one_line_in_the_audit_and_nothing_waits_behind_it()
     let transaction = worker.end(TransactionResult::Committed);
     assert_eq!(
         answers(&transaction),
-        [("one".to_owned(), Compliance::Refused)]
+        [("one".to_owned(), RequestStatus::Refused)]
     );
     let targets: Vec<Target> = transaction
         .writes
@@ -314,5 +314,5 @@ fn a_report_of_an_answer_names_its_request() {
         ..
     } = &**reply.expect("a report");
     assert_eq!(id.as_ref().map(RequestId::as_str), Some("one"));
-    assert_eq!(answer.compliance, Compliance::Refused);
+    assert_eq!(answer.compliance, RequestStatus::Refused);
 }

@@ -2,7 +2,7 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::limits::{Fraction, Limits, Rate, Spread};
+use redrive_core::limits::{Fraction, Limits, PartitionCounts, Rate};
 
 fn per_second(count: u32) -> Limits {
     Limits {
@@ -35,7 +35,7 @@ fn a_worker_has_the_part_of_the_rate_that_its_tasks_and_its_site_have() {
         },
         3,
     );
-    deployment.worker.tell(Event::Spread(Spread {
+    deployment.worker.tell(Event::Spread(PartitionCounts {
         pipeline: 4,
         group: 10,
     }));

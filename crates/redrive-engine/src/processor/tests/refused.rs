@@ -3,7 +3,7 @@
 use super::*;
 
 /// Refuses the first write of the open transaction, for sure.
-fn refuse(worker: &mut Worker, flaw: Flaw) -> Write {
+fn refuse(worker: &mut Worker, flaw: RecordDefect) -> Write {
     let write = worker.transactions[0].writes[0].clone();
     let cause = AbortCause::Refused {
         target: write.target,
@@ -26,19 +26,19 @@ fn a_dead_letter_loses_its_texts_then_its_value_and_then_stops_its_task() {
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Unknown));
 
-    let whole = refuse(&mut worker, Flaw::TooLarge);
+    let whole = refuse(&mut worker, RecordDefect::TooLarge);
     assert_eq!(
         header(&whole.headers, "redrive-detail").as_deref(),
         Some("it broke")
     );
-    let bare = refuse(&mut worker, Flaw::TooLarge);
+    let bare = refuse(&mut worker, RecordDefect::TooLarge);
     assert_eq!(header(&bare.headers, "redrive-detail"), None);
     assert_eq!(header(&bare.headers, "redrive-history"), None);
     assert_eq!(
         (&bare.value, header(&bare.headers, "redrive-payload-ref")),
         (&whole.value, None)
     );
-    let reference = refuse(&mut worker, Flaw::TooLarge);
+    let reference = refuse(&mut worker, RecordDefect::TooLarge);
     assert_eq!((&reference.key, &reference.value), (&whole.key, &None));
     assert_eq!(
         header(&reference.headers, "redrive-payload-ref").as_deref(),
@@ -68,8 +68,8 @@ fn a_tier_copy_loses_its_texts_and_then_is_a_dead_letter_that_says_so() {
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(fails(Class::Transient));
 
-    refuse(&mut worker, Flaw::TooLarge);
-    let bare = refuse(&mut worker, Flaw::TooLarge);
+    refuse(&mut worker, RecordDefect::TooLarge);
+    let bare = refuse(&mut worker, RecordDefect::TooLarge);
     assert_eq!(header(&bare.headers, "redrive-detail"), None);
     let dead = next(&worker);
     assert_eq!(
@@ -101,7 +101,7 @@ fn a_record_whose_output_is_invalid_is_a_dead_letter_refused_and_is_not_handled_
     worker.fetch(Lane::Source, vec![record(0, "a")]);
     worker.answer(done());
 
-    refuse(&mut worker, Flaw::Invalid);
+    refuse(&mut worker, RecordDefect::Invalid);
     let dead = next(&worker);
     assert_eq!(
         (dead.target, dead.value),
@@ -133,8 +133,8 @@ fn a_hop_that_is_refused_is_a_dead_letter_of_the_class_it_had() {
     worker.fetch(Lane::Tier(TierIndex(0)), vec![waiting(0, 100_000)]);
     worker.wait(6_000);
     assert_eq!(next(&worker).target, Target::Tier(TierIndex(1)));
-    refuse(&mut worker, Flaw::Invalid);
-    refuse(&mut worker, Flaw::Invalid);
+    refuse(&mut worker, RecordDefect::Invalid);
+    refuse(&mut worker, RecordDefect::Invalid);
     let dead = next(&worker);
     assert_eq!(dead.target, Target::DeadLetter);
     assert_eq!(
@@ -160,7 +160,7 @@ fn what_stands_before_a_record_that_stops_its_task_is_written() {
     let cause = AbortCause::Refused {
         target: Target::DeadLetter,
         partition: P,
-        flaw: Flaw::TooLarge,
+        flaw: RecordDefect::TooLarge,
         suspects: Suspects::Each(vec![2]),
         detail: "no".to_owned(),
     };
@@ -168,7 +168,7 @@ fn what_stands_before_a_record_that_stops_its_task_is_written() {
     worker.end(TransactionResult::Committed);
     for _ in 0..2 {
         assert_eq!(worker.transactions[0].records, 1);
-        refuse(&mut worker, Flaw::TooLarge);
+        refuse(&mut worker, RecordDefect::TooLarge);
     }
     assert_eq!(worker.core.tasks[&P].lanes[0].committed, Offset(1));
     assert!(worker.core.blocked.contains(&P));

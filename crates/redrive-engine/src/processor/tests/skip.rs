@@ -2,7 +2,7 @@
 
 use super::guarding::{Guarding, KEY, contiguous, echo, guarded, latest, word};
 use super::*;
-use redrive_core::control::{Command, Compliance, Request};
+use redrive_core::control::{Command, Request, RequestStatus};
 use redrive_core::guard::Version;
 use redrive_core::state::Blockers;
 
@@ -31,7 +31,7 @@ fn ask(guarding: &mut Guarding, to: i64) {
 }
 
 /// The answer in a transaction.
-fn answer(transaction: &Transaction) -> (Compliance, String) {
+fn answer(transaction: &Transaction) -> (RequestStatus, String) {
     cases::answers(&transaction.writes)
         .into_iter()
         .next()
@@ -39,7 +39,7 @@ fn answer(transaction: &Transaction) -> (Compliance, String) {
 }
 
 /// Commits until a request is answered: the clock may be noted before.
-fn answered(guarding: &mut Guarding) -> (Compliance, String) {
+fn answered(guarding: &mut Guarding) -> (RequestStatus, String) {
     loop {
         let transaction = guarding.commit();
         if !cases::answers(&transaction.writes).is_empty() {
@@ -51,14 +51,14 @@ fn answered(guarding: &mut Guarding) -> (Compliance, String) {
 fn obeyed(guarding: &mut Guarding, to: i64) -> String {
     ask(guarding, to);
     let (compliance, words) = answered(guarding);
-    assert_eq!(compliance, Compliance::Obeyed, "{words}");
+    assert_eq!(compliance, RequestStatus::Obeyed, "{words}");
     words
 }
 
 fn refused(guarding: &mut Guarding, to: i64) -> String {
     ask(guarding, to);
     let (compliance, words) = answered(guarding);
-    assert_eq!(compliance, Compliance::Refused, "{words}");
+    assert_eq!(compliance, RequestStatus::Refused, "{words}");
     words
 }
 
@@ -297,7 +297,7 @@ fn a_skip_waits_for_no_record_that_blocks_its_task() {
     );
     let other = request(&guarding, "another key", 7);
     guarding.fetch(Lane::Control, other);
-    assert_eq!(answered(&mut guarding).0, Compliance::Obeyed);
+    assert_eq!(answered(&mut guarding).0, RequestStatus::Obeyed);
 
     guarding.worker.wait(1_000);
     guarding.run(echo);

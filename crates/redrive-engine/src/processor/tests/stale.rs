@@ -35,7 +35,7 @@ fn stale() -> Worker {
     let epoch = worker.epoch();
     let found = Restored {
         mark: None,
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys: None,
@@ -83,7 +83,7 @@ fn what_is_obeyed_while_a_task_waits_is_committed_with_a_mark_that_says_so() {
     let mut worker = stale();
     worker.fetch(Lane::Control, vec![record(7, "")]);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!(transaction.tasks[0].mark.going, Going::Stale);
+    assert_eq!(transaction.tasks[0].mark.going, ResumeState::Stale);
     assert!(
         transaction.tasks[0]
             .offsets
@@ -125,7 +125,7 @@ fn an_accepted_task_commits_its_start_and_then_reads_all_lanes() {
     let aborted = worker.end(passing());
     worker.wait(20);
     let transaction = worker.end(TransactionResult::Committed);
-    assert_eq!(transaction.tasks[0].mark.going, Going::On);
+    assert_eq!(transaction.tasks[0].mark.going, ResumeState::On);
     assert_eq!(transaction.tasks[0].offsets, aborted.tasks[0].offsets);
     let standing = |lane: &str, offset| (lane.to_owned(), Offset(offset), Standing::Exact);
     assert!(
@@ -178,7 +178,7 @@ fn old_positions_without_anything_behind_them_are_no_question() {
     let epoch = worker.epoch();
     let found = Restored {
         mark: None,
-        founding: Founding(1),
+        founding: InitialPartitionCount(1),
         lanes,
         topics: Vec::new(),
         keys: None,

@@ -37,7 +37,7 @@ fn refusal(transaction: &Transaction, is_bad: fn(&Write) -> bool) -> Option<Abor
     Some(AbortCause::Refused {
         target: bad.target,
         partition: bad.partition,
-        flaw: Flaw::TooLarge,
+        flaw: RecordDefect::TooLarge,
         suspects: Suspects::OneOf(mates.map(|(place, _)| place).collect()),
         detail: "too large".to_owned(),
     })
@@ -207,7 +207,7 @@ fn two_tasks() -> (Worker, Partition, Epoch) {
         .collect();
     let found = Restored {
         mark: None,
-        founding: Founding(2),
+        founding: InitialPartitionCount(2),
         lanes,
         topics: Vec::new(),
         keys: None,

@@ -2,7 +2,7 @@
 
 use super::deployment::*;
 use super::*;
-use redrive_core::outcome::Finding::{self, NotApplied, Pending};
+use redrive_core::outcome::VerifyResult::{self, NotApplied, Pending};
 use redrive_core::policy::UnknownOutcome;
 
 fn verifying(executions: u32) -> Deployment {
@@ -38,8 +38,8 @@ fn asked(calls: &[Call]) -> Vec<i64> {
 #[test]
 fn every_finding_has_its_next_step() {
     let (applied, silent) = (
-        || Finding::Applied(done()),
-        || Finding::NoAnswer(failure(Cause::status(400))),
+        || VerifyResult::Applied(done()),
+        || VerifyResult::NoAnswer(failure(Cause::status(400))),
     );
     for (executions, findings, calls, dead) in [
         (1, vec![applied()], "x1 ?1", ""),
@@ -133,7 +133,7 @@ fn a_call_that_a_stop_cuts_off_is_verified_and_work_that_was_done_does_not_expir
     deployment.run(1);
     deployment.policy.failure.expires_after = Some(Duration::from_secs(1));
     deployment.restart_in_order();
-    deployment.findings = [Finding::Applied(done())].into();
+    deployment.findings = [VerifyResult::Applied(done())].into();
     assert_eq!(story(&deployment.run(200_000)), "?1 ?1");
     assert_eq!(
         (
@@ -170,7 +170,7 @@ fn work_that_was_done_is_not_lethal_unless_asking_for_it_is() {
             deployment.run(0);
             deployment.restart();
         }
-        deployment.findings = [Finding::Applied(done())].into();
+        deployment.findings = [VerifyResult::Applied(done())].into();
         deployment.run(100);
         assert_eq!(deployment.to(target).len(), 1);
     }

@@ -5,7 +5,7 @@ use super::copies::{results, send};
 use super::deployment::Deployment;
 use super::*;
 use redrive_core::control::Command;
-use redrive_core::outcome::Finding;
+use redrive_core::outcome::VerifyResult;
 use redrive_core::policy::UnknownOutcome;
 
 fn expedite(offset: i64) -> Command {
@@ -171,7 +171,7 @@ fn an_expedited_record_that_an_earlier_owner_may_have_executed_is_verified_first
     deployment.append(P, Lane::Control, request(0, "ada", expedite(1)));
     deployment
         .findings
-        .extend([done(), done(), done()].map(Finding::Applied));
+        .extend([done(), done(), done()].map(VerifyResult::Applied));
     deployment.takes = 1;
     deployment.restart();
     deployment.run(1_000);

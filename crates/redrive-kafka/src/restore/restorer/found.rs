@@ -4,7 +4,7 @@ use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
 use crate::restore::restorer::Progress;
 use redrive_core::event::{Event, Restored};
-use redrive_core::expiry::Swept;
+use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::record::Record;
 
@@ -18,7 +18,7 @@ pub enum Found {
         /// The epoch of the question.
         epoch: Epoch,
         /// The old keys, or why they are not known.
-        found: Result<Swept, String>,
+        found: Result<ExpiryScanResult, String>,
     },
     /// Answer to [`super::Lookup::restore`].
     Task {

@@ -11,7 +11,7 @@ use crate::client::error::ClientError;
 use redrive_core::guard::KeyHasher;
 use redrive_core::policy::OrderPolicy;
 use redrive_core::position::Offset;
-use redrive_core::repartition::Gate;
+use redrive_core::repartition::Barrier;
 use redrive_core::state::{BadStateEntry, Keys, LanePosition, Pause, StateEntry, Withdrawn};
 
 /// The newest position of each lane, by the lane's word.
@@ -23,7 +23,7 @@ pub(super) struct State {
     pub(super) positions: Positions,
     /// What is known of keys; only where the pipeline has a guard or parks.
     pub(super) keys: Option<Box<Keys>>,
-    pub(super) gate: Gate,
+    pub(super) gate: Barrier,
     pub(super) pause: Option<Pause>,
     pub(super) withdrawn: Withdrawn,
 }
@@ -55,7 +55,7 @@ impl From<KafkaError> for NotRead {
 pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
     keys: Box<Keys>,
-    gate: Gate,
+    gate: Barrier,
     pause: Option<Pause>,
     withdrawn: Withdrawn,
 }
@@ -66,7 +66,7 @@ impl Entries {
         Self {
             positions: BTreeMap::new(),
             keys: Box::new(Keys::new(*hasher, order)),
-            gate: Gate::default(),
+            gate: Barrier::default(),
             pause: None,
             withdrawn: Withdrawn::default(),
         }

@@ -16,7 +16,8 @@ use crate::restore::restorer::{Asker, Found, Loss, TRY, Tried, not_yet};
 use crate::restore::start::LogRange;
 use redrive_core::event::{LaneStart, Restored};
 use redrive_core::position::{
-    CommitMark, Epoch, Founding, Going, Lane, LaneMark, Offset, Partition, TopicId,
+    CommitMark, Epoch, InitialPartitionCount, Lane, LaneMark, Offset, Partition, ResumeState,
+    TopicId,
 };
 use redrive_core::state::{LanePosition, Standing};
 
@@ -65,7 +66,7 @@ impl Asker {
         let mut committed = self.committed(partition)?;
         fail_point!(AfterCommitted);
         let mark = committed.mark;
-        if mark.is_some_and(|mark| mark.going == Going::Stale) {
+        if mark.is_some_and(|mark| mark.going == ResumeState::Stale) {
             // What was committed while the task waited for a person says only how far its requests are obeyed.
             committed.stood.retain(|lane, _| *lane == Lane::Control);
         }
@@ -87,7 +88,7 @@ impl Asker {
             withdrawn,
         } = if self.pipeline.policy.order.keeps_state()
             || mark.is_none_or(|mark| {
-                mark.paused || mark.withdraws || matches!(mark.going, Going::Holding(_))
+                mark.paused || mark.withdraws || matches!(mark.going, ResumeState::Holding(_))
             })
             || !lanes.iter().all(|lane| committed.stood.contains_key(lane))
         {
@@ -108,8 +109,8 @@ impl Asker {
         };
         let policy = &self.pipeline.policy;
         // A group whose offsets a tool has set is founded on nothing: it has the partitions that it was given offsets for.
-        let is_given =
-            founding == Founding::default() && committed.stood.contains_key(&Lane::Source);
+        let is_given = founding == InitialPartitionCount::default()
+            && committed.stood.contains_key(&Lane::Source);
         let is_new =
             mark.is_none() && notes.is_empty() && !founding.includes(partition) && !is_given;
         if is_new && policy.order.keeps_state() && !gate.is_placed {

@@ -9,7 +9,7 @@ use rdkafka::message::Message;
 use rdkafka::producer::{DeliveryResult, ProducerContext};
 
 use crate::client::statistics;
-use redrive_core::event::Flaw;
+use redrive_core::event::RecordDefect;
 use redrive_core::position::Offset;
 use redrive_core::state::is_held_key;
 use redrive_telemetry::Telemetry;
@@ -113,15 +113,17 @@ fn weight(code: RDKafkaErrorCode) -> u8 {
     clippy::wildcard_enum_match_arm,
     reason = "the client's list of errors grows; only these name a record"
 )]
-pub(crate) fn flaw_of(code: RDKafkaErrorCode) -> Option<Flaw> {
+pub(crate) fn flaw_of(code: RDKafkaErrorCode) -> Option<RecordDefect> {
     match code {
         // 10, 18 and 4 of the protocol, and the client's own limit, which bears the name of the first. The broker
         // measures the batch: its other records meet the same error.
         RDKafkaErrorCode::MessageSizeTooLarge
         | RDKafkaErrorCode::MessageBatchTooLarge
-        | RDKafkaErrorCode::InvalidMessageSize => Some(Flaw::TooLarge),
+        | RDKafkaErrorCode::InvalidMessageSize => Some(RecordDefect::TooLarge),
         // 87 and 32. Where the broker names the record the client tells the others of its batch another code (KIP-467).
-        RDKafkaErrorCode::InvalidRecord | RDKafkaErrorCode::InvalidTimestamp => Some(Flaw::Invalid),
+        RDKafkaErrorCode::InvalidRecord | RDKafkaErrorCode::InvalidTimestamp => {
+            Some(RecordDefect::Invalid)
+        }
         _ => None,
     }
 }

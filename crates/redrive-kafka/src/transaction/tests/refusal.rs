@@ -1,7 +1,7 @@
 use std::hash::{BuildHasher, RandomState};
 
 use super::*;
-use redrive_core::event::{AbortCause, Flaw, Suspects};
+use redrive_core::event::{AbortCause, RecordDefect, Suspects};
 
 fn incompressible(length: usize) -> Vec<u8> {
     let hasher = RandomState::new();
@@ -53,7 +53,7 @@ fn a_record_too_large_for_its_topic_is_refused_and_the_next_transactions_commit(
     else {
         panic!("{result:?}");
     };
-    assert_eq!((target, flaw), (Target::DeadLetter, Flaw::TooLarge));
+    assert_eq!((target, flaw), (Target::DeadLetter, RecordDefect::TooLarge));
     assert_eq!(
         suspects,
         Suspects::Each(vec![1]),

@@ -6,7 +6,7 @@ use crate::dlq::replay::{Kind, Rules};
 use redrive_core::class::{Class, Reason};
 use redrive_core::headers::{self, name};
 use redrive_core::record::{Header, HeaderName, Record};
-use redrive_core::replay::Errand;
+use redrive_core::replay::ReplayKind;
 use redrive_core::time::Timestamp;
 
 /// What a record keeps through a replay, beside its bytes, its origin and its operation id.
@@ -55,7 +55,7 @@ pub(super) fn of(
     ]);
     own.push(header(name::OPERATOR, by));
     own.extend((order.kind != Kind::Resend).then(|| header(name::CASE, &letter.id)));
-    own.extend((order.kind == Kind::Edit).then(|| header(name::ERRAND, Errand::Edit)));
+    own.extend((order.kind == Kind::Edit).then(|| header(name::ERRAND, ReplayKind::Edit)));
     own.extend((in_doubt && !order.options.verified).then(|| header(name::IN_DOUBT, true)));
     own.extend(
         order

@@ -16,7 +16,7 @@ use crate::dlq::dead_letter::record;
 use crate::dlq::replay::results::Results;
 use crate::dlq::replay::{Order, per_second};
 use crate::dlq::{DlqError, Office};
-use redrive_core::control::Compliance;
+use redrive_core::control::RequestStatus;
 use redrive_core::position::{Offset, OffsetRange, Partition};
 use redrive_core::record::Record;
 use redrive_core::replay::{ReplayId, ReplayResult};
@@ -273,7 +273,7 @@ impl Office {
         let scribe = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
         scribe.write(vec![self.audited(
             &action,
-            Compliance::Obeyed,
+            RequestStatus::Obeyed,
             "",
             Value::Null,
         )])?;

@@ -14,7 +14,7 @@ use crate::dlq::replay::results::{NAMED, Results};
 use crate::dlq::replay::throttle::Pace;
 use crate::dlq::replay::{Kind, Options, Order, Rules, copy};
 use crate::dlq::{DlqError, Office};
-use redrive_core::control::Compliance;
+use redrive_core::control::RequestStatus;
 use redrive_core::position::{Offset, Partition};
 use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_core::time::{Monotonic, Timestamp};
@@ -126,7 +126,7 @@ impl Office {
         runner.board.tell(&mut runner.job);
         runner.write(vec![self.audited(
             &action,
-            Compliance::Obeyed,
+            RequestStatus::Obeyed,
             "",
             runner.counts(),
         )])?;
@@ -375,7 +375,7 @@ impl<'a> Runner<'a> {
             .chain(self.job.differences.clone());
         let line = self.office.audited(
             &action,
-            Compliance::Obeyed,
+            RequestStatus::Obeyed,
             &words.collect::<Vec<_>>().join("; "),
             self.counts(),
         );

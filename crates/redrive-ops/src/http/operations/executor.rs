@@ -24,7 +24,7 @@ use crate::http::operations::call::{Call, ROWS, Run, Verb, Work, to_run, words_f
 use crate::http::operations::replays::Replays;
 use crate::http::operations::response::{Answer, Problem};
 use crate::http::operations::tokens::{Person, Role};
-use redrive_core::control::Compliance;
+use redrive_core::control::RequestStatus;
 use redrive_core::invisible;
 use redrive_core::replay::ReplayId;
 use redrive_core::time::Monotonic;
@@ -464,13 +464,13 @@ fn responded(mut responses: Vec<Response>) -> Answer {
     let counts = tally(&responses);
     responses.sort_by_key(|response| {
         (
-            response.result != Compliance::Refused.as_str(),
+            response.result != RequestStatus::Refused.as_str(),
             response.is_obeyed(),
         )
     });
     responses.truncate(NAMED);
     let (status, error) = match responses.first() {
-        Some(first) if first.result == Compliance::Refused.as_str() => {
+        Some(first) if first.result == RequestStatus::Refused.as_str() => {
             (StatusCode::CONFLICT, Some(&first.words))
         }
         Some(first) if !first.is_obeyed() => (StatusCode::ACCEPTED, None),

@@ -9,7 +9,7 @@ use crate::lag::report::PipelineLag;
 use crate::lag::tracker::{Sample, Tracker};
 use crate::lag::workers::Crew;
 use redrive_core::loss::Lost;
-use redrive_core::position::{CommitMark, Going, Lane, Offset, Partition};
+use redrive_core::position::{CommitMark, Lane, Offset, Partition, ResumeState};
 use redrive_core::time::{Monotonic, Now, Timestamp};
 use redrive_kafka::admin::offsets::{Offsets, Peek, Reading, Retention};
 use redrive_kafka::consumer::reader::LaneId;
@@ -150,7 +150,7 @@ impl World {
                 ["retention", seconds] => {
                     self.retention = Retention::Age(now.wall.since(ago(seconds)))
                 }
-                ["hold", records] => self.mark.going = Going::Holding(count(records)),
+                ["hold", records] => self.mark.going = ResumeState::Holding(count(records)),
                 ["ack"] => self.mark.lost = None,
                 ["pause", task] => {
                     self.task(task).pause = Some(PauseNews {

@@ -6,7 +6,7 @@ use std::time::Duration;
 use redrive_core::envelope::DeliveryId;
 use redrive_core::event::Delivery;
 use redrive_core::invariant::{Breach, InvariantId};
-use redrive_core::outcome::{Cause, Finding, Outcome};
+use redrive_core::outcome::{Cause, Outcome, VerifyResult};
 use redrive_core::position::{Epoch, Lane};
 
 use super::super::cluster::group::Process;
@@ -267,7 +267,7 @@ impl Checker {
         process: Process,
         delivery: &Delivery,
         root: Root,
-        finding: &Finding,
+        finding: &VerifyResult,
     ) {
         let id = delivery.id;
         if id.lane == Lane::Held {
@@ -277,11 +277,11 @@ impl Checker {
             );
         }
         let answer = match finding {
-            Finding::Applied(_) => Answer::Done,
-            Finding::NotApplied => return,
-            Finding::Pending => Answer::Pending,
-            Finding::NoAnswer(failure) if failure.cause == Cause::NotSent => Answer::NotSent,
-            Finding::NoAnswer(_) => Answer::Failed,
+            VerifyResult::Applied(_) => Answer::Done,
+            VerifyResult::NotApplied => return,
+            VerifyResult::Pending => Answer::Pending,
+            VerifyResult::NoAnswer(failure) if failure.cause == Cause::NotSent => Answer::NotSent,
+            VerifyResult::NoAnswer(_) => Answer::Failed,
         };
         self.calls.entry(key_of(process, id)).or_default().answer = Some(answer);
     }

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 
 use redrive_core::case::{self, Case, CaseId, Change, Receipt, Step};
-use redrive_core::control::{self, Answer, Command, Compliance};
+use redrive_core::control::{self, Answer, Command, RequestStatus};
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::position::Lane;
 use redrive_core::replay::{ReplayId, ReplayResult};
@@ -123,7 +123,7 @@ impl Checker {
                         Answer::read(stored.record.key.as_ref()?, stored.record.value.as_deref());
                     answer.filter(|(id, _)| head.id.as_ref() == Some(id))
                 })?;
-            (answer.ok()?.compliance == Compliance::Obeyed)
+            (answer.ok()?.compliance == RequestStatus::Obeyed)
                 .then_some((root.place.partition, command.ok()?))
         };
         self.cases.requests.iter().filter_map(obeyed).collect()

@@ -24,7 +24,7 @@ use redrive_core::guard::Version;
 use redrive_core::invariant::{Breach, InvariantId};
 use redrive_core::policy::Policy;
 use redrive_core::position::{CommitMark, Epoch, Lane, Offset, Partition};
-use redrive_core::recovery::Custody;
+use redrive_core::recovery::RecoveryInfo;
 use redrive_core::state::LanePosition;
 
 use self::calls::{Call, CallKey};
@@ -235,7 +235,8 @@ impl Checker {
                 (mark.going, mark.custody) != (task.mark.going, task.mark.custody)
             });
             // An owner commits before its first call, even what the one before it has; and a mark may still be on its way.
-            changes |= task.mark.custody != Custody::default() && !self.calling.contains(&holding);
+            changes |=
+                task.mark.custody != RecoveryInfo::default() && !self.calling.contains(&holding);
             changes |= self.policy.failure.crash_limit.is_some()
                 && cluster.has_pending_offsets(Place::lane(Lane::Source, task.partition.0));
             // With `verify`, again before a call that comes long after the last commit.

@@ -16,7 +16,7 @@ use redrive_core::event::{
     Action, Delivery, Event, Target, TaskCommit, Transaction, TransactionId, TransactionResult,
     Write,
 };
-use redrive_core::isolation::Floor;
+use redrive_core::isolation::IsolationGrant;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
 use redrive_core::position::{Epoch, Lane, Offset, Partition, Sequence, WriterId};
@@ -124,7 +124,8 @@ impl Machine {
         self.processor.handle(event, now);
         // The only worker of its process.
         if self.processor.stance().wants {
-            self.processor.handle(Event::Floor(Floor::Ours), now);
+            self.processor
+                .handle(Event::Floor(IsolationGrant::Ours), now);
         }
     }
 

@@ -1,7 +1,9 @@
 //! Bugs that can be planted where a record is refused.
 
 use bytes::Bytes;
-use redrive_core::event::{AbortCause, Flaw, Suspects, Transaction, TransactionResult, Write};
+use redrive_core::event::{
+    AbortCause, RecordDefect, Suspects, Transaction, TransactionResult, Write,
+};
 use redrive_core::record::{Header, HeaderName};
 
 use super::super::lineage;
@@ -18,7 +20,7 @@ pub(super) fn accuse(bug: Bug, result: &mut TransactionResult, open: &Transactio
                 *cause = AbortCause::Refused {
                     target: first.target,
                     partition: first.partition,
-                    flaw: Flaw::TooLarge,
+                    flaw: RecordDefect::TooLarge,
                     suspects: Suspects::Each(vec![0]),
                     detail: detail.clone(),
                 };

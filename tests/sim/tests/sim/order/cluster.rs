@@ -17,7 +17,9 @@ use redrive_core::guard::KeyHasher;
 use redrive_core::headers::name;
 use redrive_core::outcome::Outcome;
 use redrive_core::policy::Policy;
-use redrive_core::position::{CommitMark, Epoch, Founding, Lane, Offset, Partition, WriterId};
+use redrive_core::position::{
+    CommitMark, Epoch, InitialPartitionCount, Lane, Offset, Partition, WriterId,
+};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::state::{Keys, StateEntry};
 use redrive_core::time::{Monotonic, Now, Timestamp};
@@ -497,7 +499,7 @@ impl Cluster {
         assert_eq!(keys.unreadable(), None);
         Restored {
             mark: self.marks.get(&partition).copied(),
-            founding: Founding(1),
+            founding: InitialPartitionCount(1),
             lanes: self.policy.lanes().map(lane).collect(),
             topics: Vec::new(),
             keys: self.policy.order.keeps_state().then(|| Box::new(keys)),
