@@ -1,60 +1,18 @@
-//! redrive: a Kafka-native retry-topic stream processor.
+//! redrive is a Kafka-native retry-topic stream processor.
 //!
-//! A **pipeline** reads a source topic, calls a **handler** for every record, and gives each record exactly one **fate**: its
-//! result, a durable wait in a delay **tier**, or a **dead letter** with its whole history. The fate and the source offset
-//! are committed in one Kafka transaction.
+//! A pipeline reads a source topic and calls a [`Handler`] for each record. The record then becomes
+//! a result, waits in a retry tier, is held behind its key, or becomes a dead letter. That outcome
+//! and the source offset are committed in one Kafka transaction.
 //!
-//! # The map
+//! You need this library only for a handler written in Rust. The `redrive` binary calls HTTP
+//! handlers.
 //!
-//! | module | what it owns |
-//! |---|---|
-//! | [`core`] | every decision, pure: no clock, no IO, no threads. [`redrive_engine::processor::Processor`] is the state machine of one worker |
-//! | [`topology`] | the TOML that users write, compiled to values that are valid by construction, all mistakes at once |
-//! | `telemetry` | events that log and count together |
-//! | `fail_point` | where tests have a process die; empty without the feature `fail-points` |
-//! | `tls` | whom HTTPS clients trust |
-//! | [`codec`] | JSON, Avro, Protobuf and the schema registry: what stands in values, JSON for handlers, Avro for outputs |
-//! | [`handler`] | the trait [`redrive_handler::Handler`], HTTP, passthrough |
-//! | `kafka` | the only home of the Kafka client: consumers, transactions, topics |
-//! | [`lag`] | what is due, waits, is stuck or at risk, and why |
-//! | `dlq` | what operators do with dead letters and waiting records: find, claim, close, replay, import |
-//! | `admin` | probes, metrics, the page and those operations over HTTP |
-//! | [`runtime`] | threads, clocks and signals around the core |
-//! | `cli` | one file per subcommand, in the binary |
+//! # Run a handler
 //!
-//! A module imports from those above it only; `core` and `topology` build without the `runtime` feature, so their purity is
-//! compiled, not promised.
-//!
-//! # The way of a record
-//!
-//! Event in, action out: the worker's thread reads its lanes and tells the core ([`redrive_core::event::Event::Fetched`]); the core
-//! looks at the record, waits until it is due and its key is free, and has the handler run ([`redrive_core::event::Action::Handle`]).
-//! The answer is classed ([`mod@redrive_core::classify`]) and routed ([`redrive_core::route`]). A prefix of settled records per lane becomes one
-//! transaction ([`redrive_core::event::Action::Transact`]), which the transactor thread carries out whole. What a commit without
-//! an answer did is told by a sequence number in the offset's metadata ([`redrive_core::position::CommitMark`]).
-//!
-//! # What holds
-//!
-//! 1. Output, retry copies, dead letters and the offsets of everything consumed are one transaction.
-//! 2. Handlers are called at least once, with a stable operation id.
-//! 3. No record is handed to a handler before it is due.
-//! 4. Records of one key are handled one at a time; one that waits in a tier does not hold up its key.
-//! 5. What cannot be written stops its tasks, visibly; nothing is skipped.
-//! 6. Records that retention deleted unread are counted and reported.
-//! 7. Key, value and foreign headers are kept byte for byte.
-//! 8. Control headers count on redrive's own topics only, and within bounds.
-//!
-//! The invariants behind these are [`redrive_core::invariant::InvariantId`].
-//!
-//! # A program of your own
+//! The topology file selects the handler by name: `handler.rust = { name = "echo" }`.
 //!
 //! ```no_run
-//! use redrive_core::event::Delivery;
-//! use redrive_core::outcome::Outcome;
-//! use redrive_handler::{Handler, Handlers};
-//! use redrive::runtime::{Shutdown, run};
-//! use redrive_topology::environment::Process;
-//! use redrive_topology::model::Topology;
+//! use redrive::{Delivery, Handler, Handlers, Outcome, Process, Shutdown, Topology};
 //!
 //! struct Echo;
 //!
@@ -64,16 +22,86 @@
 //!     }
 //! }
 //!
-//! # fn main() -> Result<(), Box<dyn std::error::Error>> {
-//! let topology = Topology::load("topology.toml".as_ref(), &Process)?;
-//! run(&topology, &Handlers::new().with("echo", Echo), "0", &Shutdown::on_signals()?)?;
-//! # Ok(())
-//! # }
+//! fn main() -> Result<(), Box<dyn std::error::Error>> {
+//!     let topology = Topology::load("topology.toml".as_ref(), &Process)?;
+//!     let handlers = Handlers::new().with("echo", Echo);
+//!     redrive::run(&topology, &handlers, "0", &Shutdown::on_signals()?)?;
+//!     Ok(())
+//! }
 //! ```
+//!
+//! [`run`] blocks. In a service that already has a tokio runtime, use [`run_async`].
+//!
+//! # Test a handler
+//!
+//! [`Delivery::builder`] creates a delivery without Kafka.
+//!
+//! ```
+//! # use redrive::{Delivery, Handler, Outcome};
+//! # struct Echo;
+//! # impl Handler for Echo {
+//! #     async fn handle(&self, delivery: Delivery) -> Outcome {
+//! #         Outcome::output(&delivery.envelope, delivery.envelope.value.clone())
+//! #     }
+//! # }
+//! # tokio::runtime::Runtime::new().unwrap().block_on(async {
+//! let delivery = Delivery::builder().key("order-1").value("42").build();
+//! let Outcome::Done(outputs) = Echo.handle(delivery).await else {
+//!     panic!("the handler failed");
+//! };
+//! assert_eq!(outputs[0].value, Some("42".into()));
+//! # });
+//! ```
+//!
+//! # Guarantees
+//!
+//! 1. Outputs, retry copies, dead letters and consumed offsets are one transaction.
+//! 2. The handler is called at least once. [`Envelope::operation_id`] is the same on every call.
+//! 3. No record reaches the handler before it is due.
+//! 4. Records of one key are handled one at a time. The topology's `order` decides whether later
+//!    records overtake one that waits in a tier.
+//! 5. If a topic cannot be written, the affected partitions stop and report it. Nothing is skipped.
+//! 6. Records that retention deleted before they were read are counted and reported.
+//! 7. Key, value and headers are kept byte for byte.
+//! 8. `redrive-*` headers are trusted only on redrive's own topics, and only within bounds.
 
 #![warn(missing_docs, missing_debug_implementations)]
 
+pub use bytes::Bytes;
+#[doc(inline)]
+pub use redrive_core::{
+    class::{Class, Reason, ReasonName},
+    decoded::AsJson,
+    envelope::{Envelope, RetryState},
+    event::{Delivery, DeliveryBuilder},
+    guard::Version,
+    outcome::{Cause, Failure, Outcome, Output, OutputName, VerifyResult},
+    position::{Offset, Origin, Partition, TopicName},
+    record::{Header, HeaderName},
+    replay::ReplayId,
+    time::Timestamp,
+    trace::TraceContext,
+};
+#[cfg(feature = "runtime")]
+#[doc(inline)]
+pub use redrive_handler::{Handler, Handlers};
+#[doc(inline)]
+pub use redrive_topology::{
+    diagnostic::{Diagnostic, Diagnostics},
+    environment::{Environment, Process, Unreadable},
+    model::Topology,
+};
+#[cfg(feature = "runtime")]
+#[doc(inline)]
+pub use runtime::{Ended, Reload, RunError, Shutdown, run, run_async, run_reloading};
+
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod cli;
 mod compat;
+#[cfg(feature = "runtime")]
+#[doc(hidden)]
+pub mod runtime;
 
 #[cfg(feature = "runtime")]
 #[doc(hidden)]
@@ -81,12 +109,7 @@ pub use compat::{admin, codec, fail_point, handler, lag, telemetry};
 #[doc(hidden)]
 pub use compat::{core, topology};
 
-#[cfg(feature = "runtime")]
-pub mod cli;
-#[cfg(feature = "runtime")]
-pub mod runtime;
-
-/// The examples of the README are tests.
+/// Runs the examples of the README as doctests.
 #[cfg(all(doctest, feature = "runtime"))]
 #[doc = include_str!("../README.md")]
 pub struct Readme;

@@ -30,6 +30,7 @@ mod limits;
 mod otlp;
 mod panic;
 mod reload;
+mod run_async;
 mod shutdown;
 mod startup;
 mod worker;
@@ -46,6 +47,7 @@ use worker::{Parts, Worker, WorkerError, WorkerSettings};
 pub use error::{Ended, RunError};
 use error::{from_system, worst};
 pub use reload::Reload;
+pub use run_async::run_async;
 pub use shutdown::Shutdown;
 
 /// The most bytes in one batch where nothing is known: what a broker takes by default.

@@ -50,6 +50,11 @@ pub struct Identity {
 }
 
 impl Envelope {
+    /// The headers of the source record, in order, without those named `redrive-*`.
+    pub fn headers(&self) -> &[Header] {
+        &self.foreign
+    }
+
     /// The event id: as configured, else the origin.
     pub fn event_id(&self) -> Bytes {
         self.identity

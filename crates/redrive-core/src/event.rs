@@ -17,12 +17,14 @@ use crate::position::{CommitMark, Epoch, Lane, Offset, Partition, TopicId};
 use crate::record::Record;
 use crate::time::Timestamp;
 
+pub use builder::DeliveryBuilder;
 pub use report::{Dropped, Fate, FateKind, Report, StopReason};
 pub use restored::{LaneStart, Restored};
 pub use result::{
     AbortCause, Generation, RecordDefect, Slot, Suspects, Target, TransactionId, TransactionResult,
 };
 
+mod builder;
 mod report;
 mod restored;
 mod result;
