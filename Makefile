@@ -4,18 +4,19 @@
 SHELL := bash
 .SHELLFLAGS := -euo pipefail -c
 .DEFAULT_GOAL := help
-.PHONY: help setup demo quick test verify lint test-chart image chart compat soak bench bench-quick clean
+.PHONY: help setup demo quick test lint test-chart image chart compat soak bench bench-quick clean
 
 cargo_demo = cargo build --locked --features broker-tests --bin redrive --example demo
 bench_target = $${CARGO_TARGET_DIR:-target}/bench
 cargo_bench = cargo build --locked --features broker-tests --bin redrive --example bench --release --target-dir $(bench_target)
 run_bench = REDRIVE_KAFKA_JVM="$${REDRIVE_KAFKA_JVM:--Xmx1g}" $(bench_target)/release/examples/bench
-cargo_soak = cargo build --locked --features broker-tests --bin redrive --example soak
-test_full = REDRIVE_TEST_SIZE=full cargo test --locked --features broker-tests
-# Overrides redrive's own profile only, so the dependencies that `make test` built are reused.
-unoptimised = --config profile.dev.package.redrive.opt-level=0 --config profile.dev.package.redrive.incremental=true
+# The full-size tests measure time, so they need all crates optimised.
+optimised = --locked --workspace --features broker-tests --config .cargo/optimised.toml
+cargo_soak = cargo build $(optimised) --bin redrive --example soak --example fuzz
+examples = $${CARGO_TARGET_DIR:-target}/debug/examples
+test_full = REDRIVE_TEST_SIZE=full cargo test $(optimised)
 # Broker tests take minutes, so they run only with a filter.
-quick_targets = $(or $(TARGETS),--lib --test it $(if $(TEST),--test broker))
+quick_targets = $(if $(CRATE),--package $(CRATE) --lib,--workspace --features broker-tests $(or $(TARGETS),--lib --test it $(if $(TEST),--test broker)))
 # At full size these hold redrive to times that it cannot keep beside another test on a small machine.
 alone = deployed::restarts lag::backlog lag::cost outages::an_outage_under_load
 
@@ -29,15 +30,12 @@ demo: setup ## two processes, a flaky handler, a kill, and the ledger of every r
 	$(cargo_demo)
 	cargo run --quiet --locked --features broker-tests --example demo -- $(DEMO)
 
-quick: ## unoptimised, incremental build and tests; TEST=filter selects tests, broker tests too; TARGETS=--lib builds less
-	@scripts/setup $(if $(findstring broker,$(quick_targets)),test,build)
-	cargo test --locked --features broker-tests $(unoptimised) --no-fail-fast $(quick_targets) -- $(TEST)
+quick: ## unit and integration tests; TEST=filter selects tests, broker tests too; CRATE=redrive-core runs one crate's unit tests
+	@scripts/setup $(if $(findstring --test broker,$(quick_targets)),test,build)
+	cargo test --locked --no-fail-fast $(quick_targets) -- $(TEST)
 
-test: ## the whole gate, with the tests on a real Kafka
-	@scripts/gate broker
-
-verify: ## the gate without a broker
-	@scripts/gate no-broker
+test: ## the whole gate; AREA=lint, unit, sim, it, page, chart or broker runs that part alone
+	@scripts/gate $(AREA)
 
 lint: ## the part of the gate that lints Python, shell scripts and JavaScript
 	@scripts/lint
@@ -60,10 +58,10 @@ soak: ## the upgrade from the last release, the chart with Helm 3, the simulatio
 	@scripts/compat check
 	@REDRIVE_HELM=3 $(MAKE) --no-print-directory test-chart
 	$(cargo_soak)
-	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} $(test_full) --test it --test memory --test broker -- $(addprefix --skip ,$(alone))
+	REDRIVE_SIM_SEEDS=$${REDRIVE_SIM_SEEDS:-34000} $(test_full) --test sim --test it --test memory --test broker -- $(addprefix --skip ,$(alone))
 	$(test_full) --test broker -- --test-threads 1 $(alone)
-	cargo run --quiet --locked --features broker-tests --example fuzz -- $(FUZZ)
-	cargo run --quiet --locked --features broker-tests --example soak -- $(SOAK)
+	$(examples)/fuzz $(FUZZ)
+	$(examples)/soak $(SOAK)
 
 bench: setup ## redrive beside bare loops, and at scale; BENCH=--help tells what can be chosen
 	@$(cargo_bench)

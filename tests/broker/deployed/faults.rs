@@ -74,6 +74,8 @@ fn a_fenced_producer_is_made_anew_and_counted_and_the_pod_stays_ready() {
     let pod = release.start(0);
     // One that is fenced at its start takes that for another process with its instance.
     scene.at_work("it is settled", |scene| scene.transactions() > 12);
+    // A fence in the middle of a transaction can surface as another error.
+    scene.drain();
     let id = format!("{}.0.0.0", scene.pipeline.group);
     let other: BaseProducer = scene
         .kafka
