@@ -1,4 +1,5 @@
-//! A handler written in Rust. A topology asks for it by its name: `handler.rust = { name = "apply-payment" }`.
+//! A handler written in Rust. A topology selects it by name: `handler.rust = { name =
+//! "apply-payment" }`.
 //!
 //! Try it with `cargo run --example handler -- TOPOLOGY`.
 
@@ -15,7 +16,7 @@ use redrive_topology::model::Topology;
 const NO_AMOUNT: ReasonName = ReasonName::from_static("no-amount");
 const LEDGER_BUSY: ReasonName = ReasonName::from_static("ledger-busy");
 
-/// Applies payments: the value is an amount, the output the receipt.
+/// Applies payments. The record value is an amount, and the output is a receipt.
 struct ApplyPayment;
 
 impl Handler for ApplyPayment {
@@ -25,20 +26,20 @@ impl Handler for ApplyPayment {
             .ok()
             .and_then(|text| text.parse::<u64>().ok())
         else {
-            // Repeating cannot help: a dead letter at once.
+            // A retry cannot help, so the record goes straight to the DLQ.
             return Outcome::failed(Class::Permanent, NO_AMOUNT, "the value is no amount");
         };
-        // The same on every attempt and after every crash, so that the ledger takes each operation once.
+        // Stable across attempts and crashes, so the ledger can use it as an idempotency key.
         let operation = delivery.envelope.operation_id();
         match apply(&operation, amount) {
             Ok(receipt) => Outcome::output(&delivery.envelope, Some(receipt.into())),
-            // May heal: again in place, then through the tiers.
+            // Retried in place first, then through the retry tiers.
             Err(why) => Outcome::failed(Class::Transient, LEDGER_BUSY, why),
         }
     }
 }
 
-/// Stands for the ledger, which is busy for every seventh amount.
+/// A mock ledger, which is busy for multiples of 7.
 fn apply(operation: &[u8], amount: u64) -> Result<String, &'static str> {
     let operation = String::from_utf8_lossy(operation);
     if amount.is_multiple_of(7) {

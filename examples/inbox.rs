@@ -1,10 +1,11 @@
-//! An inbox: a service behind HTTP whose effect happens once, however often and however late it is called.
+//! The inbox pattern: an HTTP service that applies each operation once, even if calls are repeated
+//! or delayed.
 //!
-//! The operation id, the version fence and the effect are one database transaction. So there is no moment at which the effect
-//! is there and the service does not know of it.
+//! The operation ID, the version fence and the effect are written in one database transaction, so
+//! an effect never exists without its inbox entry.
 //!
-//! Try it with `cargo run --example inbox -- inbox.db 127.0.0.1:8080`, records whose key is an account and whose value is an
-//! amount, and this in the topology:
+//! Try it with `cargo run --example inbox -- inbox.db 127.0.0.1:8080`. Produce
+//! records whose key is an account and whose value is an amount.
 //!
 //! ```toml
 //! [pipeline.payments.handler.http]
@@ -35,7 +36,7 @@ const TABLES: &str = "
     CREATE TABLE IF NOT EXISTS inbox    (operation BLOB PRIMARY KEY, receipt TEXT NOT NULL) STRICT;
     CREATE TABLE IF NOT EXISTS accounts (account TEXT PRIMARY KEY, version INT NOT NULL, balance INT NOT NULL) STRICT;";
 
-/// The effect and its fence: no row comes back unless the version is newer than the account's.
+/// Applies a payment. Returns no row unless the version is newer than the account's.
 const BOOK: &str = "
     INSERT INTO accounts (account, version, balance) VALUES (?1, ?2, ?3)
     ON CONFLICT (account) DO UPDATE SET version = ?2, balance = balance + ?3 WHERE version < ?2
@@ -57,7 +58,7 @@ async fn main() -> Result<()> {
     Ok(axum::serve(listener, routes).await?)
 }
 
-/// The service on the database in this file.
+/// Builds the service on the SQLite database in `file`.
 pub(crate) fn routes(file: &Path) -> rusqlite::Result<Router> {
     let database = Connection::open(file)?;
     database.execute_batch(TABLES)?;
@@ -77,7 +78,7 @@ async fn pay(State(database): State<Database>, headers: HeaderMap, body: String)
     block_in_place(|| payment.apply(&mut database)).unwrap_or_else(unavailable)
 }
 
-/// What redrive asks when a call had no answer.
+/// redrive calls this when a payment call got no response.
 async fn verify(State(database): State<Database>, uri: Uri) -> Answer {
     let operation = operation(uri.path().trim_start_matches("/payments/"));
     let database = database.lock().await;
@@ -115,7 +116,8 @@ impl Payment {
             amount,
         } = self;
         let transaction = database.transaction_with_behavior(TransactionBehavior::Immediate)?;
-        // Before the fence: a repeated call gets its first answer, also when newer versions have come since.
+        // Check before the fence: a repeated call gets its original response, even after newer
+        // versions.
         if let Some(receipt) = receipt(&transaction, operation)? {
             return Ok((StatusCode::OK, receipt));
         }
@@ -137,7 +139,7 @@ impl Payment {
     }
 }
 
-/// What was answered when this operation was applied.
+/// The stored response, if this operation was applied.
 fn receipt(database: &Connection, operation: &[u8]) -> rusqlite::Result<Option<String>> {
     database
         .query_row(
@@ -148,12 +150,13 @@ fn receipt(database: &Connection, operation: &[u8]) -> rusqlite::Result<Option<S
         .optional()
 }
 
-/// An operation id is any bytes. The URL escapes more of them than the header does, so both are decoded.
+/// An operation ID is arbitrary bytes. The URL escapes more of them than the header does, so both
+/// are decoded.
 fn operation(encoded: &str) -> Vec<u8> {
     percent_decode_str(encoded).collect()
 }
 
-/// redrive calls again, which is safe even where a commit failed halfway.
+/// redrive retries after a 503, which is safe even if the commit's result is unknown.
 fn unavailable(error: rusqlite::Error) -> Answer {
     (
         StatusCode::SERVICE_UNAVAILABLE,

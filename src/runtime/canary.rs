@@ -1,6 +1,8 @@
-//! The canary: proves that this program, with the login of a topology, gets a record through a tier on its brokers.
+//! The canary: checks that a record passes through a retry tier, using a topology's brokers and
+//! credentials.
 //!
-//! Owns one pipeline of the app, with its source and output. Reads and writes no topic of the topology's own pipelines.
+//! It runs its own pipeline with its own source and output, and never touches the topics of the
+//! topology's pipelines.
 
 use std::time::Duration;
 use std::{fmt, thread};
@@ -24,17 +26,18 @@ use redrive_topology::environment::Process;
 use redrive_topology::model::{Pipeline, Protocol, Topology};
 
 const NAME: &str = "redrive-canary";
-/// Its topics have no other.
+/// The only partition of the canary's topics.
 const PARTITION: Partition = Partition(0);
-/// Of its source and output: enough to look at one that failed.
+/// Retention of the source and output topics: long enough to investigate a failed run.
 const RETENTION: Duration = Duration::from_secs(86_400);
-/// Between two looks at the group's offsets, and the longest wait for a record.
+/// The interval between checks of the group's offsets, and the poll timeout.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// For the worker of one that has failed: with the default timeout it ends within a minute.
+/// How long a failed canary waits for its worker to stop. With the default timeout, the command
+/// then exits within a minute.
 const LEAVE_WITHIN: Duration = Duration::from_secs(4);
 
-/// A topology of the canary's pipeline alone.
+/// A topology that contains only the canary pipeline.
 #[derive(Clone, Debug)]
 pub(crate) struct Canary {
     text: String,
@@ -42,7 +45,7 @@ pub(crate) struct Canary {
     pipeline: Pipeline,
 }
 
-/// What is waited for, in this order.
+/// The steps of a canary run, in order.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Step {
     Prepared,
@@ -80,7 +83,7 @@ impl fmt::Display for Step {
 type Progress = Sender<Result<(), RunError>>;
 
 impl Canary {
-    /// With the app and the brokers of a topology, and the replicas of its first pipeline.
+    /// Uses the app name and brokers of `given`, and the topic settings of its first pipeline.
     pub(crate) fn beside(given: &Topology) -> Result<Self, RunError> {
         let refused = |detail| RunError {
             ended: Ended::BadConfiguration,
@@ -127,12 +130,12 @@ workers.transaction-timeout = "5s"
         })
     }
 
-    /// Its topology, without the properties of the client.
+    /// The canary's topology as TOML, without client properties.
     pub(crate) fn text(&self) -> &str {
         &self.text
     }
 
-    /// Makes those of its topics that are missing.
+    /// Creates the canary's missing topics.
     pub(crate) fn prepare(&self) -> Result<(), RunError> {
         let Self {
             topology, pipeline, ..
@@ -142,18 +145,18 @@ workers.transaction-timeout = "5s"
         }
         let plan = admin::plan(topology)?;
         if plan.verdict() == Verdict::Refused {
-            // It names what is refused.
+            // Returns an error that lists the refused changes.
             admin::lets_run(topology, &plan)?;
         }
         Ok(admin::apply(topology, &plan)?)
     }
 
-    /// Sends one, and tells each step with the time since the first began.
+    /// Sends one record and reports each step with the time since the start.
     ///
     /// # Errors
     ///
-    /// The first thing that goes wrong, or the step that was not reached `within` the time. A thread that waits for brokers
-    /// is then left behind.
+    /// Returns the first failure, or the step that was not reached in time. A thread that is
+    /// waiting for brokers may then be left running.
     pub(crate) fn send(
         self,
         within: Duration,
@@ -188,13 +191,13 @@ workers.transaction-timeout = "5s"
         });
         shutdown.drain();
         if result.is_err() {
-            // A member that has not left keeps the next canary waiting for a session.
+            // A member that does not leave the group delays the next canary by a session timeout.
             let _ = heard.recv_timeout(LEAVE_WITHIN);
         }
         result
     }
 
-    /// Tells of each [`Step`] in turn; its worker tells of the last.
+    /// Reports each [`Step`] as it is reached. The worker reports the last one.
     fn follow(&self, progress: &Progress, shutdown: &Shutdown) -> Result<(), RunError> {
         let Self {
             topology, pipeline, ..
@@ -203,7 +206,7 @@ workers.transaction-timeout = "5s"
         self.prepare()?;
         reached();
 
-        // Two canaries at once are two members of the group, and either handles both records.
+        // Concurrent canaries share the group, so either of them may handle both records.
         let name = format!("{:016x}", control_client::random());
         let (own, instance, ends, told) = (
             topology.clone(),

@@ -1,19 +1,18 @@
-//! The only place that reads the clocks.
+//! The runtime's source of wall-clock and monotonic time.
 
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
 
 use redrive_core::time::{Monotonic, Now, Timestamp};
 
-/// Both clocks of the process.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Clock {
     start: Instant,
-    /// How far the calendar is put forward, in milliseconds.
+    /// Added to the wall-clock time, in milliseconds.
     skew: i64,
 }
 
 impl Clock {
-    /// A clock whose monotonic time begins now.
+    /// Monotonic time is measured from this call.
     #[expect(clippy::disallowed_methods, reason = "time enters here")]
     pub(crate) fn start() -> Self {
         Self {
@@ -22,7 +21,6 @@ impl Clock {
         }
     }
 
-    /// Wall and monotonic time, read together.
     #[expect(clippy::disallowed_methods, reason = "time enters here")]
     pub(crate) fn now(self) -> Now {
         let wall = match SystemTime::now().duration_since(UNIX_EPOCH) {
@@ -38,13 +36,12 @@ impl Clock {
         }
     }
 
-    /// Monotonic time alone.
     pub(crate) fn mono(self) -> Monotonic {
         Monotonic::from_start(self.start.elapsed())
     }
 }
 
-/// The calendar as finely as the system has it, for spans.
+/// Wall-clock time at full resolution, for spans.
 #[expect(clippy::disallowed_methods, reason = "time enters here")]
 pub(super) fn calendar() -> SystemTime {
     SystemTime::now()
@@ -55,7 +52,7 @@ const fn skew() -> i64 {
     0
 }
 
-/// What a test says that the calendar of this process is off by.
+/// The clock skew that a test injects.
 #[cfg(feature = "broker-tests")]
 #[expect(
     clippy::disallowed_methods,

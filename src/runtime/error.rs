@@ -1,4 +1,4 @@
-//! How a process of workers ended, in words and as an exit code.
+//! Runtime errors and their exit codes.
 
 use std::{fmt, io};
 
@@ -12,16 +12,16 @@ use redrive_kafka::transaction::TransactorError;
 use redrive_ops::http::ListenError;
 use redrive_ops::http::operations::OpenError;
 
-/// How a process of workers ended, and with it its exit code.
+/// Why the process stopped. Determines its exit code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Ended {
-    /// It was told to, and everything settled is committed: 0.
+    /// Graceful shutdown with all settled records committed. Exit code 0.
     Drained,
-    /// Something failed that a person must look at: 1.
+    /// A failure that needs an operator's attention. Exit code 1.
     NeedsPerson,
-    /// The topology or its properties do not work as they stand: 2.
+    /// The topology or its client properties are invalid. Exit code 2.
     BadConfiguration,
-    /// The Kafka client, or the brokers, refuse to go on: 3.
+    /// A fatal error from the Kafka client or the brokers. Exit code 3.
     Fatal,
 }
 
@@ -37,12 +37,11 @@ impl Ended {
     }
 }
 
-/// Why the workers of a topology could not be started or did not end in order.
+/// The workers failed to start or did not shut down gracefully.
 #[derive(Debug, thiserror::Error)]
 pub struct RunError {
-    /// What the process's exit code is to say.
+    /// Determines the exit code.
     pub ended: Ended,
-    /// What happened, for people.
     pub(super) detail: String,
 }
 
@@ -52,7 +51,7 @@ impl fmt::Display for RunError {
     }
 }
 
-/// The first error, with the worst exit code so far.
+/// Keeps the first error's message and the highest exit code.
 pub(super) fn worst(so_far: Result<(), RunError>, next: RunError) -> Result<(), RunError> {
     match so_far {
         Err(first) => Err(RunError {
@@ -63,7 +62,6 @@ pub(super) fn worst(so_far: Result<(), RunError>, next: RunError) -> Result<(), 
     }
 }
 
-/// Where the system gives no thread.
 pub(super) fn from_system(error: io::Error) -> RunError {
     RunError {
         ended: Ended::NeedsPerson,

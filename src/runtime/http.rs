@@ -1,4 +1,4 @@
-//! What a process shows over HTTP: its listeners, and the monitor that keeps the lag fresh.
+//! The HTTP listeners of a process, and the monitor that refreshes their lag report.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -25,7 +25,7 @@ pub(crate) struct Front {
 }
 
 impl Front {
-    /// `own` is where the workers of this process post, if it has any.
+    /// `own` holds the heartbeats of this process's workers, if it has any.
     pub(crate) fn open(
         topology: &Topology,
         health: Health,
@@ -63,7 +63,7 @@ impl Front {
         self.listener.address()
     }
 
-    /// Where operations are served, if they are.
+    /// The address of the admin API, if it is enabled.
     pub(crate) fn admin_address(&self) -> Option<SocketAddr> {
         self.operations.as_ref().map(Operations::address)
     }

@@ -1,7 +1,7 @@
-//! The limits of all pipelines and the partitions that they are spread over, as every worker of the process is to know them.
+//! Distributes each pipeline's limits and partition counts to its workers.
 //!
-//! Every process runs every pipeline, so it learns the size of each source of a group from a worker of its own. What part of a
-//! limit is a worker's is the core's to say.
+//! Every process runs every pipeline, so its own workers report the partition count of each source
+//! in a limit group. The engine computes a worker's share of a limit.
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::Sender;
@@ -11,7 +11,8 @@ use crate::runtime::worker::mailbox::Note;
 use redrive_core::limits::{Limits, PartitionCounts};
 use redrive_topology::model::Pipeline;
 
-/// Tells workers of their limits. Clones are one; notes are sent under its lock, so the last one is the newest.
+/// Clones share state. Messages are sent under the lock, so a worker receives the newest limits
+/// last.
 #[derive(Clone, Debug)]
 pub(crate) struct Allotment(Arc<Mutex<Pipelines>>);
 
@@ -26,7 +27,6 @@ struct Allotted {
 }
 
 impl Allotment {
-    /// With the limits that these pipelines start with.
     pub(super) fn new(pipelines: &[Pipeline]) -> Self {
         let allotted = |pipeline: &Pipeline| {
             (
@@ -42,8 +42,9 @@ impl Allotment {
         )))
     }
 
-    /// Tells a worker what holds now, and every change from now on. A worker takes its first notes before it serves its
-    /// group, so one that joins before it starts knows them before its first task.
+    /// Sends a worker the current limits and subscribes it to changes. A worker reads its first
+    /// messages before it polls the group, so if it subscribes before starting, it has the limits
+    /// before its first task.
     pub(super) fn join(&self, pipeline: &str, worker: Sender<Note>) {
         if let Some(allotted) = self.lock().get_mut(pipeline) {
             allotted.tell(&worker);
@@ -51,7 +52,7 @@ impl Allotment {
         }
     }
 
-    /// The source of a pipeline has so many partitions.
+    /// Updates the partition count of a pipeline's source.
     pub(super) fn count(&self, pipeline: &str, partitions: usize) {
         let mut all = self.lock();
         if let Some(allotted) = all.get_mut(pipeline) {
@@ -60,7 +61,7 @@ impl Allotment {
         spread(&mut all, &[]);
     }
 
-    /// The limits of these pipelines hold from now on. Returns those that run here and had others.
+    /// Applies new limits. Returns the running pipelines whose limits changed.
     pub(super) fn limit<'a>(&self, pipelines: &'a [Pipeline]) -> Vec<&'a Pipeline> {
         let (mut all, mut changed) = (self.lock(), Vec::new());
         for pipeline in pipelines {
@@ -84,12 +85,12 @@ impl Allotment {
 
 impl Allotted {
     fn tell(&self, worker: &Sender<Note>) {
-        // A worker that has ended needs no telling.
+        // Fails only if the worker has stopped.
         let _ = worker.send(Note::Allotted(Box::new(self.limits.clone()), self.spread));
     }
 }
 
-/// Tells the workers of the pipelines whose spread is another now, or whose limits have `changed`.
+/// Notifies the workers of pipelines whose partition counts or limits have changed.
 fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
     let mut groups: BTreeMap<String, u32> = BTreeMap::new();
     for Allotted {
@@ -134,7 +135,7 @@ mod tests {
         pipeline
     }
 
-    /// `a` and `b` are of one group.
+    /// `a` and `b` share a limit group.
     fn allotment() -> Allotment {
         let groups = [
             ("a", Some("bank")),

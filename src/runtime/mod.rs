@@ -1,6 +1,7 @@
-//! The runtime: threads, clocks and signals around the core.
+//! The runtime: threads, clocks and signals around the engine.
 //!
-//! Owns the workers of all pipelines and how the process ends. Decides nothing about a record.
+//! It starts the workers of all pipelines and shuts them down. The engine makes all decisions about
+//! records.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -50,18 +51,18 @@ pub use reload::Reload;
 pub use run_async::run_async;
 pub use shutdown::Shutdown;
 
-/// The most bytes in one batch where nothing is known: what a broker takes by default.
+/// The batch size limit if the topics' limit is unknown: about the broker's default.
 const BATCH_BYTES: usize = 1_000_000;
 
-/// Runs all pipelines of a topology until `shutdown`, or until one of its workers cannot go on; then the others end in
-/// order. Listens for probes meanwhile. Blocks.
+/// Runs all pipelines of a topology and serves health probes. Blocks until `shutdown` is triggered
+/// or a worker fails, in which case the other workers shut down gracefully.
 ///
-/// `instance` is the name of this process: the same after a restart, so that what the process before it left open is
-/// ended at once, and no other running process's.
+/// `instance` names this process and must be unique among running processes. Keep it stable across
+/// restarts, so that transactions left open by the previous process are ended immediately.
 ///
 /// # Errors
 ///
-/// [`RunError`] with the first thing that went wrong and the worst exit code of all.
+/// Returns a [`RunError`] with the first failure and the highest exit code of all workers.
 pub fn run(
     topology: &Topology,
     handlers: &Handlers,
@@ -77,12 +78,12 @@ pub fn run(
     )
 }
 
-/// As [`run`]; on SIGHUP the `limits` of the file reach every worker. Any other change is logged as one that needs a restart,
-/// and a file that does not compile changes nothing.
+/// Like [`run`], but reloads `limits` from the topology file on SIGHUP. Other changes are logged as
+/// needing a restart. An invalid file changes nothing.
 ///
 /// # Errors
 ///
-/// As [`run`].
+/// See [`run`].
 pub fn run_reloading(
     topology: &Topology,
     handlers: &Handlers,
@@ -108,9 +109,9 @@ fn run_within(
         .enable_all()
         .build()
         .map_err(from_system)?;
-    // Handlers are built in the runtime that runs them.
+    // Handlers must be built inside the Tokio runtime that runs them.
     let _entered = runtime.enter();
-    // What the topology says of them is told before anything outside is asked.
+    // Report handler configuration errors before contacting any other service.
     build_all(topology, handlers, None)?;
     let codecs = codecs(topology)?;
     let clock = Clock::start();
@@ -166,7 +167,7 @@ fn run_within(
             .get(&pipeline.name)
             .map_or(BATCH_BYTES, |found| found.batch_bytes);
         for thread in 0..pipeline.workers.threads {
-            // There are as many accounts and handlers as workers, in this order.
+            // There is one reporter and one handler per worker, in the same order.
             let Some((account, handler)) = accounts.next().zip(built.next()) else {
                 continue;
             };
@@ -208,7 +209,7 @@ fn run_within(
     for (settings, parts) in workers {
         match spawn(settings, parts, shutdown, ends.clone()) {
             Ok(thread) => threads.push(thread),
-            // Told like the end of a worker: the others must end, too.
+            // Report it as a worker failure, so that the other workers stop too.
             Err(error) => drop(ends.send(Err(from_system(error)))),
         }
     }
@@ -222,13 +223,13 @@ fn run_within(
         }
     }
     for thread in threads {
-        // A worker that panics ends the process before it can be joined.
+        // A worker that panics aborts the process, so this cannot fail.
         let _ = thread.join();
     }
     result
 }
 
-/// The account of each worker.
+/// Creates one reporter per worker.
 fn accounts(
     pipelines: &[Pipeline],
     metrics: &Metrics,
@@ -242,7 +243,7 @@ fn accounts(
         .enumerate()
         .filter_map(|(index, (pipeline, thread))| {
             let telemetry = Arc::new(Telemetry::new(metrics, pipeline, thread));
-            // There are as many places as workers, in this order.
+            // There is one health entry per worker, in the same order.
             health
                 .worker(index)
                 .map(|health| Account::new(telemetry, health, clock))
@@ -250,7 +251,8 @@ fn accounts(
         .collect()
 }
 
-/// The handler of each worker. Once the topics are `verified`, a response may be as large as may fit the output topic.
+/// Builds one handler per worker. Once the topics are `verified`, the default response size limit
+/// follows the output topic's.
 fn build_all(
     topology: &Topology,
     handlers: &Handlers,
@@ -271,7 +273,7 @@ fn build_all(
     workers.map(build).collect()
 }
 
-/// The codec of each pipeline. They share one client of the registry.
+/// Builds one codec per pipeline. They share a schema registry client.
 fn codecs(topology: &Topology) -> Result<Vec<Codec>, CodecError> {
     let settings = topology
         .schema_registry
@@ -284,7 +286,7 @@ fn codecs(topology: &Topology) -> Result<Vec<Codec>, CodecError> {
     topology.pipelines.iter().map(codec).collect()
 }
 
-/// Starts the thread of a worker; it says at `ends` how it ended.
+/// Starts a worker thread, which sends its result to `ends`.
 fn spawn(
     settings: WorkerSettings,
     parts: Parts,
@@ -294,7 +296,7 @@ fn spawn(
     let (notes, ending) = (parts.channel.notes.clone(), Arc::clone(&parts.ending));
     shutdown.on_drain(move || {
         ending.store(true, Ordering::Relaxed);
-        // A worker that has ended needs no telling.
+        // Fails only if the worker has stopped.
         let _ = notes.send(worker::mailbox::Note::Drain);
     });
     let id = settings.transactor.transactional_id.clone();
@@ -324,7 +326,7 @@ fn spawn(
                      instance of its own"
                 ),
             }),
-            // It was waiting for brokers and has begun nothing.
+            // Shutdown came while the worker was still waiting for brokers.
             Err(WorkerError::Transactor(TransactorError::Unreachable { .. }))
                 if ending.load(Ordering::Relaxed) =>
             {
@@ -336,8 +338,9 @@ fn spawn(
     })
 }
 
-/// The pipeline with what only the brokers know: which tiers are left to be drained; offsets of idle lanes are committed four
-/// times while they are kept, and a task is given back well within the session.
+/// Adjusts a pipeline to the cluster. Adds the tiers that are still draining, recommits idle lanes
+/// at least four times per offset retention period, and keeps revocation well within the session
+/// timeout.
 fn tuned(pipeline: &Pipeline, verified: &Verified) -> Pipeline {
     let mut pipeline = pipeline
         .clone()

@@ -1,4 +1,4 @@
-//! The connection to the collector of spans: OTLP over HTTP, with the handler's kind of client.
+//! Exports spans by OTLP over HTTP, using the HTTP handler's client.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
@@ -24,12 +24,12 @@ use redrive_telemetry::metrics::Metrics;
 use redrive_telemetry::span::Export;
 use redrive_topology::model::{Topology, Tracing};
 
-/// Of one export: the specification's default.
+/// The timeout of one export. This is the OTLP default.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// An answer holds a count and a sentence at most.
+/// A response holds only a count and an error message.
 const LONGEST_ANSWER: usize = 1 << 20;
 
-/// Starts the export of spans, where the topology has one. Opens no connection.
+/// Starts the span exporter if the topology configures one. Does not connect.
 pub(super) fn export(
     topology: &Topology,
     instance: &str,
@@ -53,7 +53,7 @@ pub(super) fn export(
     )))
 }
 
-/// Who the spans are from. `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` have the last word.
+/// `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` override the default attributes.
 fn resource(app: &str, instance: &str) -> Resource {
     let detected = Resource::builder().build();
     let is_open = |key: &Key| {
@@ -79,7 +79,7 @@ struct Collector {
 impl Collector {
     fn new(spec: &Tracing, resource: &Resource) -> Result<Self, HttpError> {
         let url = Url::parse(&spec.url)?;
-        // Not the library's to set: it would percent-decode them.
+        // Set here because the library would percent-decode the values.
         let mut headers = HeaderMap::new();
         for (name, text) in &spec.headers {
             let mut value = HeaderValue::try_from(&text.plain)?;
@@ -125,9 +125,9 @@ impl SpanExporter for Collector {
 struct Connection {
     pool: Pool,
     headers: HeaderMap,
-    /// Driven by the thread that exports, so that handlers share nothing with it. `None` once dropped.
+    /// Driven by the exporter thread and not shared with handlers. `None` once dropped.
     runtime: Option<Runtime>,
-    /// Why the last request had no answer: the library says "network error" of them all.
+    /// Why the last request failed. The library reports every failure as "network error".
     trouble: Mutex<Option<String>>,
 }
 
@@ -156,7 +156,7 @@ impl HttpClient for Connection {
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        // Or the end of the process would wait for a name server that does not answer.
+        // Otherwise an unresponsive DNS server would delay process exit.
         if let Some(runtime) = self.runtime.take() {
             runtime.shutdown_background();
         }

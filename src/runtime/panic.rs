@@ -1,7 +1,7 @@
-//! A panic is a defect, of redrive or of a handler: the process ends, it never limps on.
+//! Aborts the process on a panic, which is a bug in redrive or in a handler.
 
-/// Ends the process when it is dropped by a panic. Put where the panic must not unwind further: clients that are dropped
-/// half way wait for threads that will not answer.
+/// Aborts the process if dropped during a panic. Place it where unwinding must stop: clients
+/// dropped mid-operation would wait for threads that never respond.
 #[derive(Debug)]
 pub(super) struct AbortOnPanic;
 

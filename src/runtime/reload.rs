@@ -1,4 +1,4 @@
-//! SIGHUP: the topology file is read again, and its limits hold from then on.
+//! Reloads limits from the topology file on SIGHUP.
 
 use std::path::Path;
 use std::{fmt, io, thread};
@@ -13,7 +13,7 @@ use redrive_topology::diagnostic::Diagnostics;
 use redrive_topology::environment::Environment;
 use redrive_topology::model::Topology;
 
-/// Where [`run_reloading`](super::run_reloading) finds new limits when the process gets SIGHUP.
+/// The file from which [`run_reloading`](super::run_reloading) reloads limits on SIGHUP.
 pub struct Reload {
     signals: Signals,
     load: Box<dyn Fn() -> Result<Topology, Diagnostics> + Send>,
@@ -26,12 +26,12 @@ impl fmt::Debug for Reload {
 }
 
 impl Reload {
-    /// From now on SIGHUP does not end the process, and is kept until it can be acted on. Call this before the file is
-    /// loaded for the first time: then no change of it is missed.
+    /// Installs the SIGHUP handler. A signal is queued until the runtime can act on it. Call this
+    /// before first loading the file, so that no change is missed.
     ///
     /// # Errors
     ///
-    /// The system's, where signals cannot be received.
+    /// Fails if the signal handler cannot be installed.
     pub fn on_sighup(
         file: &Path,
         environment: impl Environment + Send + 'static,
@@ -43,7 +43,8 @@ impl Reload {
         })
     }
 
-    /// Hands every topology that is reloaded to `also` first: the log, and so its level, is the program's.
+    /// Passes each reloaded topology to `also` first. The application owns logging, and can use
+    /// this to update the log level.
     #[must_use]
     pub fn inspect(self, also: impl Fn(&Topology) + Send + 'static) -> Self {
         let Self { signals, load } = self;
@@ -53,7 +54,7 @@ impl Reload {
         }
     }
 
-    /// Acts on every signal, those that have come included, until what is returned is dropped.
+    /// Reloads on every signal, including queued ones, until the returned guard is dropped.
     pub(super) fn serve(mut self, running: Topology, allotment: Allotment) -> io::Result<Serving> {
         let serving = Serving(self.signals.handle());
         thread::Builder::new()
@@ -80,7 +81,7 @@ impl Reload {
     }
 }
 
-/// Dropped, it ends the thread that reloads.
+/// Stops the reload thread when dropped.
 pub(super) struct Serving(Handle);
 
 impl Drop for Serving {

@@ -1,4 +1,4 @@
-//! How the process is told to end: by a call, or by a signal.
+//! Graceful shutdown, triggered by a call or a signal.
 
 use std::sync::{Arc, Mutex, PoisonError};
 use std::{fmt, io, thread};
@@ -6,7 +6,7 @@ use std::{fmt, io, thread};
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-/// Tells every worker of a process to finish what runs, commit, and leave. Clones are one.
+/// Makes every worker finish its running calls, commit, and leave its group. Clones share state.
 #[derive(Clone, Default)]
 pub struct Shutdown(Arc<Mutex<State>>);
 
@@ -28,17 +28,17 @@ impl fmt::Debug for Shutdown {
 }
 
 impl Shutdown {
-    /// One that only [`Shutdown::drain`] sets off.
+    /// Creates a handle that only [`Shutdown::drain`] triggers.
     pub fn new() -> Self {
         Self::default()
     }
 
-    /// One that SIGTERM or SIGINT sets off, too. The second signal ends the process at once, with exit code 1: what was
-    /// not committed is done again by whoever comes next.
+    /// Creates a handle that SIGTERM and SIGINT also trigger. A second signal exits immediately
+    /// with code 1, and the next owner reprocesses uncommitted records.
     ///
     /// # Errors
     ///
-    /// The system's, where signals cannot be received.
+    /// Fails if the signal handlers cannot be installed.
     pub fn on_signals() -> io::Result<Self> {
         let shutdown = Self::new();
         let drain = shutdown.clone();
@@ -57,7 +57,7 @@ impl Shutdown {
         Ok(shutdown)
     }
 
-    /// Sets it off. Calling it again changes nothing.
+    /// Starts the shutdown. Further calls have no effect.
     pub fn drain(&self) {
         let before = std::mem::replace(&mut *self.lock(), State::Draining);
         match before {
@@ -66,7 +66,7 @@ impl Shutdown {
         }
     }
 
-    /// Has `listener` called when it is set off, at once if it was.
+    /// Calls `listener` when the shutdown starts, or immediately if it already has.
     pub(super) fn on_drain(&self, listener: impl FnOnce() + Send + 'static) {
         match &mut *self.lock() {
             State::Working(listeners) => {
@@ -78,7 +78,7 @@ impl Shutdown {
         listener();
     }
 
-    /// Whoever panicked with the lock held changed nothing by halves.
+    /// Ignores poisoning: the state is never partly updated.
     fn lock(&self) -> std::sync::MutexGuard<'_, State> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }

@@ -1,7 +1,7 @@
-//! Waiting for brokers before anything can begin: for as long as it takes, visibly, and no longer than the process is wanted.
+//! Waits for the brokers at startup, until they respond or shutdown is requested.
 //!
-//! An outage is no reason to end: whoever starts the process again would meet the same outage, and each new start would
-//! wait longer than the one before.
+//! An outage does not end the process. A restart would hit the same outage, with a longer restart
+//! backoff each time.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,14 +18,15 @@ use redrive_kafka::admin::{AdminError, Inquiry, Verified, VerifyError};
 use redrive_kafka::transaction::Patience;
 use redrive_topology::model::Topology;
 
-/// One try: told to end, the process ends within this.
+/// The timeout of one attempt, which also bounds the delay of a shutdown.
 const TRY: Duration = Duration::from_millis(500);
-/// Between two tries that failed at once.
+/// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
-/// Brokers that are there answer within this, on a busy machine, too. Then people are told.
+/// The wait is reported as an outage after this. Healthy brokers respond sooner, even on a busy
+/// machine.
 const TOLD_AFTER: Duration = Duration::from_secs(5);
 
-/// Asks about the topics until brokers answer. `None`: told to end before they did.
+/// Verifies the topics, retrying until the brokers respond. Returns `None` on shutdown.
 pub(super) fn until_verified(
     topology: &Topology,
     accounts: &mut [Account],
@@ -56,7 +57,7 @@ pub(super) fn until_verified(
     }
 }
 
-/// What a worker that starts does while the coordinator of its producers does not answer.
+/// The state of a starting worker that waits for its transaction coordinator.
 pub(super) struct Starting<'a> {
     account: &'a mut Account,
     ending: Arc<AtomicBool>,
@@ -72,7 +73,7 @@ impl<'a> Starting<'a> {
         }
     }
 
-    /// Still no answer.
+    /// Called after each failed attempt.
     pub(super) fn goes_on(&mut self, detail: &str) -> Patience {
         self.wait
             .goes_on(std::slice::from_mut(self.account), detail);
@@ -83,13 +84,13 @@ impl<'a> Starting<'a> {
         }
     }
 
-    /// An answer came.
+    /// Called when the coordinator responds.
     pub(super) fn over(mut self) {
         self.wait.over(std::slice::from_mut(self.account));
     }
 }
 
-/// A wait that people are told of once.
+/// A wait for brokers, reported at most once.
 #[derive(Debug)]
 struct Wait {
     clock: Clock,
@@ -130,7 +131,7 @@ impl Wait {
     }
 }
 
-/// Is closed when the process is told to end.
+/// Returns a channel that closes on shutdown.
 fn told_to_end(shutdown: &Shutdown) -> Receiver<()> {
     let (ending, ended) = bounded(0);
     shutdown.on_drain(move || drop(ending));

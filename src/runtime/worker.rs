@@ -1,7 +1,8 @@
-//! A worker: one thread of one pipeline, from which the core learns what happens and which does what the core wants.
+//! A worker: one thread of one pipeline, which feeds events to the engine and executes its actions.
 //!
-//! Owns the consumers, the processor, the running deliveries, and the handles of the transactor and the lookup. Waits on
-//! one channel. Decides nothing: which record is read, handled, written or given back is the core's.
+//! It owns the consumers, the processor, the running handler calls, and the handles of the
+//! transactor and the restorer. It waits on a single channel. The engine makes all decisions about
+//! records and tasks.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -51,70 +52,69 @@ mod watch;
 pub(super) use start::Parts;
 use watch::{Ended, Watch};
 
-/// The consumers are served at least this often, well within every timeout of the group's protocol.
+/// The consumers are polled at least this often, well within all group protocol timeouts.
 const SERVE_EVERY: Duration = Duration::from_millis(100);
-/// How many events are handled before others get a turn: notes, the group, the clock.
+/// The number of events handled before checking messages, the group and timers.
 const BURST: usize = 64;
-/// How long leaving the group may take; the session ends there on its own.
+/// The timeout for leaving the group. After that, the session expires on the broker.
 const LEAVE_WITHIN: Duration = Duration::from_secs(5);
 
-/// What a worker is made of.
 #[derive(Clone, Debug)]
 pub(crate) struct WorkerSettings {
-    /// Clients, pipeline and transactional id of its transactor, and of itself.
+    /// The client settings, pipeline and transactional ID, shared by the worker and its transactor.
     pub(crate) transactor: TransactorSettings,
-    /// Of the source, when the process started.
+    /// The source's partition count at startup.
     pub(crate) partitions: usize,
-    /// The name it commits under: differs from that of every worker that ever lived.
+    /// Identifies this worker's commits. Never reused.
     pub(crate) writer: WriterId,
     /// For jitter and hashing.
     pub(crate) seed: u64,
 }
 
-/// A worker cannot start or go on. What is not committed is done again by whoever gets its tasks.
+/// A worker failed to start or cannot continue. The next owner of its tasks reprocesses uncommitted
+/// records.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum WorkerError {
-    /// A consumer.
     #[error(transparent)]
     Client(#[from] ClientError),
-    /// The transactor could not be started.
+    /// The transactor failed to start.
     #[error(transparent)]
     Transactor(#[from] TransactorError),
-    /// The transactor ended.
     #[error("the transactor cannot go on: {detail}")]
     TransactorEnded {
-        /// Its words.
         detail: String,
     },
 }
 
-/// Whether the loop goes on.
+/// Whether the event loop continues.
 enum Step {
     On,
     Stop(StopReason),
 }
 
-/// The state of a worker's thread. Fields are dropped in order: what uses the consumers first, then these.
+/// The state of a worker thread. Field order matters: users of the consumers must be dropped before
+/// the consumers.
 #[derive(Debug)]
 pub(crate) struct Worker {
     processor: Processor,
     due: VecDeque<Event>,
-    /// Of executions that have ended. The core hears them together, and while their records are in the cache.
+    /// Outcomes of finished calls. They go to the engine in a batch, while their records are still
+    /// cached.
     outcomes: Vec<(DeliveryId, Outcome)>,
     deliveries: Deliveries,
     seat: Seat,
     lookup: Lookup,
     archivist: Archivist,
-    /// Where the pipeline holds records.
+    /// Present if the pipeline holds records.
     recaller: Option<Recaller>,
-    /// Where it forgets keys.
+    /// Present if the pipeline expires keys.
     sweeper: Option<Sweeper>,
     transactor: Transactor,
     reading: Reading,
     epochs: Owned,
-    /// What the group asked back together, and what of it the core has not yet given.
+    /// The revocation in progress.
     revoked: Option<Revoked>,
-    /// Lanes behind the end of their log whose tasks are to begin anew.
+    /// Lanes whose position is no longer valid. Their tasks will be restarted.
     misplaced: BTreeSet<LaneId>,
     served: Monotonic,
     clock: Clock,
@@ -124,13 +124,13 @@ pub(crate) struct Worker {
     account: Account,
     herald: Herald,
     allotment: Allotment,
-    /// The transaction that the transactor has.
+    /// The transaction in flight.
     under_way: Option<UnderWay>,
     watch: Watch,
     reach: Reach,
 }
 
-/// Whether a broker answers.
+/// Whether any broker is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
     Found,
@@ -151,7 +151,7 @@ struct Revoked {
 }
 
 impl Worker {
-    /// Works until the core stops, then leaves the group in order.
+    /// Runs until the engine stops, then leaves the group.
     pub(crate) fn run(mut self) -> Result<StopReason, WorkerError> {
         // Dropped before `self`.
         let _abort = AbortOnPanic;
@@ -183,7 +183,7 @@ impl Worker {
             match self.inbox.recv_timeout(self.patience()) {
                 Ok(note) => {
                     self.take(note)?;
-                    // The others that wait are taken with it: one turn of everything else per batch, not per note.
+                    // Take waiting messages too, so that the rest of the loop runs once per batch.
                     for note in self.inbox.try_iter().take(BURST).collect::<Vec<_>>() {
                         self.take(note)?;
                     }
@@ -201,7 +201,7 @@ impl Worker {
                 self.processor.worker_status(now)
             });
             self.watch_transaction();
-            // Any other event tells the time as well.
+            // Any other event also advances the engine's time.
             if self.due.is_empty()
                 && self.processor.poll_timeout(self.clock.now()) == Some(Duration::ZERO)
             {
@@ -236,15 +236,16 @@ impl Worker {
             .map_or(serve, |timeout| timeout.min(serve))
     }
 
-    /// Hands events to the core and does what it wants, until there is nothing more or others must get a turn.
+    /// Feeds events to the engine and executes its actions, until it is idle or has handled a full
+    /// burst.
     fn settle(&mut self) -> Result<Step, WorkerError> {
         let mut heard = 0;
         while heard < BURST && self.has_work() {
-            // Also behind a tick: a timer may be due at every turn.
+            // Read even if a tick is queued: a timer may be due on every iteration.
             if self.due.iter().all(|event| matches!(event, Event::Tick)) && self.may_read() {
                 self.read_next();
             }
-            // In turn, so that neither waits for an end of the other.
+            // Alternate between events and outcomes, so that neither starves.
             if let Some(event) = self.due.pop_front() {
                 self.processor.handle(event, self.clock.now());
                 if let stop @ Step::Stop(_) = self.act()? {
@@ -324,7 +325,8 @@ impl Worker {
         Ok(())
     }
 
-    /// What the lanes have passed is committed with the last of what is. Records that turn up on the way are not begun.
+    /// Starts the shutdown. The lanes' final positions go into the last commit. Records fetched on
+    /// the way are not started.
     fn drain(&mut self) -> Result<(), WorkerError> {
         fail_point!(Draining);
         let earlier = self.due.len();
@@ -391,18 +393,19 @@ impl Worker {
                 }
             }
             Found::Position { epoch, loss } => {
-                // Asked again while the answer was under way, it is answered again: the lane has gone on by then.
+                // A repeated request gets a second response, by which time the lane has moved on.
                 let stands = self
                     .reading
                     .position(loss.id)
                     .is_some_and(|(_, next)| next == loss.from);
-                // Beginning the source anew would answer what the group asks back, before that is given: asked again, it is
-                // answered again.
+                // Restarting the source would acknowledge a pending revocation too early. The
+                // request will be repeated.
                 let free = self.revoked.is_none() || loss.id.lane != Lane::Source;
                 if stands && free && self.epochs.is_current(loss.id.partition, epoch) {
                     self.account.records_lost(loss);
                     self.reading.begin_anew(loss.id, loss.to)?;
-                    // Committed even if nothing comes behind it, or the next owner would count the same loss again.
+                    // Commit the new position even if no record follows, or the next owner would
+                    // count the same loss again.
                     let LaneId { partition, lane } = loss.id;
                     self.due.push_back(Event::Deleted {
                         partition,
@@ -484,7 +487,7 @@ impl Worker {
                 .transacted(&result, records, self.clock.mono().since(since));
         }
         match result {
-            // Its marks are read next.
+            // The transactor reads back the committed offsets next.
             TransactionResult::Unknown => self.goes_on(),
             TransactionResult::Committed => self.ended(Ended::Answered),
             TransactionResult::Aborted(_) | TransactionResult::Fenced { .. } => {
@@ -497,7 +500,8 @@ impl Worker {
         });
     }
 
-    /// Everything is committed and nothing runs: ends what uses the group's membership, then gives that up.
+    /// Stops everything that depends on group membership, then leaves the group. All work is
+    /// committed by now.
     fn leave(self) -> Result<(), WorkerError> {
         let Self {
             deliveries,
@@ -508,7 +512,7 @@ impl Worker {
             ..
         } = self;
         drop(deliveries);
-        // First, since it may take longest: the calls of the others run out meanwhile.
+        // This may take longest, and the other threads' calls can finish meanwhile.
         transactor.end();
         drop(lookup);
         drop(archivist);

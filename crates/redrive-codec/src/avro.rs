@@ -1,7 +1,8 @@
-//! Avro (<https://avro.apache.org/docs/1.12.0/specification/>): values by their writer's schema.
+//! Avro binary encoding (<https://avro.apache.org/docs/1.12.0/specification/>), read with the
+//! writer's schema.
 //!
-//! Owns the binary encoding. Nothing is allocated to check a value or to find something in it; no length or count in it is
-//! believed before its bytes are seen, and depth and work are bounded, whatever schema and bytes say.
+//! Validating a value or finding a field does not allocate. Lengths and counts are not trusted
+//! until their bytes are read. Depth and work are bounded for any schema and input.
 
 use serde_json::Value;
 
@@ -19,14 +20,14 @@ pub use parse::BadSchema;
 pub(super) use render::LARGEST_JSON;
 pub use write::Unfit;
 
-/// A schema with all its types. Named ones stand in it once, so they may refer to themselves.
+/// A parsed schema. Named types are stored once, so they can be recursive.
 #[derive(Clone, Debug)]
 pub struct Schema {
     types: Vec<Type>,
     root: TypeId,
 }
 
-/// A place among the types of a schema.
+/// An index into a schema's types.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct TypeId(usize);
 
@@ -35,7 +36,7 @@ enum Type {
     Null,
     Boolean,
     Int,
-    /// With how many of it are a millisecond, where it is a timestamp; else 1.
+    /// `per_milli` is the number of units per millisecond for a timestamp, and otherwise 1.
     Long {
         per_milli: i64,
     },
@@ -61,7 +62,7 @@ enum Type {
     },
 }
 
-/// The logical type of bytes.
+/// The logical type of `bytes` or `fixed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Meaning {
     None,
@@ -72,7 +73,7 @@ enum Meaning {
 #[derive(Clone, Debug)]
 struct Field {
     name: String,
-    /// Its name in JSON, with the colon.
+    /// The name as a JSON key, including the colon.
     label: String,
     aliases: Vec<String>,
     default: Option<Value>,
@@ -81,7 +82,7 @@ struct Field {
 
 impl Schema {
     fn type_of(&self, id: TypeId) -> &Type {
-        // Ids are made with the types that they name.
+        // IDs are created with their types, so the lookup cannot fail.
         self.types.get(id.0).unwrap_or(&Type::Null)
     }
 }

@@ -1,4 +1,4 @@
-//! Schemas that were used lately, within a bound.
+//! A bounded cache of recently used schemas.
 
 use std::hash::Hash;
 use std::mem;
@@ -8,11 +8,12 @@ use hashbrown::HashMap;
 
 use crate::schema::Schema;
 
-/// What one generation may weigh: 1,024 small schemas, or 8 MiB of their texts.
+/// The capacity of one generation: 1,024 small schemas, or 8 MiB of schema text.
 const GENERATION: usize = 8 << 20;
 const LEAST_WEIGHT: usize = GENERATION / 1_024;
 
-/// Two generations: when the young one is full the old one is forgotten, but for what was used meanwhile. A hit changes nothing.
+/// When the young generation is full, it replaces the old one. A hit in the old generation promotes
+/// the entry, and a hit in the young one writes nothing.
 #[derive(Clone, Debug)]
 pub(super) struct Cache<K> {
     young: HashMap<K, Arc<Schema>>,

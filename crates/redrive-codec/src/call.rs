@@ -1,4 +1,4 @@
-//! What a codec does around a call of the handler: JSON on the way in, Avro on the way out.
+//! Converts payloads around a handler call: the input to JSON, and the output to Avro.
 
 use std::sync::Arc;
 
@@ -17,20 +17,22 @@ use redrive_core::outcome::{
 use redrive_core::record::Header;
 use redrive_topology::model::Body;
 
-/// What is still to be done with the answer to a call.
+/// Post-processes the result of a call: encodes outputs and masks error details.
 #[derive(Debug)]
 pub struct Epilogue {
-    /// Those that name the schema of the source's value, where the handler has not got that value's bytes.
+    /// Schema ID headers of the source value. They do not apply if the handler received JSON.
     stale: Vec<Header>,
     writer: Option<Writer>,
-    /// The core cannot see into this value, and a handler may quote it.
+    /// The engine cannot decode this value to mask it, and a handler's error may quote it.
     masked: Option<(Arc<Mask>, Document)>,
 }
 
 impl Codec {
-    /// Gives a delivery its JSON, and makes sure of the output's schema before any work is done.
+    /// Adds JSON to a delivery, and checks that the output schema is available before the handler
+    /// runs.
     ///
-    /// Fails with [`Cause::NoSchema`] where something is awaited, and with [`Cause::Undecodable`] where the record cannot be read any more.
+    /// Fails with [`Cause::NoSchema`] if a schema is pending, and with [`Cause::Undecodable`] if
+    /// the record can no longer be decoded.
     pub fn prepare(
         &mut self,
         delivery: &mut Delivery,
@@ -80,7 +82,7 @@ impl Codec {
 }
 
 impl Epilogue {
-    /// Of an execution.
+    /// Processes the outcome of an execution.
     pub fn handled(&self, outcome: &mut Outcome) {
         if let Outcome::Done(outputs) = outcome
             && let Err(detail) = outputs
@@ -94,7 +96,7 @@ impl Epilogue {
         }
     }
 
-    /// Of a verification.
+    /// Processes the result of a verification.
     pub fn verified(&self, finding: &mut VerifyResult) {
         match finding {
             VerifyResult::Applied(outcome) => self.handled(outcome),
@@ -108,7 +110,7 @@ impl Epilogue {
             .writer
             .as_ref()
             .filter(|_| output.to == OutputName::Main);
-        // Consumers would believe it before all else.
+        // Consumers would prefer a stale schema ID header to the ID in the value.
         output.headers.retain(|header| {
             !(writer.is_some() && names_schema(header) || self.stale.contains(header))
         });

@@ -1,4 +1,4 @@
-//! A key or a value together with its schema, and how it comes by that.
+//! Pairs a key or value with its schema.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -16,7 +16,7 @@ use redrive_core::decoded::{Decoded, Undecodable};
 use redrive_core::record::Record;
 use redrive_topology::model::{Format, Pipeline};
 
-/// Finds the schemas of a pipeline's keys and values. What it has seen lately it finds without a lock.
+/// Resolves the schemas of a pipeline's keys and values. Recently used schemas need no lock.
 #[derive(Clone, Debug)]
 pub(super) struct Opener {
     keys: Format,
@@ -30,15 +30,15 @@ pub(super) struct Opener {
     registry: Option<Registry>,
 }
 
-/// Why a key or a value is not read.
+/// Why a key or value was not decoded.
 #[derive(Clone, Debug)]
 pub(super) enum Unread {
-    /// Its schema is awaited.
+    /// The schema has not been fetched yet.
     NotYet,
     Never(Undecodable),
 }
 
-/// A key or a value that can be read now.
+/// A key or value that is ready to decode.
 #[derive(Clone, Debug)]
 pub(super) struct Document {
     side: Side,
@@ -52,17 +52,17 @@ enum Form {
     Framed(Frame, Arc<Schema>),
 }
 
-/// Key and value of a record as JSON, for people; `None` where there is no schema to go by.
+/// A record's key and value as JSON, for display. `None` if there is no schema.
 #[derive(Clone, Debug, Default)]
 pub struct Rendered {
     pub key: Option<Bytes>,
     pub value: Option<Bytes>,
-    /// Why one that should have a schema is missing.
+    /// Why a key or value that should have a schema could not be rendered.
     pub why_not: Option<String>,
 }
 
 impl Opener {
-    /// Fails with the place of a schema of `decode-schemas` that is none.
+    /// Fails with the index of an invalid schema in `decode-schemas`.
     pub(super) fn new(
         pipeline: &Pipeline,
         registry: Option<&Registry>,
@@ -108,7 +108,7 @@ impl Opener {
         }
     }
 
-    /// `None` of a null, and of what is only bytes.
+    /// Returns `None` for a null and for the `bytes` format.
     pub(super) fn open(
         &mut self,
         side: Side,
@@ -184,7 +184,7 @@ impl Opener {
 }
 
 impl Document {
-    /// Checks all of it, and finds what a plan looks for.
+    /// Validates the whole document and extracts the plan's fields.
     pub(super) fn decoded(&self, plan: &mut Plan) -> Result<Decoded, Undecodable> {
         let mut in_json = |body| plan.in_json(body).map_err(|not| not.to_string());
         let decoded = match &self.form {
@@ -211,7 +211,7 @@ impl Document {
             .map_err(|why| self.is(&why))
     }
 
-    /// What it holds. JSON stays as it is written, and is not checked again.
+    /// Converts to JSON. A JSON document is returned unchanged and is not validated again.
     pub(super) fn to_json(&self) -> Result<Bytes, Undecodable> {
         let json = match &self.form {
             Form::Json(body, _) => Ok(body.clone()),
@@ -249,7 +249,7 @@ impl Document {
 }
 
 impl Codec {
-    /// Key and value of any record, as far as that can be had after one try of the registry. Blocks for that.
+    /// Renders a record's key and value. Blocks for one registry attempt per missing schema.
     pub fn render(&mut self, record: &Record) -> Rendered {
         let mut rendered = Rendered::default();
         for side in [Side::Key, Side::Value] {
@@ -278,7 +278,7 @@ impl Codec {
 }
 
 impl Unread {
-    /// Of a key, whose value names this schema.
+    /// Attaches the value's schema ID to an error about the key.
     pub(super) fn beside(self, schema_id: Option<u32>) -> Self {
         match self {
             Self::NotYet => Self::NotYet,

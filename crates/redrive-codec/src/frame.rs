@@ -1,4 +1,4 @@
-//! How a key or a value names its schema: before its bytes, or in a header.
+//! Reads the schema ID of a key or value from its prefix or from a header.
 //!
 //! <https://docs.confluent.io/platform/current/schema-registry/fundamentals/serdes-develop/index.html#wire-format>,
 //! <https://avro.apache.org/docs/1.12.0/specification/#single-object-encoding>.
@@ -11,14 +11,13 @@ use redrive_core::envelope::Envelope;
 use redrive_core::record::{Header, Record};
 use redrive_topology::model::Format;
 
-/// Before an id.
+/// Precedes a schema ID.
 pub(super) const MAGIC: u8 = 0;
-/// Before a GUID.
+/// Precedes a GUID.
 const MAGIC_OF_GUID: u8 = 1;
-/// Before a fingerprint.
+/// Precedes a fingerprint.
 const SINGLE_OBJECT: [u8; 2] = [0xc3, 0x01];
 
-/// Key or value.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) enum Side {
     Key,
@@ -26,7 +25,7 @@ pub(super) enum Side {
 }
 
 impl Side {
-    /// The header in which Confluent's serializers may name its schema.
+    /// The header in which Confluent's serializers may put the schema ID.
     pub(super) const fn header(self) -> &'static str {
         match self {
             Self::Key => "__key_schema_id",
@@ -45,7 +44,7 @@ impl fmt::Display for Side {
     }
 }
 
-/// What of a record a codec looks at.
+/// The parts of a record that a codec reads.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Parts<'a> {
     key: Option<&'a Bytes>,
@@ -73,7 +72,7 @@ impl<'a> From<&'a Envelope> for Parts<'a> {
     }
 }
 
-/// The name of a schema.
+/// Identifies a schema.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub(super) enum SchemaName {
     Id(u32),
@@ -92,7 +91,7 @@ impl SchemaName {
     }
 }
 
-/// As a registry spells it.
+/// Uses the registry's notation.
 impl fmt::Display for SchemaName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -103,7 +102,7 @@ impl fmt::Display for SchemaName {
     }
 }
 
-/// In the form of RFC 9562.
+/// Displays in the format of RFC 9562.
 pub(super) struct Uuid(pub(super) u128);
 
 impl fmt::Display for Uuid {
@@ -114,12 +113,13 @@ impl fmt::Display for Uuid {
     }
 }
 
-/// A key or a value, apart from the name of its schema.
+/// A key or value, split into schema ID and body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Frame {
     pub(super) schema: SchemaName,
     pub(super) body: Bytes,
-    /// What follows the name where that is in a header; Protobuf's message indexes are there then, and not in the body.
+    /// The rest of the header, if the schema ID is in one. Protobuf's message indexes are then here
+    /// instead of in the body.
     pub(super) in_header: Option<Bytes>,
 }
 
@@ -139,7 +139,7 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// The frame of these bytes of it; else why they have none. As with Confluent's deserializers, a header comes first.
+    /// Splits off the schema ID. A header takes precedence, as in Confluent's deserializers.
     pub(super) fn frame(self, side: Side, bytes: &Bytes, format: Format) -> Result<Frame, String> {
         let header = self
             .headers
@@ -181,7 +181,8 @@ impl<'a> Parts<'a> {
     }
 }
 
-/// Ids are Java's `int`. Of a larger number a registry would not say that it is unknown, but that the path is.
+/// IDs are Java `int`s. For a larger number, a registry would report an unknown path instead of an
+/// unknown schema.
 fn id(bytes: &[u8]) -> Option<(SchemaName, &[u8])> {
     let (id, rest) = bytes.strip_prefix(&[MAGIC])?.split_first_chunk()?;
     Some((

@@ -1,9 +1,9 @@
-//! JSON (RFC 8259): checks the whole of a document in one pass and finds what stands at a few places of it.
+//! Validates a JSON document (RFC 8259) in one pass and extracts the values at a few pointers.
 //!
-//! Owns the grammar. No tree is built, nothing is copied, and nothing is allocated once its buffers have grown; it calls itself
-//! only as deep as a pointer leads, so that no document can exhaust the stack. Of several members of one name the last counts,
-//! as the parsers of handlers have it. A text whose escapes stand for no text (half a surrogate pair) is well formed and is no
-//! text.
+//! It builds no tree, copies nothing, and does not allocate once its buffers have grown. It
+//! recurses only as deep as a pointer, so no document can overflow the stack. Of duplicate members
+//! the last wins, as in the parsers that handlers use. A string with an unpaired surrogate is
+//! well-formed, but is not returned as text.
 
 use std::borrow::Cow;
 use std::ops::Range;
@@ -14,43 +14,43 @@ use scanner::{Expected, Scanner};
 mod scanner;
 mod text;
 
-/// Why bytes are no JSON, and where that shows.
+/// A JSON syntax error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no JSON: byte {at} of {length} should be {expected}")]
 pub struct NotJson {
-    /// How many bytes before it are well formed.
+    /// The byte offset of the error.
     pub at: usize,
-    /// How many bytes there are.
+    /// The length of the input.
     pub length: usize,
-    /// What the grammar has there.
+    /// What the grammar expects at that offset.
     pub expected: &'static str,
 }
 
-/// What stands at a place of a document.
+/// The value at a pointer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Scalar<'a> {
-    /// A text.
+    /// A string.
     Text(Cow<'a, str>),
-    /// A number without fraction and exponent: its digits, behind a `-` where it is below zero.
+    /// A number without fraction or exponent: its digits, with `-` if it is negative.
     Whole(&'a str),
-    /// Anything else, as it is written.
+    /// The source text of any other value.
     Other(&'a str),
 }
 
-/// Finds what stands at given places of one document after the other.
+/// Extracts the values at a fixed set of pointers. Reusable across documents.
 #[derive(Clone, Debug)]
 pub struct Finder {
     places: Vec<Pointer>,
     found: Vec<Option<Range<usize>>>,
-    /// What closes the lists and objects that are open.
+    /// The closing brackets of the open arrays and objects.
     open: Vec<u8>,
 }
 
 impl Finder {
-    /// The most places that one finder looks for.
+    /// The maximum number of pointers.
     pub const MOST_PLACES: usize = 64;
 
-    /// Looks for the first [`Self::MOST_PLACES`] of these places.
+    /// Uses the first [`Self::MOST_PLACES`] of these pointers.
     pub fn new(mut places: Vec<Pointer>) -> Self {
         places.truncate(Self::MOST_PLACES);
         let found = vec![None; places.len()];
@@ -61,10 +61,11 @@ impl Finder {
         }
     }
 
-    /// Reads a document: what stands at each place, in their order, and `None` where there is nothing.
+    /// Returns the value at each pointer, in order, or `None` if it is absent.
     ///
     /// # Errors
-    /// Where the document is not well formed, anywhere.
+    ///
+    /// Fails if any part of the document is malformed.
     pub fn read<'a>(
         &mut self,
         document: &'a [u8],
@@ -100,7 +101,7 @@ impl Finder {
     }
 }
 
-/// What is written there, of a well-formed value.
+/// Classifies the source text of a well-formed value.
 fn scalar(written: &str) -> Scalar<'_> {
     if let Some(inner) = written
         .strip_prefix('"')
@@ -116,14 +117,13 @@ fn scalar(written: &str) -> Scalar<'_> {
     }
 }
 
-/// Some of the places that are looked for, by their numbers.
+/// A bit set of pointer indexes.
 #[derive(Clone, Copy, PartialEq, Eq)]
 struct Places(u64);
 
 impl Places {
     const NONE: Self = Self(0);
 
-    /// The first so many.
     fn first(count: usize) -> Self {
         let beyond = u32::try_from(count)
             .ok()
@@ -131,7 +131,7 @@ impl Places {
         Self(beyond.map_or(u64::MAX, |beyond| beyond.wrapping_sub(1)))
     }
 
-    /// Each of them by itself, with its number.
+    /// Yields each member as a singleton set, with its index.
     fn each(self) -> impl Iterator<Item = (Self, usize)> {
         let mut rest = self.0;
         std::iter::from_fn(move || {
@@ -142,7 +142,6 @@ impl Places {
         })
     }
 
-    /// Those of them that are `chosen`.
     fn filter(self, chosen: impl Fn(usize) -> bool) -> Self {
         let chosen = self.each().filter(|(_, number)| chosen(*number));
         Self(chosen.fold(0, |all, (place, _)| all | place.0))
@@ -153,7 +152,7 @@ impl Places {
     }
 }
 
-/// The way through one document.
+/// The traversal of one document.
 struct Walk<'d, 'f> {
     scanner: Scanner<'d>,
     open: &'f mut Vec<u8>,
@@ -162,16 +161,16 @@ struct Walk<'d, 'f> {
 }
 
 impl Walk<'_, '_> {
-    /// Reads the whole document; what is expected where, if it ends before.
+    /// Reads the whole document. Fails with the offset and the expected token.
     fn document(&mut self, places: Places) -> Result<(), (usize, Expected)> {
         self.scanner.skip_space();
         let end = self.value(places, 0).and_then(|()| self.scanner.end());
         end.map_err(|expected| (self.scanner.at(), expected))
     }
 
-    /// Reads the value that begins here, to which the first `level` steps of these places lead.
+    /// Reads the next value, which matches the first `level` steps of these pointers.
     fn value(&mut self, places: Places, level: usize) -> Result<(), Expected> {
-        // An earlier member of this name does not count.
+        // Discard the results from an earlier member with the same name.
         self.set(places, None);
         let here = places.filter(|number| self.step(number, level).is_none());
         let below = places.without(here);
@@ -230,7 +229,7 @@ impl Walk<'_, '_> {
         self.value(meant, level.saturating_add(1))
     }
 
-    /// Takes note of what stands at these places.
+    /// Records the range of the value at these pointers.
     fn set(&mut self, places: Places, range: Option<Range<usize>>) {
         for (_, number) in places.each() {
             if let Some(found) = self.found.get_mut(number) {

@@ -1,4 +1,4 @@
-//! JSON Schema: whether a document is what its writer's schema says.
+//! Validates documents against the writer's JSON Schema.
 
 use std::error::Error;
 use std::fmt;
@@ -52,7 +52,8 @@ impl Schema {
             .map_err(|error| error.to_string())
     }
 
-    /// What a well-formed document is where it is not valid. Names the rule of the schema, and nothing of the document.
+    /// Validates a well-formed document. The error names the violated rule and never quotes the
+    /// document.
     pub(super) fn check(&self, document: &[u8]) -> Result<(), String> {
         let json: Value = serde_json::from_slice(document).map_err(|_| {
             "JSON that cannot be checked: too deep, or with a number or an escape out of range"

@@ -1,11 +1,11 @@
-//! Codecs: what the keys and values of records hold, as far as a pipeline goes by it.
+//! Decodes record keys and values, and includes the schema registry client.
 //!
-//! Owns the formats and the client of the schema registry. The bytes themselves stay what they are: whatever is read out of
-//! them, copies and dead letters carry them unchanged. What is found is handed to the core with the record
-//! ([`redrive_core::decoded`]), which decides what it is good for. A tombstone is not looked at, nor is its key.
+//! Decoding never changes a record: retry copies and dead letters carry the original bytes.
+//! Extracted fields go to the engine with the record ([`redrive_core::decoded`]). Tombstones and
+//! their keys are not decoded.
 //!
-//! Only bytes, or a registry that says for long that it has no such schema, make a record undecodable. For everything else it
-//! waits ([`Awaited`]).
+//! A record is undecodable only if its bytes are invalid or the registry keeps reporting that its
+//! schema does not exist. After any other failure it waits ([`Awaited`]).
 
 use std::sync::Arc;
 
@@ -38,53 +38,55 @@ pub use document::Rendered;
 pub use key::DecodedKey;
 pub use registry::{Awaited, Registry};
 
-/// So many schemas are asked for ahead, for the records of one lane: junk must not keep the registry from the rest.
+/// The most schemas prefetched for one lane, so that garbage records cannot monopolize the
+/// registry.
 const MOST_AWAITED: usize = 64;
 
-/// Reads out of the records of a pipeline what the pipeline goes by. Each worker has a clone.
+/// Extracts the fields that a pipeline uses from its records. Each worker has a clone.
 ///
-/// A record from the source is read in any case, so that one that is not what it should be is found at once. One from a tier was
-/// read before, and its identity travels with it: it is read again only for what does not.
+/// Source records are always decoded, so that invalid ones are detected immediately. A tier record
+/// carries its identity in headers, and is decoded again only for other fields.
 #[derive(Clone, Debug)]
 pub struct Codec {
     opener: Opener,
-    /// Of values; `None` where they are not read.
+    /// The plan for source values. `None` if values are not decoded.
     source: Option<Plan>,
     tiers: Option<Plan>,
-    /// Looks for nothing.
+    /// Only validates.
     keys: Plan,
     body: Body,
-    /// Where it names places of values that are no JSON.
+    /// Present if fields are masked in values that have a schema.
     mask: Option<Arc<Mask>>,
     encoding: Option<Encoding>,
 }
 
-/// Why a codec cannot be made. Found at start: the topology, or a file that it names, must be put right.
+/// A codec cannot be created. Raised at startup: fix the topology or a file that it names.
 #[derive(Debug, thiserror::Error)]
 pub enum CodecError {
-    /// A schema that stands in the topology.
+    /// A schema in the topology is invalid.
     #[error("`pipeline.{pipeline}.{key}` is no Avro schema: {why}")]
     Schema {
         /// The pipeline.
         pipeline: String,
-        /// Its key, with the place in a list.
+        /// The topology key, with its index if it is in a list.
         key: String,
-        /// What is wrong.
+        /// The cause.
         why: avro::BadSchema,
     },
-    /// The client of the registry.
+    /// The registry client cannot be created.
     #[error("`schema-registry`: {why}")]
     Registry {
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
 }
 
 impl Codec {
-    /// A codec for the records of a pipeline. The schema of its output is asked for at once.
+    /// Creates a pipeline's codec and starts fetching its output schema.
     ///
     /// # Errors
-    /// Where a schema of the topology cannot be read.
+    ///
+    /// Fails if a schema in the topology is invalid.
     pub fn new(pipeline: &Pipeline, registry: Option<&Registry>) -> Result<Self, CodecError> {
         let reading = Self::reading(pipeline, registry)?;
         let encoding = registry
@@ -151,8 +153,8 @@ impl Codec {
         })
     }
 
-    /// Reads what was fetched of a lane, in order, up to the first record that has to wait for a schema: how many were read.
-    /// `awaited` belongs to the records that are left, and comes again with them.
+    /// Decodes a lane's records in order, stopping at the first one that must wait for a schema.
+    /// Returns the number decoded. Pass the same `awaited` again with the remaining records.
     pub fn decode(&mut self, lane: Lane, records: &mut [Record], awaited: &mut Awaited) -> usize {
         let Self {
             opener,
@@ -164,13 +166,13 @@ impl Codec {
             ..
         } = self;
         let (mut values, reads_keys) = match lane {
-            // It may be a corrected value, or one that could not be read before.
+            // A replay may have a corrected value, or one that could not be decoded before.
             Lane::Source | Lane::Replay => (source.as_mut(), opener.reads(Side::Key)),
             Lane::Tier(_) => (
                 tiers.as_mut(),
                 opener.reads(Side::Key) && *body == Body::Json,
             ),
-            // What operators ask for is no value of the source.
+            // These lanes carry internal records, not source values.
             Lane::Control | Lane::Held => return records.len(),
         };
         if encoding
@@ -210,7 +212,7 @@ impl Codec {
             return records.len();
         };
         if awaited.len() > awaited_before {
-            // So their waits are over together, not one after the other.
+            // Prefetch the schemas of later records, so that they load concurrently.
             for record in records
                 .iter()
                 .skip(first)
@@ -227,14 +229,14 @@ impl Codec {
         first
     }
 
-    /// Has `wake` called, from another thread, whenever the registry says something new.
+    /// Calls `wake` from another thread whenever a schema lookup completes.
     pub fn watch(&self, wake: impl Fn() + Send + 'static) {
         if let Some(registry) = self.opener.registry() {
             registry.watch(wake);
         }
     }
 
-    /// Takes up a newer schema of the output, if the registry has told of one.
+    /// Switches to a newer output schema, if the registry has returned one.
     pub fn refresh(&mut self) {
         self.encoding.iter_mut().for_each(Encoding::refresh);
     }

@@ -1,4 +1,4 @@
-//! `encode = "avro"`: the schema of an output, and values written by it.
+//! Encodes output values for `encode = "avro"`.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use crate::schema::{Kind, Schema};
 use redrive_core::position::TopicName;
 use redrive_topology::model::OutputSchema;
 
-/// The schema of an output, as a worker last heard of it.
+/// A worker's latest view of the output schema.
 #[derive(Clone, Debug)]
 pub(super) struct Encoding {
     ticket: Ticket,
@@ -34,7 +34,7 @@ impl Encoding {
         self.writer = self.ticket.schema().map(Writer);
     }
 
-    /// Where there is none yet it is awaited.
+    /// Adds the schema to `awaited` if it is not available yet.
     pub(super) fn writer(&self, awaited: &mut Awaited) -> Option<Writer> {
         let writer = self
             .writer
@@ -48,7 +48,7 @@ impl Encoding {
 }
 
 impl Writer {
-    /// A document of JSON in the wire format; else why it does not fit, without any of its values.
+    /// Encodes JSON in Confluent's wire format. The error never quotes a value.
     pub(super) fn write(&self, json: &[u8]) -> Result<Bytes, String> {
         let Schema {
             id: Some(id),

@@ -1,4 +1,4 @@
-//! What is looked for in a value, and what for.
+//! The fields to extract from a value.
 
 use std::borrow::Cow;
 
@@ -10,33 +10,32 @@ use redrive_core::guard::Version;
 use redrive_core::pointer::Pointer;
 use redrive_core::policy::{OrderKey, Policy, Source};
 
-/// Places of a value, each with its use.
+/// The pointers to extract, each with its purpose.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     places: Vec<(Pointer, Use)>,
     finder: Finder,
 }
 
-/// What something in a value is looked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Use {
     EventId,
     OperationId,
-    /// As the version, at this place of the list.
+    /// The version source at this index in the configured list.
     Version(usize),
     OrderKey,
 }
 
-/// What stands at a place of a value whose format has types.
+/// A field of an Avro or Protobuf value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Typed {
     Text(Bytes),
-    /// As a name it is `digits`; as a version, where it is a time, its milliseconds.
+    /// `digits` is used as an ID or key. In `version`, timestamps are converted to milliseconds.
     Whole {
         digits: i128,
         version: Option<i64>,
     },
-    /// Neither a name nor a version, in words.
+    /// Unusable as an ID, key or version. Holds a description of the type.
     Unfit(&'static str),
 }
 
@@ -51,7 +50,7 @@ impl Typed {
 }
 
 impl Plan {
-    /// All that a pipeline names.
+    /// All fields that the pipeline uses.
     pub(super) fn of_source(policy: &Policy) -> Self {
         let ids = [
             (&policy.identity.event_id, Use::EventId),
@@ -63,7 +62,7 @@ impl Plan {
         Self::new(ids.chain(Self::of_order(policy).places).collect())
     }
 
-    /// What its order names.
+    /// Only the fields used for ordering.
     pub(super) fn of_order(Policy { order, .. }: &Policy) -> Self {
         let key = match &order.key {
             OrderKey::Value(place) => Some((place.clone(), Use::OrderKey)),
@@ -89,7 +88,7 @@ impl Plan {
         self.places.is_empty()
     }
 
-    /// Checks a document of JSON, and finds what stands in it.
+    /// Validates a JSON document and extracts the fields.
     pub(super) fn in_json(&mut self, document: &Bytes) -> Result<Decoded, NotJson> {
         let mut decoded = Decoded::default();
         for ((_, used), scalar) in self.places.iter().zip(self.finder.read(document)?) {
@@ -100,7 +99,7 @@ impl Plan {
         Ok(decoded)
     }
 
-    /// The same of a value in which `find` looks.
+    /// Extracts the fields through `find`.
     pub(super) fn in_typed(&self, find: impl Fn(&Pointer) -> Option<Typed>) -> Decoded {
         let mut decoded = Decoded::default();
         for (place, used) in &self.places {
@@ -137,18 +136,18 @@ fn put(decoded: &mut Decoded, used: Use, found: Found) {
         Use::EventId => decoded.event_id = Some(found),
         Use::OperationId => decoded.operation_id = Some(found),
         Use::OrderKey => decoded.order_key = Some(found),
-        // In the order of the list.
+        // The first version source that is present wins.
         Use::Version(at) => drop(decoded.version.get_or_insert((at, found))),
     }
 }
 
-/// Shares the bytes of the value, where it is written there as it is meant.
+/// Shares the value's bytes unless the text had to be unescaped.
 fn found_in(value: &Bytes, scalar: Scalar<'_>) -> Found {
     let shared = |text: &str| value.slice_ref(text.as_bytes());
     match scalar {
         Scalar::Text(Cow::Borrowed(text)) => Found::Text(shared(text)),
         Scalar::Text(Cow::Owned(text)) => Found::Text(Bytes::from(text)),
-        // A zero with a sign is written elsewhere.
+        // `-0` is normalized to a static string, which is not a slice of the value.
         Scalar::Whole("0") => Found::Whole(Bytes::from_static(b"0")),
         Scalar::Whole(digits) => Found::Whole(shared(digits)),
         Scalar::Other(written) => Found::Other(shared(written)),

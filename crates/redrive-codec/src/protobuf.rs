@@ -1,4 +1,4 @@
-//! Protocol Buffers: messages by the `.proto` text that a registry has.
+//! Decodes Protobuf messages with `.proto` schemas from a registry.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -28,11 +28,11 @@ pub(super) struct Schema {
     generated_entries: BTreeSet<String>,
 }
 
-/// A message that was read whole.
+/// A decoded message.
 pub(super) struct Message(DynamicMessage);
 
 impl Schema {
-    /// The message in a frame; else what that is, without any of its bytes.
+    /// Decodes a frame. The error never quotes its bytes.
     pub(super) fn read(&self, frame: &Frame) -> Result<Message, String> {
         let (kind, rest) = self
             .message(frame.in_header.as_ref().unwrap_or(&frame.body))
@@ -80,17 +80,18 @@ impl Schema {
 }
 
 impl Message {
-    /// What stands at a place, by the names of the `.proto` text.
+    /// Finds the field at a pointer, using the names in the `.proto` text.
     pub(super) fn find(&self, place: &Pointer) -> Option<Typed> {
         let (first, rest) = place.steps().split_first()?;
         in_field(&self.0, first, rest)
     }
 
-    /// The mapping of proto3 (<https://protobuf.dev/programming-guides/json/>), with the names of the text and with defaults.
+    /// Uses the proto3 JSON mapping (<https://protobuf.dev/programming-guides/json/>), with the
+    /// original field names and with default values.
     pub(super) fn to_json(&self) -> Result<Vec<u8>, String> {
         let options = SerializeOptions::new().skip_default_fields(false);
         let mut json = serde_json::Serializer::with_formatter(Bounded(Vec::new()), Shallow(0));
-        // The library's words may quote the message.
+        // The library's error may quote the message.
         self.0.serialize_with_options(&mut json, &options).map_err(|_| {
             "Protobuf that has no JSON: more than 16 MiB or 128 levels of it, an `Any` of a type that its schema lacks, or a time out of range"
         })?;
@@ -148,7 +149,7 @@ fn typed(value: &Value, field: &FieldDescriptor) -> Typed {
     }
 }
 
-/// A timestamp is its milliseconds, a wrapper what it wraps.
+/// Converts a timestamp to milliseconds, and unwraps wrapper types.
 fn well_known(message: &DynamicMessage) -> Option<Typed> {
     let kind = message.descriptor();
     match kind.full_name().strip_prefix("google.protobuf.")? {
@@ -166,7 +167,8 @@ fn well_known(message: &DynamicMessage) -> Option<Typed> {
     }
 }
 
-/// Writes no more than 128 objects within each other. Each `Any` is decoded anew as it is written, beyond the decoder's own bound.
+/// Limits nesting to 128 objects. Each `Any` is decoded separately during serialization, which
+/// bypasses the decoder's limit.
 struct Shallow(u8);
 
 impl Formatter for Shallow {
@@ -185,7 +187,7 @@ impl Formatter for Shallow {
     }
 }
 
-/// Takes no more than the largest JSON.
+/// A buffer that enforces the JSON size limit.
 struct Bounded(Vec<u8>);
 
 impl Write for Bounded {

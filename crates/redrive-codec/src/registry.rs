@@ -1,7 +1,8 @@
-//! The schemas of a registry, for all workers of a process.
+//! The schema registry client, shared by all workers of a process.
 //!
-//! Owns a thread, what is known, and one question for each schema that is not: asked again with pauses for as long as anybody
-//! holds its ticket. Nobody who asks is blocked, unless they say so. No failure is remembered beyond the next try.
+//! It has a thread, a cache, and one lookup per missing schema. A lookup retries with backoff while
+//! any caller holds its ticket. Callers block only if they opt in. Failures are cached only until
+//! the next attempt.
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -23,12 +24,12 @@ mod client;
 mod question;
 mod request;
 
-/// So many schemas are asked for at a time for the first time, and so many again.
+/// The concurrency limit for first attempts, and separately for retries.
 const AT_A_TIME: usize = 8;
-/// Parsers of schemas call themselves, some with large frames.
+/// Schema parsers recurse, some with large stack frames.
 const STACK: usize = 16 << 20;
 
-/// The client of a schema registry. Its thread ends with the last clone.
+/// A schema registry client. Its thread stops when the last clone is dropped.
 #[derive(Clone)]
 pub struct Registry {
     shared: Arc<Shared>,
@@ -39,7 +40,7 @@ pub struct Registry {
 struct Shared {
     client: Client,
     unknown_after: Duration,
-    /// Apart, so that schemas which are asked for in vain do not hold up a new one.
+    /// Separate from retries, so that failing lookups do not delay a new one.
     first_tries: Semaphore,
     further_tries: Semaphore,
     book: Mutex<Book>,
@@ -55,7 +56,6 @@ struct Book {
 /// The subject that a schema id is looked up with. Ids are unique only within a registry context, which the subject selects.
 pub(super) type Subject = Arc<str>;
 
-/// What is asked for.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Wanted {
     Named(SchemaName, Subject),
@@ -63,16 +63,16 @@ enum Wanted {
     Output(OutputSchema, Subject),
 }
 
-/// What is known of the schema that a record names.
+/// The state of the schema that a record names.
 #[derive(Debug)]
 pub(super) enum Answer {
     Known(Arc<Schema>),
-    /// There is none; in words that follow "which".
+    /// The schema does not exist. The text completes "names schema X, which ...".
     Unknown(&'static str),
     NotYet,
 }
 
-/// Keeps a question open, and has its answer however soon the cache forgets that.
+/// Keeps a lookup alive, and retains its result even after cache eviction.
 #[derive(Clone, Debug)]
 pub(super) struct Ticket(Arc<Question>);
 
@@ -81,36 +81,37 @@ struct Question {
     wanted: Wanted,
     state: Mutex<State>,
     changed: Condvar,
-    /// Since the last try.
+    /// Whether the schema was requested since the last attempt.
     was_asked: AtomicBool,
 }
 
 #[derive(Clone, Debug)]
 enum State {
-    /// The first try is not over.
+    /// The first attempt is in progress.
     Asked,
-    /// The last one told nothing, with these words.
+    /// The last attempt failed with this error.
     Away(String),
-    /// The registry does not have it.
+    /// The registry reported that the schema does not exist.
     Missing(String),
-    /// It has said so for `unknown-schema-after`.
+    /// The schema has been missing for `unknown-schema-after`.
     Unknown,
     Known(Arc<Schema>),
 }
 
-/// The schemas that some records wait for. They are asked for as long as this is kept.
+/// The schemas that some records wait for. Their lookups continue until this is dropped.
 #[derive(Debug, Default)]
 pub struct Awaited {
     tickets: BTreeMap<Wanted, Ticket>,
-    /// For people, who wait for one try and believe what it tells.
+    /// For operator commands, which wait for one attempt and accept its result.
     is_one_try: bool,
 }
 
 impl Registry {
-    /// Starts the client; nothing is asked yet.
+    /// Starts the client without sending a request.
     ///
     /// # Errors
-    /// Where there is no TLS, or no thread.
+    ///
+    /// Fails if TLS cannot be configured or the thread cannot be started.
     pub fn open(settings: &SchemaRegistry) -> Result<Self, CodecError> {
         let failed = |why: String| CodecError::Registry { why };
         let shared = Arc::new(Shared {
@@ -145,7 +146,7 @@ impl Registry {
         locked(&self.shared.watchers).push(Box::new(wake));
     }
 
-    /// The schema of this name; what is not known yet is added to `awaited`.
+    /// Looks up a schema, and adds it to `awaited` if it is not available yet.
     pub(super) fn schema(
         &self,
         name: SchemaName,
@@ -180,7 +181,8 @@ impl Registry {
         answer
     }
 
-    /// Asks for the schema of an output, until there is one; for the latest of a subject again every minute.
+    /// Fetches an output schema, retrying until it exists. A subject's latest schema is refreshed
+    /// every minute.
     pub(super) fn of_output(&self, schema: &OutputSchema, subject: Subject) -> Ticket {
         self.ticket(
             &mut locked(&self.shared.book),
@@ -225,7 +227,7 @@ impl Ticket {
 }
 
 impl Awaited {
-    /// Whoever reads with this is blocked for one try of the registry, and a 404 is the end.
+    /// Makes lookups block for one attempt and treat a 404 as final.
     pub fn one_try() -> Self {
         Self {
             is_one_try: true,
@@ -233,7 +235,7 @@ impl Awaited {
         }
     }
 
-    /// What the registry has last said of a schema that it has not given; `None` where none has been tried in vain.
+    /// The last error of a pending lookup, or `None` if none has failed.
     pub fn hindrance(&self) -> Option<String> {
         self.tickets
             .values()
@@ -251,7 +253,7 @@ impl Awaited {
         self.tickets.append(&mut other.tickets);
     }
 
-    /// Forgets what has its answer; says whether anything is left.
+    /// Drops completed lookups. Returns whether any remain.
     pub fn keep_open(&mut self) -> bool {
         self.tickets.retain(|_, ticket| {
             !matches!(*locked(&ticket.0.state), State::Known(_) | State::Unknown)

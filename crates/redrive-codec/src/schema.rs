@@ -1,42 +1,40 @@
-//! A schema of any format, as a registry or a topology gave it.
+//! A schema of any format, from a registry or the topology.
 
 use serde_json::Value;
 
 use crate::{avro, json_schema, protobuf};
 use redrive_topology::model::Format;
 
-/// The texts of a schema and of all that it refers to take no more than this, in bytes. Confluent's cloud takes 1 MB a schema.
+/// The size limit in bytes of a schema and its references. Confluent Cloud allows 1 MB per schema.
 pub(super) const LARGEST: usize = 4 << 20;
 
-/// The text of a schema that another refers to, under the name by which it does.
+/// A referenced schema and its reference name.
 #[derive(Clone, Debug)]
 pub(super) struct Referred {
     pub(super) name: String,
     pub(super) text: String,
 }
 
-/// A schema; it never changes.
 #[derive(Debug)]
 pub(super) struct Schema {
-    /// In its registry, where that is known.
+    /// The registry ID, if known.
     pub(super) id: Option<u32>,
-    /// The bytes of its texts.
+    /// The size of its text, including references.
     pub(super) size: usize,
     pub(super) kind: Kind,
 }
 
-/// What reads values.
 #[derive(Debug)]
 pub(super) enum Kind {
     Avro(avro::Schema),
     Json(json_schema::Schema),
     Protobuf(protobuf::Schema),
-    /// Nothing does, for this reason.
+    /// The schema cannot be used, for this reason.
     Unusable(String),
 }
 
 impl Schema {
-    /// `kind` is a registry's `schemaType`. Each of `referred` stands behind those that it refers to.
+    /// `kind` is the registry's `schemaType`. `referred` lists dependencies first.
     pub(super) fn parse(id: Option<u32>, kind: &str, text: &str, referred: &[Referred]) -> Self {
         let size = referred
             .iter()
@@ -64,7 +62,7 @@ impl Schema {
         }
     }
 
-    /// Why it reads no values of this format, if it does not.
+    /// Why this schema cannot decode `format`, or `None` if it can.
     pub(super) fn flaw(&self, format: Format) -> Option<String> {
         let own = match &self.kind {
             Kind::Avro(_) => Format::Avro,
@@ -87,7 +85,7 @@ pub(super) fn parse_json(text: &str) -> Result<Value, String> {
     })
 }
 
-/// The words of a parser or a server on one short line: they may quote a whole schema.
+/// Truncates a parser or server message to one line, because it may quote a whole schema.
 pub(super) fn short(words: &str) -> String {
     words
         .chars()

@@ -1,4 +1,4 @@
-//! From a pipeline of the topology to its handler.
+//! Builds the handler that a pipeline configures.
 
 use std::path::PathBuf;
 
@@ -7,11 +7,11 @@ use crate::passthrough::{Answer, Passthrough};
 use crate::{AnyHandler, Handlers};
 use redrive_topology::model::{HandlerSpec, HttpOptions, Pipeline};
 
-/// Why a handler cannot be built. All are found at start, before anything is read: the topology or a file that it
-/// names must be put right.
+/// A handler cannot be built. Raised at startup, before any record is read: fix the topology or a
+/// file that it names.
 #[derive(Debug, thiserror::Error)]
 pub enum BuildHandlerError {
-    /// The topology names a Rust handler that nobody registered.
+    /// The topology names a Rust handler that is not registered.
     #[error(
         "no handler is registered as `{name}`\nhint: {}",
         registered.as_deref().map_or_else(
@@ -22,25 +22,25 @@ pub enum BuildHandlerError {
     NotRegistered {
         /// The name in the topology.
         name: String,
-        /// The names that are registered; `None` where there are none.
+        /// The registered names, or `None` if there are none.
         registered: Option<String>,
     },
-    /// The URL cannot be called.
+    /// The URL is invalid.
     #[error("handler url `{url}` cannot be called: {why}\nhint: {hint}")]
     Url {
         /// The URL, without user and password.
         url: String,
-        /// What is wrong.
+        /// The cause.
         why: String,
-        /// What would do.
+        /// How to fix it.
         hint: &'static str,
     },
-    /// A header that cannot be sent.
+    /// A configured header is invalid.
     #[error("header `{name}` cannot be sent: {why}")]
     Header {
         /// Its name in the topology.
         name: String,
-        /// What is wrong.
+        /// The cause.
         why: &'static str,
     },
     /// A file cannot be read.
@@ -50,25 +50,25 @@ pub enum BuildHandlerError {
         key: &'static str,
         /// The file.
         path: PathBuf,
-        /// What is wrong.
+        /// The cause.
         why: String,
     },
-    /// The HTTP client cannot be made.
+    /// The HTTP client cannot be created.
     #[error("the HTTP client cannot be made: {why}")]
     Client {
-        /// The client's words.
+        /// The client's error message.
         why: String,
     },
 }
 
-/// Builds the handler of a pipeline. Call it once per worker: an HTTP handler's connections belong
-/// to what this returns. A handler written in Rust is the registered one, shared by all workers.
+/// Builds the handler of a pipeline. Call it once per worker: each HTTP handler has its own
+/// connections. A Rust handler is shared by all workers.
 ///
 /// An HTTP handler gets the default [`HttpOptions`]; [`build_with`] takes those of the topology.
 ///
 /// # Errors
 ///
-/// [`BuildHandlerError`], which says what to put right in the topology.
+/// Returns [`BuildHandlerError`] if the handler's configuration is invalid.
 pub fn build(
     app: &str,
     pipeline: &Pipeline,

@@ -1,7 +1,7 @@
 //! Handlers: the work that a pipeline does for each record.
 //!
-//! Owns how a delivery reaches the user's code and how the answer comes back. Decides nothing: class, retries and
-//! dead letters are the core's.
+//! This crate passes deliveries to user code and returns the outcomes. The engine decides on
+//! classification, retries and dead letters.
 
 use std::future::Future;
 use std::pin::Pin;
@@ -24,14 +24,16 @@ pub use registry::Handlers;
 
 /// The work that a pipeline does for each record.
 ///
-/// Called from many tasks at a time, for different keys. A future that is ready at its first poll costs no task
-/// switch. The future may be dropped when the task is given to another worker: the delivery then begins anew there,
-/// with the same operation id. Effects outside Kafka are therefore at least once; the operation id of the record's
-/// envelope is the same on every attempt and makes them idempotent.
+/// It is called concurrently for different keys. A future that is ready at its first poll runs
+/// without a task switch. A future may be dropped in a rebalance, and the new owner then repeats
+/// the delivery. Effects outside Kafka are therefore at-least-once. Make them idempotent with the
+/// envelope's operation ID, which is the same on every attempt.
 ///
-/// [`TraceContext::of`](redrive_core::trace::TraceContext::of) the envelope's foreign headers is the parent for spans of its own.
+/// For the parent of the handler's own spans, call
+/// [`TraceContext::of`](redrive_core::trace::TraceContext::of) on the envelope's user headers.
 ///
-/// A handler says what happened; what follows from it (executions in place, tiers, a dead letter) is the topology's:
+/// A handler only reports the outcome. The topology determines what follows: retries in place,
+/// retry tiers or a dead letter.
 ///
 /// ```
 /// use redrive_core::class::{Class, ReasonName};
@@ -56,10 +58,11 @@ pub use registry::Handlers;
 /// assert!(handlers.find("upper").is_some());
 /// ```
 pub trait Handler: Send + Sync + 'static {
-    /// Does the work of one execution.
+    /// Handles one delivery.
     fn handle(&self, delivery: Delivery) -> impl Future<Output = Outcome> + Send;
 
-    /// Says whether the work of a record was done. Called only where the topology has `verify`; by default it cannot tell.
+    /// Reports whether a record's work was done. Called only if the topology sets `verify`. The
+    /// default returns [`VerifyResult::NoAnswer`].
     fn verify(&self, _delivery: Delivery) -> impl Future<Output = VerifyResult> + Send {
         let detail = "this handler cannot tell whether work was done".to_owned();
         std::future::ready(VerifyResult::NoAnswer(Failure {
@@ -70,7 +73,7 @@ pub trait Handler: Send + Sync + 'static {
     }
 }
 
-/// A handler of any type, shared between threads.
+/// A type-erased handler that can be shared between threads.
 #[derive(Clone)]
 pub struct AnyHandler(Arc<dyn Erased>);
 
@@ -86,29 +89,30 @@ impl AnyHandler {
         Self(Arc::new(handler))
     }
 
-    /// Does the work of one execution.
+    /// See [`Handler::handle`].
     pub fn handle(&self, delivery: Delivery) -> BoxFuture<'static, Outcome> {
         Arc::clone(&self.0).handle(delivery)
     }
 
-    /// For one thread that begins many executions.
+    /// Returns a [`Caller`], for a thread that starts many calls.
     pub fn caller(&self) -> Caller {
         Arc::clone(&self.0).caller()
     }
 
-    /// Says whether the work of a record was done.
+    /// See [`Handler::verify`].
     pub fn verify(&self, delivery: Delivery) -> BoxFuture<'static, VerifyResult> {
         Arc::clone(&self.0).verify(delivery)
     }
 }
 
-/// Begins executions on the thread that has it. Those that end at their first poll share one allocation.
+/// Starts calls on the current thread. Calls that complete at their first poll reuse one
+/// allocation.
 pub struct Caller(Box<dyn FnMut(Delivery) -> Begun + Send>);
 
-/// An execution after its first poll.
+/// A call after its first poll.
 pub enum Begun {
     Ended(Outcome),
-    /// Nobody is woken for it until it is polled again.
+    /// No waker is registered until the future is polled again.
     Runs(BoxFuture<'static, Outcome>),
 }
 
@@ -155,7 +159,7 @@ impl<H: Handler> Erased for H {
     }
 }
 
-/// Pins work in the place of some that has ended, where there is one.
+/// Pins a future, reusing the allocation of a completed one if available.
 fn pinned<F>(work: F, spare: Option<Pin<Box<F>>>) -> Pin<Box<F>> {
     let Some(mut spare) = spare else {
         return Box::pin(work);

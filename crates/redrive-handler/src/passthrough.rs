@@ -1,22 +1,22 @@
-//! The handler for tests and demos: hands the value on, or fails as its rules say.
+//! A handler for tests and demos, which returns the value unchanged or fails according to its
+//! rules.
 //!
-//! It calls nothing, so what is measured with it is redrive itself.
+//! It does no I/O, so benchmarks with it measure redrive itself.
 
 use crate::Handler;
 use redrive_core::event::Delivery;
 use redrive_core::outcome::{Cause, Failure, Outcome};
 use redrive_topology::model::{FailRule, Passthrough as Spec};
 
-/// What becomes of an answer's body.
+/// How a response body is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
     /// It is the value of the output record.
     Written,
-    /// The pipeline has no output: it is ignored.
+    /// The pipeline has no output.
     Ignored,
 }
 
-/// Hands the value on, or fails as its rules say.
 #[derive(Debug)]
 pub(super) struct Passthrough {
     fail: Vec<FailRule>,
@@ -33,7 +33,7 @@ impl Passthrough {
 }
 
 impl Handler for Passthrough {
-    /// Ready at its first poll, unless a rule with a wait matches.
+    /// Ready at its first poll, unless a rule with a delay matches.
     async fn handle(&self, delivery: Delivery) -> Outcome {
         let envelope = &delivery.envelope;
         if let Some(rule) = self.fail.iter().find(|rule| matches(rule, &delivery)) {
@@ -58,7 +58,7 @@ impl Handler for Passthrough {
     }
 }
 
-/// Whether a rule speaks of this delivery. A null key has the empty prefix only.
+/// Whether a rule applies to this delivery. A null key matches only the empty prefix.
 fn matches(rule: &FailRule, delivery: &Delivery) -> bool {
     let key = delivery.envelope.key.as_deref().unwrap_or_default();
     key.starts_with(&rule.key_prefix) && rule.attempts.is_none_or(|last| delivery.attempt <= last)

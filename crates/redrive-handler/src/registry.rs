@@ -1,27 +1,27 @@
-//! The handlers written in Rust, by the names under which topologies ask for them.
+//! The registry of Rust handlers.
 
 use std::collections::BTreeMap;
 
 use crate::{AnyHandler, Handler};
 
-/// Handlers written in Rust, by name: `handler.rust = { name = "…" }` in the topology asks for one.
+/// Rust handlers by name. A topology selects one with `handler.rust = { name = "…" }`.
 #[derive(Clone, Debug, Default)]
 pub struct Handlers(BTreeMap<String, AnyHandler>);
 
 impl Handlers {
-    /// No handlers: enough for topologies that use HTTP or passthrough.
+    /// Creates an empty registry, which is enough for HTTP and passthrough handlers.
     pub const fn new() -> Self {
         Self(BTreeMap::new())
     }
 
-    /// Adds a handler; one of the same name is replaced.
+    /// Adds a handler, replacing any with the same name.
     #[must_use]
     pub fn with(mut self, name: &str, handler: impl Handler) -> Self {
         self.0.insert(name.to_owned(), AnyHandler::new(handler));
         self
     }
 
-    /// The handler of this name.
+    /// Looks up a handler by name.
     pub fn find(&self, name: &str) -> Option<&AnyHandler> {
         self.0.get(name)
     }

@@ -1,4 +1,4 @@
-//! What the core wants done, done.
+//! Executes the actions that the engine emits.
 
 use crate::runtime::worker::fetch_requests::Demand;
 use crate::runtime::worker::{Step, UnderWay, Worker, WorkerError};
@@ -11,13 +11,13 @@ use redrive_kafka::fail_point;
 use redrive_kafka::restore::case_loader::Wanted;
 
 impl Worker {
-    /// Does one thing; answers that are there at once become events.
+    /// Executes one action. Immediate results are queued as events.
     ///
-    /// Nothing is begun for a task that was lost meanwhile:
+    /// Actions for a task that has been lost are skipped. They occur in this sequence:
     ///
-    /// 1. records of a task wait to be told to the core;
-    /// 2. the group takes the task, and everything that works for it is ended;
-    /// 3. the core, which has not been told of 2 yet, wants the records of 1 handled, and more of them.
+    /// 1. Records of a task are queued for the engine.
+    /// 2. The task is lost, and the worker closes it.
+    /// 3. The engine sees the records before the loss, and asks to handle them and to fetch more.
     pub(super) fn carry_out(&mut self, action: Action) -> Result<Step, WorkerError> {
         match action {
             Action::Restore { partition, epoch } => {
@@ -160,7 +160,8 @@ impl Worker {
         Ok(())
     }
 
-    /// The group's metadata is captured here, where group changes are served, so that it fits the batch.
+    /// Captures the group metadata on the thread that handles rebalances, so that it matches the
+    /// batch.
     fn transact(&mut self, transaction: Box<Transaction>) {
         let (id, records) = (transaction.id, transaction.records);
         let since = self.clock.mono();

@@ -1,4 +1,4 @@
-//! Deliveries that the handler has.
+//! Runs handler calls and tracks those in flight.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,7 +22,7 @@ use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::{ExecutionEnded, ExecutionStarted};
 use redrive_telemetry::span::{Call, Span, Tracer};
 
-/// The handler of a worker and what it is working on.
+/// A worker's handler and its calls in flight.
 #[derive(Debug)]
 pub(crate) struct Deliveries {
     handler: AnyHandler,
@@ -37,7 +37,7 @@ pub(crate) struct Deliveries {
 }
 
 impl Deliveries {
-    /// Handlers that are not ready at once run on `runtime` and end with a note.
+    /// Calls that do not complete immediately run on `runtime` and report through `notes`.
     pub(crate) fn new(
         handler: AnyHandler,
         tracer: Option<Arc<Tracer>>,
@@ -61,7 +61,8 @@ impl Deliveries {
         }
     }
 
-    /// Begins one execution. A handler that is ready at its first poll costs no task switch and answers here.
+    /// Starts a call. Returns the outcome if it is ready at the first poll, without spawning a
+    /// task.
     pub(crate) fn begin(
         &mut self,
         mut delivery: Delivery,
@@ -101,14 +102,14 @@ impl Deliveries {
                 outcome: &outcome,
                 took,
             });
-            // A worker that is gone has given the task up; whoever has it now delivers the record again.
+            // If the worker has stopped, the task's next owner delivers the record again.
             let _ = outcomes.send((id, traced(outcome, &delivery, span)));
         });
         self.running.insert(id, task.abort_handle());
         None
     }
 
-    /// Begins one verification.
+    /// Starts a verification.
     pub(crate) fn verify(&mut self, mut delivery: Delivery, epilogue: Option<Box<Epilogue>>) {
         let (id, notes) = (delivery.id, self.notes.clone());
         let span = self.span(Call::Verification, &mut delivery);
@@ -125,18 +126,18 @@ impl Deliveries {
             if let VerifyResult::Applied(outcome) = &mut finding {
                 trace::pass_on(&delivery.envelope.foreign, outcome);
             }
-            // A worker that is gone waits for no answer.
+            // Fails only if the worker has stopped.
             let _ = notes.send(Note::Verified(id, finding));
         });
         self.running.insert(id, task.abort_handle());
     }
 
-    /// One has ended by itself.
+    /// Forgets a call that has completed.
     pub(crate) fn ended(&mut self, id: DeliveryId) {
         self.running.remove(&id);
     }
 
-    /// Drops what runs for a task that is no longer ours.
+    /// Cancels the calls of a task that this worker no longer owns.
     pub(crate) fn give_up(&mut self, partition: Partition) {
         self.running.retain(|id, work| {
             let ours = id.partition != partition;
@@ -152,7 +153,7 @@ impl Deliveries {
     }
 }
 
-/// Ends the span of an execution, and passes its context on to the output.
+/// Ends the span of a call and propagates the trace context to the output.
 fn traced(mut outcome: Outcome, delivery: &Delivery, span: Option<Box<Span>>) -> Outcome {
     if let Some(span) = span {
         span.handled(&outcome);
@@ -161,14 +162,14 @@ fn traced(mut outcome: Outcome, delivery: &Delivery, span: Option<Box<Span>>) ->
     outcome
 }
 
-/// Wakes the worker once for all executions that end before the runtime has nothing else to do.
+/// Batches outcomes, so that calls which finish together wake the worker once.
 async fn gather(mut ended: UnboundedReceiver<(DeliveryId, Outcome)>, notes: Sender<Note>) {
     while let Some(first) = ended.recv().await {
         tokio::task::yield_now().await;
         let mut outcomes = Vec::with_capacity(ended.len() + 1);
         outcomes.push(first);
         outcomes.extend(std::iter::from_fn(|| ended.try_recv().ok()));
-        // A worker that is gone waits for no answer.
+        // Fails only if the worker has stopped.
         let _ = notes.send(Note::Handled(outcomes));
     }
 }

@@ -1,8 +1,8 @@
-//! What stands between the consumers and the core, and between the core and the handler: the codec, and what waits for its
-//! schemas.
+//! Decodes records for the engine and the handler, and buffers records that wait for a schema.
 //!
-//! A record whose schema is not there is withheld from the core with all behind it in its lane, and that lane is read no
-//! further. To the core the lane is quiet: no attempt is counted, no offset moves, no gap ends, and no fate is given.
+//! A record whose schema is unavailable is withheld with all later records of its lane, and the
+//! lane is not fetched. To the engine the lane looks idle: no attempt is counted, no offset moves,
+//! no gap ends, and no fate is assigned.
 
 use std::collections::BTreeMap;
 
@@ -13,18 +13,18 @@ use redrive_core::position::Partition;
 use redrive_core::record::Record;
 use redrive_kafka::consumer::reader::LaneId;
 
-/// The codec of a worker, and what waits for it.
 #[derive(Debug)]
 pub(crate) struct Decoder {
     codec: Codec,
     withheld: BTreeMap<LaneId, (Vec<Record>, Awaited)>,
-    /// Of calls. They rarely wait: held records come from the state of a task, not by a lane.
+    /// Schemas that handler calls wait for. This is rare: it affects held records, which come from
+    /// task state instead of a lane.
     calls: BTreeMap<Partition, Awaited>,
 }
 
 impl Decoder {
     pub(crate) fn new(mut codec: Codec) -> Self {
-        // The registry may have answered before anybody watched.
+        // The registry may have responded before the watcher was installed.
         codec.refresh();
         Self {
             codec,
@@ -33,30 +33,30 @@ impl Decoder {
         }
     }
 
-    /// Those of the records just read that the core may have: the first ones.
+    /// Decodes fetched records and returns the prefix that is ready for the engine.
     pub(crate) fn admit(&mut self, id: LaneId, records: Vec<Record>) -> Vec<Record> {
         self.let_through(id, (records, Awaited::default()), usize::MAX)
     }
 
-    /// The same of what a lane has withheld, if anything; no more than `most`.
+    /// Retries decoding up to `most` withheld records. `None` if the lane has none.
     pub(crate) fn release(&mut self, id: LaneId, most: usize) -> Option<Vec<Record>> {
         self.withheld
             .remove(&id)
             .map(|withheld| self.let_through(id, withheld, most))
     }
 
-    /// Whether a lane has come less far than its consumer.
+    /// Whether the lane has withheld records, and so is behind its consumer's position.
     pub(crate) fn withholds(&self, id: LaneId) -> bool {
         self.withheld.contains_key(&id)
     }
 
-    /// The registry has answered: the lanes that may go on.
+    /// Called when the registry responds. Returns the lanes to retry.
     pub(crate) fn answered(&mut self) -> impl Iterator<Item = LaneId> {
         self.codec.refresh();
         self.withheld.keys().copied()
     }
 
-    /// Makes a delivery what its handler is to get; see [`Codec::prepare`].
+    /// See [`Codec::prepare`].
     pub(crate) fn prepare(
         &mut self,
         delivery: &mut Delivery,
@@ -72,7 +72,7 @@ impl Decoder {
         prepared
     }
 
-    /// The tasks that the registry holds up, each with its words.
+    /// The tasks that the registry blocks, each with the error message.
     pub(crate) fn hindered(&mut self) -> BTreeMap<Partition, String> {
         self.calls.retain(|_, awaited| awaited.keep_open());
         let lanes = self
@@ -88,7 +88,7 @@ impl Decoder {
             .collect()
     }
 
-    /// A task has gone.
+    /// Drops the state of a closed task.
     pub(crate) fn give_up(&mut self, partition: Partition) {
         self.withheld.retain(|id, _| id.partition != partition);
         self.calls.remove(&partition);

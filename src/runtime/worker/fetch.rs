@@ -1,4 +1,4 @@
-//! The lanes of a worker's tasks, over all its consumers, which of them the core wants records of, and what their values hold.
+//! Fetches and decodes the records that the engine requests, across all consumers of a worker.
 
 use crate::runtime::worker::decoder::Decoder;
 use crate::runtime::worker::fetch_requests::{Demand, Demands};
@@ -12,7 +12,7 @@ use redrive_kafka::consumer::source::Source;
 use redrive_kafka::fail_point;
 use redrive_topology::model::Pipeline;
 
-/// The consumers and the demands of the core.
+/// The consumers and the engine's pending fetch requests.
 #[derive(Debug)]
 pub(crate) struct Reading {
     pub(crate) source: Source,
@@ -21,14 +21,13 @@ pub(crate) struct Reading {
     pub(crate) demands: Demands,
 }
 
-/// What a demand met.
 #[derive(Debug)]
 pub(crate) enum Met {
-    /// Records for the core; the demand is met.
+    /// The request is complete.
     Records { epoch: Epoch, records: Vec<Record> },
-    /// Nothing yet, or no demand.
+    /// No records are available, or no request is pending.
     Nothing,
-    /// The record at `next` is not there; the demand stands.
+    /// The offset `next` is out of range. The request stays pending.
     OutOfRange {
         epoch: Epoch,
         topic: TopicName,
@@ -46,7 +45,7 @@ impl Reading {
         }
     }
 
-    /// Begins to read all lanes of a task.
+    /// Starts reading all lanes of a task.
     pub(crate) fn open(
         &mut self,
         pipeline: &Pipeline,
@@ -70,7 +69,8 @@ impl Reading {
         self.tiers.begin(tiers)
     }
 
-    /// A lane may have records. Requests of operators are taken at once; records wait for the turn of their lane.
+    /// Handles a lane that may have records. The control lane is read immediately, and others are
+    /// queued.
     pub(crate) fn woke(&mut self, id: LaneId) -> Met {
         if id.lane == Lane::Control {
             self.demands.stir(id);
@@ -80,7 +80,7 @@ impl Reading {
         Met::Nothing
     }
 
-    /// Tries to meet the demand for a lane, if there is one.
+    /// Tries to complete the lane's pending request, if any.
     pub(crate) fn try_meet(&mut self, id: LaneId) -> Met {
         let Some(Demand { epoch, most }) = self.demands.of(id) else {
             return Met::Nothing;
@@ -117,19 +117,19 @@ impl Reading {
         Met::Records { epoch, records }
     }
 
-    /// The registry has answered.
+    /// Queues the lanes that were waiting for the registry.
     pub(crate) fn schemas_came(&mut self) {
         self.decoder
             .answered()
             .for_each(|id| self.demands.line_up(id));
     }
 
-    /// How far lanes have come that just gave nothing to their demand.
+    /// Returns the positions of lanes whose last fetch was empty.
     pub(crate) fn passed(
         &mut self,
         idle: &[LaneId],
     ) -> Result<Vec<(LaneId, Epoch, Offset)>, ClientError> {
-        // What is withheld is not passed: its offset would be committed without a fate.
+        // Skip lanes with withheld records, whose offsets would be committed without a fate.
         let idle = idle.iter().filter(|id| !self.decoder.withholds(**id));
         let (source, tiers): (Vec<LaneId>, Vec<LaneId>) =
             idle.partition(|id| id.lane == Lane::Source);
@@ -140,7 +140,7 @@ impl Reading {
         Ok(passed.into_iter().filter_map(told).collect())
     }
 
-    /// The topic of an open lane and the offset of the next record that it gives.
+    /// The topic and next offset of an open lane.
     pub(crate) fn position(&self, id: LaneId) -> Option<(&TopicName, Offset)> {
         match id.lane {
             Lane::Source => self.source.position(id.partition),
@@ -148,7 +148,7 @@ impl Reading {
         }
     }
 
-    /// Begins an open lane anew at another offset.
+    /// Restarts an open lane at another offset.
     pub(crate) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         match id.lane {
             Lane::Source => self.source.begin_anew(id.partition, offset),
@@ -158,7 +158,8 @@ impl Reading {
         }
     }
 
-    /// Reads no further record of a task. Its tiers are ended; its source partition is still ours for the group.
+    /// Stops reading a task. Its tiers are unassigned, but its source partition stays assigned in
+    /// the group.
     pub(crate) fn give_up(&mut self, partition: Partition) -> Result<(), ClientError> {
         self.demands.give_up(partition);
         self.decoder.give_up(partition);

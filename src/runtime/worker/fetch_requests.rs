@@ -1,11 +1,11 @@
-//! Which lanes the core wants records of, and which of them is looked at next.
+//! Tracks the engine's fetch requests and chooses the next lane to read.
 
 use std::collections::{BTreeMap, VecDeque};
 
 use redrive_core::position::{Epoch, Lane, Partition};
 use redrive_kafka::consumer::reader::LaneId;
 
-/// Up to this many records of a lane are wanted.
+/// A request for up to `most` records of a lane.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Demand {
     pub(crate) epoch: Epoch,
@@ -16,19 +16,22 @@ pub(crate) struct Demand {
 enum Attention {
     /// The lane may have records.
     InLine,
-    /// It had none at its turn, but may have passed what is no record.
+    /// The last fetch was empty, but the position may have advanced, such as past a transaction
+    /// marker.
     Stirred,
     Quiet,
 }
 
-/// The open demands of a worker. Lanes are read one at a time, so that no more is taken from the client than can be worked on.
+/// Pending fetch requests. Lanes are read one at a time, so that the worker takes no more from the
+/// client than it can process.
 #[derive(Debug, Default)]
 pub(crate) struct Demands {
     open: BTreeMap<LaneId, (Demand, Attention)>,
-    /// Of the source and of the tiers. They take turns, so that what is due does not wait for the backlog of all partitions.
+    /// One queue for the source and one for the tiers. They alternate, so that due retries do not
+    /// wait for the backlog of all partitions.
     lines: [Line; 2],
     tiers_next: bool,
-    /// With which of them the next look at quiet lanes begins.
+    /// Where the next round-robin check of quiet lanes starts.
     rotor: usize,
 }
 
@@ -45,7 +48,7 @@ impl Demands {
         self.open.remove(&id);
     }
 
-    /// A lane may have records.
+    /// Queues a lane that may have records.
     pub(crate) fn line_up(&mut self, id: LaneId) {
         if let Some((_, attention)) = self.open.get_mut(&id)
             && std::mem::replace(attention, Attention::InLine) != Attention::InLine
@@ -63,7 +66,6 @@ impl Demands {
         self.lines.iter().any(|line| !line.waiting.is_empty())
     }
 
-    /// The lane whose turn it is.
     pub(crate) fn next_in_line(&mut self) -> Option<LaneId> {
         let [source, tiers] = &mut self.lines;
         let (first, second) = if self.tiers_next {
@@ -78,14 +80,15 @@ impl Demands {
             .inspect(|id| self.stir(*id))
     }
 
-    /// A lane that is in no line is read.
+    /// Marks a lane that is not queued as just read.
     pub(crate) fn stir(&mut self, id: LaneId) {
         self.open
             .entry(id)
             .and_modify(|(_, attention)| *attention = Attention::Stirred);
     }
 
-    /// Of the lanes that are not in line: those that stirred since the last call, and so many `quiet` ones in turn.
+    /// Returns lanes that are not queued: those read since the last call, and up to `quiet` others
+    /// in round-robin order.
     pub(crate) fn idle(&mut self, quiet: usize) -> Vec<LaneId> {
         let from = if quiet.max(self.rotor) >= self.open.len() {
             0
@@ -116,8 +119,8 @@ impl Demands {
     }
 }
 
-/// A lane that is wanted again at once is read so often in a row. A transaction then has many records of few partitions,
-/// and the client makes one request for each partition.
+/// The most consecutive reads of one lane. They give a transaction many records from few
+/// partitions, which matters because the client sends one request per partition.
 const IN_A_ROW: usize = 16;
 
 #[derive(Debug, Default)]

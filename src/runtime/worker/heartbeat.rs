@@ -1,4 +1,5 @@
-//! Writes the bulletins of a worker, on the worker's own thread: one that hangs falls silent.
+//! Publishes a worker's heartbeats. Runs on the worker's thread, so that a hung worker stops
+//! publishing.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,7 +22,7 @@ use redrive_ops::lag::report::{Calls, Used};
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::Published;
 
-/// Tells this process and all others how one worker is; and, when it is dropped, that the worker has ended.
+/// Publishes a worker's status to this process and all others, and a tombstone when dropped.
 #[derive(Debug)]
 pub(crate) struct Herald {
     key: String,
@@ -29,7 +30,7 @@ pub(crate) struct Herald {
     board: Board,
     publisher: Arc<Publisher>,
     last: Option<(Monotonic, Arc<Bulletin>)>,
-    /// As [`Telemetry::lateness`] was then.
+    /// The value of [`Telemetry::lateness`] at the last heartbeat.
     lateness: BTreeMap<String, (u64, f64)>,
     is_failing: bool,
 }
@@ -52,7 +53,6 @@ impl Herald {
         }
     }
 
-    /// Publishes a bulletin.
     pub(crate) fn tell(&mut self, processor: &Processor, account: &Account, now: Now) {
         let (status, telemetry) = (processor.worker_status(now), account.telemetry());
         let used = |share: Share| {
@@ -106,7 +106,7 @@ impl Herald {
         self.board.post(&self.key, Arc::clone(bulletin), now.mono);
     }
 
-    /// The next scrape has no series of this task.
+    /// Removes a task from the cached heartbeat, so that the next scrape has no series for it.
     pub(crate) fn left(&self, task: Partition) {
         self.board.withdraw(&self.key, task);
     }
@@ -131,7 +131,7 @@ impl Herald {
 impl Drop for Herald {
     fn drop(&mut self) {
         if let Some((_, last)) = &self.last {
-            // Where it is not written, silence says the same.
+            // If this fails, the missing heartbeats show that the worker has stopped.
             let _ = self
                 .publisher
                 .publish(&self.key, None, Timestamp::from_millis(last.at));

@@ -1,4 +1,4 @@
-//! A worker's place before the arbiter that all workers of the process share.
+//! A worker's handle to the process-wide lock for crash isolation.
 
 use std::sync::{LazyLock, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -7,13 +7,12 @@ use redrive_core::isolation::{IsolationGrant, IsolationLock, IsolationRequest};
 use redrive_core::position::WriterId;
 use redrive_core::time::Monotonic;
 
-/// One for the process, however many topologies it runs: an abort ends them all.
+/// Shared by all topologies in the process, because a crash ends them all.
 static ARBITER: LazyLock<Mutex<IsolationLock>> = LazyLock::new(Mutex::default);
 
-/// A worker that has nothing to say asks no more often, so that records cost no lock.
+/// How often a worker with no request checks the lock. This avoids locking for each record.
 const ASK_EVERY: Duration = Duration::from_millis(50);
 
-/// The place of one worker.
 #[derive(Debug)]
 pub(crate) struct Seat {
     worker: WriterId,
@@ -30,7 +29,7 @@ impl Seat {
         }
     }
 
-    /// Who may call, where that has changed. The core must hear it before any other event.
+    /// Returns the grant if it has changed. The engine must receive it before any other event.
     pub(crate) fn ask(
         &mut self,
         stance: IsolationRequest,

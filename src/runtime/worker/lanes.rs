@@ -1,4 +1,4 @@
-//! What becomes of the lanes when their topics are gone, back, or made anew.
+//! Handles lanes whose topics are deleted or recreated.
 
 use crate::runtime::worker::Worker;
 use redrive_core::event::Event;
@@ -7,31 +7,32 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_telemetry::blocked::unread;
 
 impl Worker {
-    /// The topic of a lane is gone.
+    /// The lane's topic was deleted.
     pub(super) fn vanished(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;
         let keeps_state = policy.order.keeps_state();
         self.account.vanished(lane, unread(policy, lane));
         self.due.push_back(Event::Absent { lane });
         if keeps_state {
-            // What is settled of it may hold up others of its keys, or may be committed long after them if it comes back.
+            // Its settled records could block others with the same key, or be committed long after
+            // them if the topic returns.
             self.misplace(lane);
         }
     }
 
-    /// It is there again.
+    /// The lane's topic exists again.
     pub(super) fn back(&mut self, lane: Lane) {
         let policy = &self.settings.transactor.pipeline.policy;
         let needed = policy.needs(lane);
         self.account.back(lane, unread(policy, lane));
         self.due.push_back(Event::Present { lane });
         if !needed {
-            // Tasks that were taken over without it have no place in it.
+            // Tasks restored while it was missing have no position in it.
             self.misplace(lane);
         }
     }
 
-    /// Has all tasks begin anew where this lane is.
+    /// Schedules a restart of all tasks because of this lane.
     pub(super) fn misplace(&mut self, lane: Lane) {
         let tasks: Vec<_> = self.processor.tasks().collect();
         self.misplaced.extend(

@@ -1,4 +1,4 @@
-//! Everything that reaches a worker's thread from others, through one channel.
+//! The channel through which other threads send messages to a worker.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -12,33 +12,30 @@ use redrive_kafka::consumer::reader::{LaneId, Wake};
 use redrive_kafka::restore::restorer::Found;
 use redrive_kafka::transaction::Answer;
 
-/// What another thread tells a worker.
 #[derive(Debug)]
 pub(crate) enum Note {
-    /// Consumers have something; see [`Wakes`].
+    /// A consumer needs polling; see [`Wakes`].
     Wake,
-    /// Executions that were not ready at once have ended.
+    /// Asynchronous handler calls have finished.
     Handled(Vec<(DeliveryId, Outcome)>),
-    /// A verification has ended.
     Verified(DeliveryId, VerifyResult),
-    /// From the transactor.
     Transactor(Answer),
-    /// From the lookup.
+    /// A result from a background reader.
     Looked(Found),
-    /// These limits hold from now on, over so many partitions.
+    /// New limits and partition counts.
     Allotted(Box<Limits>, PartitionCounts),
-    /// The schema registry has answered.
+    /// The schema registry has responded.
     Schemas,
-    /// The process is to end.
+    /// Shutdown was requested.
     Drain,
 }
 
-/// Wakes of a worker's consumers, brought together: however many there are, one note is under way.
+/// Coalesces consumer wake-ups, so that at most one message is pending.
 ///
-/// 1. a consumer's thread adds its lane, then sends a note if none is under way;
-/// 2. the worker takes the note, says that none is under way, then takes the lanes.
+/// 1. A consumer thread adds its lane, then sends a message unless one is pending.
+/// 2. The worker receives the message, clears the pending flag, then takes the lanes.
 ///
-/// So a lane that is added behind 2 finds none under way and sends the next.
+/// A lane added after step 2 finds the flag clear and sends a new message.
 #[derive(Debug)]
 pub(crate) struct Wakes {
     under_way: AtomicBool,
@@ -48,7 +45,6 @@ pub(crate) struct Wakes {
 }
 
 impl Wakes {
-    /// Wakes that go to `notes`.
     pub(crate) fn new(notes: Sender<Note>) -> Arc<Self> {
         let (under_way, consumer) = (AtomicBool::new(false), AtomicBool::new(false));
         Arc::new(Self {
@@ -59,20 +55,20 @@ impl Wakes {
         })
     }
 
-    /// Takes the lanes that woke since the last call; to be called when [`Note::Wake`] was received.
+    /// Takes the lanes woken since the last call. Call this on [`Note::Wake`].
     pub(crate) fn take_lanes(&self) -> BTreeSet<LaneId> {
         self.under_way.store(false, Ordering::SeqCst);
         std::mem::take(&mut *self.lanes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Whether a consumer woke, apart from its lanes, since the last call.
+    /// Whether a consumer itself, rather than a lane, was woken since the last call.
     pub(crate) fn take_consumer(&self) -> bool {
         self.consumer.swap(false, Ordering::SeqCst)
     }
 
     fn send(&self) {
         if !self.under_way.swap(true, Ordering::SeqCst) {
-            // A worker that is gone needs no waking.
+            // Fails only if the worker has stopped.
             let _ = self.notes.send(Note::Wake);
         }
     }
@@ -95,21 +91,19 @@ impl Wake for Wakes {
 
 /// The receiving end, owned by the worker's thread.
 ///
-/// The standard library's: crossbeam's yields the core four times before it says that nothing is there, even to whoever does not
-/// wait. A worker asks between its batches, and on a busy machine would lose four time slices for each.
+/// This is the standard library's channel because crossbeam's yields the CPU four times before it
+/// reports that it is empty, even with a zero timeout. A worker checks between batches, and would
+/// lose four time slices each time on a busy machine.
 pub(crate) type Inbox = Receiver<Note>;
 
-/// Both ends. Notes are as many as handlers run, and one each of the others: the channel needs no bound of its own.
+/// Needs no bound: there is at most one message per running call, and one of each other kind.
 #[derive(Debug)]
 pub(crate) struct Channel {
-    /// For those who tell.
     pub(crate) notes: Sender<Note>,
-    /// For the worker.
     pub(crate) inbox: Inbox,
 }
 
 impl Channel {
-    /// An empty channel.
     pub(crate) fn new() -> Self {
         let (notes, inbox) = channel();
         Self { notes, inbox }

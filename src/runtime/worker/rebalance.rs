@@ -1,4 +1,4 @@
-//! The worker as a member of its group: serving the consumers, taking tasks over and giving them back.
+//! Group membership: polls the consumers and handles assignment and revocation.
 
 use std::collections::BTreeSet;
 
@@ -11,11 +11,11 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_kafka::fail_point;
 use redrive_telemetry::event::PartitionsUnassigned;
 
-/// So many lanes of which nothing was heard are looked at each time: what an idle worker costs does not grow with them.
+/// The number of quiet lanes checked per poll. It bounds the cost of an idle worker.
 const QUIET_LANES: usize = 128;
 
 impl Worker {
-    /// Serves the consumers where that is due.
+    /// Polls the consumers if they were woken or the poll interval has passed.
     pub(super) fn serve(&mut self) -> Result<(), WorkerError> {
         let now = self.clock.mono();
         if !self.wakes.take_consumer() && now.since(self.served) < SERVE_EVERY {
@@ -49,7 +49,7 @@ impl Worker {
         {
             self.account.access_refused(&detail);
         }
-        // Letting a partition go answers whatever the group asks at that moment: not before that is due.
+        // Unassigning a partition acknowledges any pending revocation, so wait until there is none.
         while self.revoked.is_none()
             && let Some(lane) = self.misplaced.pop_first()
         {
@@ -67,11 +67,11 @@ impl Worker {
         Ok(())
     }
 
-    /// Tries to meet the demands of lanes that stirred and of so many `quiet` ones, and tells how far those have come that
-    /// gave nothing.
+    /// Fetches from recently read lanes and from up to `quiet` others, and reports the positions of
+    /// those without records.
     pub(super) fn meet_demands(&mut self, quiet: usize) -> Result<(), WorkerError> {
         let mut idle = Vec::new();
-        // A queue that the client left something in does not wake; what is missed that way waits until here.
+        // A client queue that was not emptied sends no wake-up. This picks up those records.
         for lane in self.reading.demands.idle(quiet) {
             let met = self.reading.try_meet(lane);
             if matches!(met, Met::Nothing) {
@@ -90,7 +90,8 @@ impl Worker {
         Ok(())
     }
 
-    /// The client tells when it has lost all brokers, but not when one is back: that is asked for.
+    /// The client reports that all brokers are down, but not that one is back, so the restorer
+    /// probes for that.
     fn look_for_brokers(&mut self) {
         let outage = [
             self.reading.source.take_outage(),
@@ -145,16 +146,18 @@ impl Worker {
         Ok(())
     }
 
-    /// Begins the task of a lane anew that stands behind the end of its log. Were it left alone:
+    /// Restarts the task of a lane whose position is beyond the log end. Otherwise records would be
+    /// skipped:
     ///
-    /// 1. a tier is made anew, and its lane stands at an offset that is not there yet,
-    /// 2. the task writes its retries to that tier,
-    /// 3. the log grows beyond the lane's place, the lane goes on, and what lies before it is never read.
+    /// 1. A tier topic is recreated, and the lane's position does not exist yet.
+    /// 2. The task writes retries to that tier.
+    /// 3. The log grows past the position and the lane resumes there, skipping the earlier records.
     ///
-    /// With the topic the broker has forgotten the group's offset: then the lane begins at the beginning. Where it has not,
-    /// the task stays stopped as a whole, so that the log does not grow.
+    /// If the broker deleted the group's offset with the topic, the lane starts from the beginning.
+    /// If not, the whole task stays stopped, so that the log does not grow.
     ///
-    /// Nor is a task left alone whose lanes are not open yet: where they begin may have been found out before.
+    /// A task whose lanes are not open yet is restarted too, because its start offsets may already
+    /// be resolved.
     fn begin_anew(&mut self, LaneId { partition, lane: _ }: LaneId) -> Result<(), WorkerError> {
         if !self.epochs.owns(partition) {
             return Ok(());
@@ -169,7 +172,7 @@ impl Worker {
         Ok(())
     }
 
-    /// The core has done with a task.
+    /// Called when the engine has finished with a revoked task.
     pub(super) fn give_back(&mut self, partition: Partition) -> Result<(), WorkerError> {
         self.close(partition)?;
         fail_point!(LanesEnded);
@@ -179,7 +182,8 @@ impl Worker {
         self.answer_if_given()
     }
 
-    /// Lets the group have what it asked back, once the core has given all of it: the group takes one answer.
+    /// Acknowledges the revocation once the engine has released all its tasks. The group accepts
+    /// only one acknowledgement.
     fn answer_if_given(&mut self) -> Result<(), WorkerError> {
         if let Some(revoked) = self.revoked.take_if(|revoked| revoked.open.is_empty()) {
             self.reading.source.answer(&revoked.all)?;
@@ -188,7 +192,7 @@ impl Worker {
         Ok(())
     }
 
-    /// Ends everything that works for a task, its epoch first.
+    /// Stops all work for a task, starting by invalidating its epoch.
     fn close(&mut self, partition: Partition) -> Result<(), WorkerError> {
         self.epochs.invalidate(partition);
         self.lookup.forget(partition);

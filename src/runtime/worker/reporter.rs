@@ -1,4 +1,4 @@
-//! What a worker tells of its life: to logs and metrics, and to those who probe its health.
+//! Reports a worker's activity to logs, metrics and health probes.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -34,10 +34,9 @@ mod blocked;
 
 use blocked::{BlockedTasks, Stop};
 
-/// Time that tasks were blocked is counted, and the worker sampled, this often.
+/// How often blocked time is counted and the worker's status is sampled.
 const PASS_EVERY: Duration = heartbeat::EVERY;
 
-/// The account of one worker.
 #[derive(Debug)]
 pub(crate) struct Account {
     telemetry: Arc<Telemetry>,
@@ -53,10 +52,10 @@ pub(crate) struct Account {
     failure_log: FailureLog,
 }
 
-/// Whether the group lets this worker have its name.
+/// Whether another group member uses this worker's member name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Name {
-    /// For all that is known.
+    /// No conflict is known.
     Ours,
     Taken,
 }
@@ -87,12 +86,12 @@ impl Account {
         }
     }
 
-    /// For those who tell from other threads.
+    /// A handle for reporting from other threads.
     pub(crate) fn telemetry(&self) -> Arc<Telemetry> {
         Arc::clone(&self.telemetry)
     }
 
-    /// The start goes on: brokers are waited for.
+    /// The worker is still waiting for brokers at startup.
     pub(crate) fn starting(&mut self) {
         let now = self.clock.mono();
         self.health.starting(now);
@@ -109,7 +108,7 @@ impl Account {
         });
     }
 
-    /// A turn of the loop ended. How the worker is, is asked only now and then.
+    /// Called after each loop iteration. Calls `status` only once per sampling interval.
     pub(crate) fn turn(&mut self, status: impl FnOnce(&mut Self, Now) -> WorkerStatus) {
         let now = self.clock.now();
         self.health.beat(now.mono);
@@ -137,8 +136,8 @@ impl Account {
         }
     }
 
-    /// Adds to a bulletin what the core does not know: the recent calls, which tasks have just left, and all that blocks the
-    /// others.
+    /// Adds what the engine does not know to a heartbeat: recent calls and the causes of blocking.
+    /// Removes tasks that have just closed.
     pub(crate) fn complete(&self, bulletin: &mut Bulletin) {
         bulletin.recent = Some(
             self.calls
@@ -165,7 +164,7 @@ impl Account {
         }
     }
 
-    /// The group gave partitions; none is an assignment, too.
+    /// Also called for an empty assignment.
     pub(crate) fn assigned(&mut self, partitions: &[Partition]) {
         self.named();
         let since = self.clock.mono();
@@ -187,7 +186,7 @@ impl Account {
         self.health.assigned(self.tasks.len());
     }
 
-    /// A task that was stopped begins anew.
+    /// A stopped task is restarting.
     pub(crate) fn taken_anew(&mut self, partition: Partition) {
         let since = self.clock.mono();
         self.tasks.insert(
@@ -200,7 +199,7 @@ impl Account {
         self.count();
     }
 
-    /// What is known of the versions of a task's keys.
+    /// Warns if a task has a committed offset but no stored key versions.
     pub(crate) fn versions(&self, partition: Partition, found: &Restored) {
         let source = found.lanes.get(Lane::Source.index());
         if let (Some(keys), Some(LaneStart::Committed(next))) = (&found.keys, source)
@@ -214,7 +213,6 @@ impl Account {
         }
     }
 
-    /// The group asks partitions back.
     pub(crate) fn revoked(&mut self, partitions: &[Partition]) {
         self.telemetry.emit(RebalanceSeen {
             kind: Rebalance::Revoked,
@@ -228,7 +226,7 @@ impl Account {
         self.count();
     }
 
-    /// The group has taken partitions; this worker is outside until it is assigned again.
+    /// The worker counts as outside the group until its next assignment.
     pub(crate) fn lost(&mut self, partitions: &[Partition]) {
         self.telemetry.emit(RebalanceSeen {
             kind: Rebalance::Lost,
@@ -237,7 +235,7 @@ impl Account {
         self.health.outside(self.clock.mono());
     }
 
-    /// The lanes of a task are read.
+    /// The task is restored and its lanes are open.
     pub(crate) fn opened(&mut self, partition: Partition) {
         let now = self.clock.mono();
         if let Some(task) = self.tasks.get_mut(&partition) {
@@ -249,7 +247,6 @@ impl Account {
         self.count();
     }
 
-    /// A task is no longer worked on.
     pub(crate) fn closed(&mut self, partition: Partition) {
         if self.tasks.remove(&partition).is_none() {
             return;
@@ -269,18 +266,16 @@ impl Account {
         self.count();
     }
 
-    /// This worker leaves its group.
+    /// The worker is leaving its group.
     pub(crate) fn stopped(&self, reason: &StopReason) {
         self.health.outside(self.clock.mono());
         self.telemetry.emit(WorkerStopped { reason });
     }
 
-    /// It cannot go on.
     pub(crate) fn fatal(&self, detail: &str) {
         self.telemetry.emit(FatalError { detail });
     }
 
-    /// Records were read.
     pub(crate) fn fetched(&self, lane: Lane, records: &[Record]) {
         self.telemetry.emit(RecordsFetched {
             lane,
@@ -305,7 +300,7 @@ impl Account {
         }
     }
 
-    /// The state of a task is being read, so far to here.
+    /// Reports the progress of restoring a task's state.
     pub(crate) fn restores(
         &self,
         Progress {
@@ -328,12 +323,12 @@ impl Account {
         }
     }
 
-    /// A task waits for what it must know to go on.
+    /// A task is waiting for information that it needs to continue.
     pub(crate) fn waits(&self, partition: Partition, detail: &str) {
         self.telemetry.emit(TaskWaits { partition, detail });
     }
 
-    /// Topics of redrive's own do not have a task's partition: it waits until they have.
+    /// The internal topics lack a task's partition. The task waits until it is added.
     pub(crate) fn too_few_partitions(&mut self, partition: Partition, detail: &str) {
         if self.tasks.contains_key(&partition) {
             let now = self.clock.mono();
@@ -348,7 +343,7 @@ impl Account {
         }
     }
 
-    /// They have it.
+    /// The internal topics have the task's partition.
     pub(crate) fn has_partitions(&mut self, partition: Partition) {
         if self
             .blocked
@@ -363,7 +358,7 @@ impl Account {
         }
     }
 
-    /// A task cannot go by its state.
+    /// A task's stored state is unusable.
     pub(crate) fn unusable(&mut self, partition: Partition, detail: String) {
         if self.tasks.contains_key(&partition) {
             self.telemetry.emit(StateUnusable {
@@ -377,7 +372,6 @@ impl Account {
         }
     }
 
-    /// It can.
     pub(crate) fn usable(&mut self, partition: Partition) {
         self.telemetry.emit(StateUsable {
             partition,
@@ -386,7 +380,7 @@ impl Account {
         self.blocked.unblock(Stop::State, &[partition]);
     }
 
-    /// These tasks wait for the registry, and no others.
+    /// Replaces the set of tasks that wait for the schema registry.
     pub(crate) fn awaits_schemas(&mut self, mut hindered: BTreeMap<Partition, String>) {
         hindered.retain(|partition, _| self.tasks.contains_key(partition));
         let before = self.blocked.tasks(BlockedBy::Registry, Stop::Schemas);
@@ -420,7 +414,7 @@ impl Account {
             .for_each(|(task, detail)| self.health.asks(task, detail));
     }
 
-    /// These lanes have stopped at a corrupt batch, and no others.
+    /// Replaces the set of lanes that are stopped at a corrupt batch.
     pub(crate) fn corrupt_batches(&mut self, batches: BTreeMap<LaneId, String>) {
         let before = std::mem::replace(&mut self.corrupt, batches.keys().copied().collect());
         let resumed = before
@@ -462,17 +456,17 @@ impl Account {
         self.health.await_start_offsets();
     }
 
-    /// A search for keys to forget was given up.
+    /// A scan for expired keys failed.
     pub(crate) fn sweep_failed(&self, partition: Partition, detail: &str) {
         self.telemetry.emit(SweepFailed { partition, detail });
     }
 
-    /// A held record is not where it was written.
+    /// A held record is missing from the offset at which it was written.
     pub(crate) fn held_missing(&self, partition: Partition, offset: Offset) {
         self.telemetry.emit(HeldMissing { partition, offset });
     }
 
-    /// A lane stands behind the end of its log.
+    /// A lane's position is beyond the log end offset.
     pub(crate) fn behind_end(&self, id: LaneId, next: Offset, end: Offset) {
         let LaneId { partition, lane } = id;
         self.telemetry.emit(LaneBehindEnd {
@@ -483,7 +477,7 @@ impl Account {
         });
     }
 
-    /// The topic of a lane is gone: what that blocks waits until it is back.
+    /// A lane's topic was deleted. The work that depends on it waits until it exists again.
     pub(crate) fn vanished(&self, lane: Lane, blocks: Option<BlockedBy>) {
         blocks.into_iter().for_each(|by| self.health.blocked(by));
         self.telemetry.emit(LaneVanished {
@@ -493,7 +487,7 @@ impl Account {
         });
     }
 
-    /// It is there again.
+    /// A lane's topic exists again.
     pub(crate) fn back(&self, lane: Lane, blocked: Option<BlockedBy>) {
         blocked.into_iter().for_each(|by| self.health.unblocked(by));
         self.telemetry.emit(LaneBack {
@@ -503,7 +497,7 @@ impl Account {
         });
     }
 
-    /// A lane begins at the beginning of a topic that was made anew.
+    /// A lane restarts at the beginning of a recreated topic.
     pub(crate) fn remade(&self, id: LaneId, left: Offset) {
         let LaneId { partition, lane } = id;
         self.telemetry.emit(LaneRemade {
@@ -513,7 +507,6 @@ impl Account {
         });
     }
 
-    /// A transaction came to a result.
     pub(crate) fn transacted(&self, result: &TransactionResult, records: usize, took: Duration) {
         self.telemetry.emit(TransactionEnded {
             result,
@@ -522,19 +515,18 @@ impl Account {
         });
     }
 
-    /// What the transactor is at.
+    /// Updates the transaction in flight for the health probes.
     pub(crate) fn transacting(&self, at: Option<Transacting>) {
         self.health.transacting(at);
     }
 
-    /// A transaction takes long.
     pub(crate) fn transaction_late(&self, age: Duration) {
         self.telemetry.emit(TransactionLate { age });
     }
 
-    /// The core reports.
+    /// Handles a report from the engine.
     pub(crate) fn reported(&mut self, mut report: Report) {
-        // The core may still speak of tasks that have left: nothing would ever tell that they go on.
+        // The engine may still report on closed tasks, which would never be unblocked.
         if let Report::Blocked { partitions, .. } = &mut report {
             partitions.retain(|partition| self.tasks.contains_key(partition));
             if partitions.is_empty() {
@@ -557,7 +549,7 @@ impl Account {
                 target,
                 ..
             } => {
-                // A part is stopped by one topic at a time: what stopped it before no longer does.
+                // Only one topic blocks a part at a time, so this cause replaces the previous one.
                 self.blocked.unblock(Stop::Part(*part), partitions);
                 self.blocked
                     .block(Stop::Part(*part), (*target).into(), partitions);
@@ -593,12 +585,12 @@ impl Account {
         }
     }
 
-    /// The brokers do not let this worker read, or be in its group.
+    /// The brokers deny this worker access to a topic or to its group.
     pub(crate) fn access_refused(&self, detail: &str) {
         self.telemetry.emit(AccessRefused { detail });
     }
 
-    /// The group does not take this worker in yet: its name is taken.
+    /// The worker cannot join yet because another member uses its name.
     pub(crate) fn name_taken(&mut self, taken: &NameTaken) {
         let now = self.clock.mono();
         self.name = Name::Taken;
@@ -617,7 +609,7 @@ impl Account {
         });
     }
 
-    /// The group has taken it in.
+    /// Clears a name conflict once the worker has joined.
     fn named(&mut self) {
         match std::mem::replace(&mut self.name, Name::Ours) {
             Name::Ours => {}
@@ -630,7 +622,7 @@ impl Account {
         }
     }
 
-    /// No broker answers.
+    /// All brokers are unreachable.
     pub(crate) fn broker_lost(&self, detail: &str) {
         self.health.blocked(BlockedBy::Broker);
         self.telemetry.emit(BrokerLost {
@@ -639,7 +631,7 @@ impl Account {
         });
     }
 
-    /// One answers again.
+    /// A broker is reachable again.
     pub(crate) fn broker_found(&self) {
         self.health.unblocked(BlockedBy::Broker);
         self.telemetry.emit(BrokerFound {

@@ -1,4 +1,4 @@
-//! How a worker comes to be.
+//! Creates a worker and its clients.
 
 use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -33,36 +33,30 @@ use redrive_kafka::transaction::Transactor;
 use redrive_telemetry::span::Tracer;
 use redrive_topology::model::Start;
 
-/// What a worker is given besides its settings.
+/// A worker's dependencies.
 #[derive(Debug)]
 pub(crate) struct Parts {
-    /// The handler of its pipeline.
     pub(crate) handler: AnyHandler,
-    /// The engine settings that its policy has no field for.
+    /// Engine settings that are not part of the policy.
     pub(crate) options: Options,
-    /// The codec of its pipeline.
     pub(crate) codec: Codec,
-    /// Makes its spans, where any are exported.
+    /// Present if spans are exported.
     pub(crate) tracer: Option<Arc<Tracer>>,
-    /// Where handlers run that are not ready at once.
+    /// Runs handler calls that do not complete immediately.
     pub(crate) runtime: tokio::runtime::Handle,
-    /// The process's clock.
     pub(crate) clock: Clock,
-    /// Where it tells of its life.
     pub(crate) account: Account,
-    /// Where it tells other processes.
     pub(crate) herald: Herald,
-    /// Where it says how many partitions its source has.
+    /// Receives the source's partition count.
     pub(crate) allotment: Allotment,
-    /// Both ends of its channel.
     pub(crate) channel: Channel,
-    /// Set once the process is told to end: before the worker turns nobody takes what its channel brings.
+    /// Set on shutdown. Needed because nothing reads the channel until the event loop runs.
     pub(crate) ending: Arc<AtomicBool>,
 }
 
 impl Worker {
-    /// Makes the clients. Blocks until the brokers have ended what this worker's past left open, or it is told to end; only
-    /// then is the source subscribed.
+    /// Creates the clients. Blocks until the brokers have ended the previous instance's open
+    /// transactions, or until shutdown. Subscribes to the source only after that.
     pub(crate) fn start(settings: WorkerSettings, parts: Parts) -> Result<Self, WorkerError> {
         let Parts {
             handler,
@@ -89,9 +83,10 @@ impl Worker {
             telemetry,
             &mut waits,
             move |answer| {
-                // Owned by the transactor's thread and dropped with it: this worker would wait for ever for one that is gone.
+                // Moves the guard to the transactor thread. If that thread panicked without an
+                // abort, the worker would wait forever.
                 let _ = &abort;
-                // A worker that is gone waits for no answer.
+                // Fails only if the worker has stopped.
                 let _ = answers.send(Note::Transactor(answer));
             },
         )?;
@@ -121,7 +116,7 @@ impl Worker {
             .map(sweeper)
             .transpose()?;
         let told = notes.clone();
-        // A worker that is gone waits for no schema.
+        // Sending fails only if the worker has stopped.
         codec.watch(move || drop(told.send(Note::Schemas)));
         let wakes = Wakes::new(notes.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };

@@ -1,31 +1,32 @@
-//! Whether the transactor's calls of the client return.
+//! Detects a transactor that is stuck in a client call.
 //!
-//! One that never does stops all tasks of the worker while its loop goes on turning: nobody else would tell.
+//! A call that never returns stalls all tasks while the event loop keeps running, so no other check
+//! would notice.
 
 use crate::runtime::worker::Worker;
 use redrive_core::time::Monotonic;
 use redrive_ops::http::health::Transacting;
 
-/// The transaction that the transactor is at, until what became of it is known.
+/// Tracks the transaction in flight until its result is known.
 #[derive(Debug)]
 pub(super) struct Watch {
     at: Option<Transacting>,
     told: Told,
 }
 
-/// Whether people know that transactions take long: told once, while an outage lasts each of them does.
+/// Whether slow transactions have been reported. In an outage all are slow, so this is reported
+/// once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Told {
     No,
     Yes,
 }
 
-/// What became of a transaction.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ended {
-    /// The brokers have said.
+    /// The brokers confirmed the result.
     Answered,
-    /// It was given up, for whatever reason.
+    /// The transaction was aborted or fenced.
     GivenUp,
 }
 
@@ -39,7 +40,7 @@ impl Default for Watch {
 }
 
 impl Worker {
-    /// The transactor is given a transaction.
+    /// A transaction was handed to the transactor.
     pub(super) fn begun(&mut self, since: Monotonic) {
         let timeout = self
             .settings
@@ -55,13 +56,12 @@ impl Worker {
         }));
     }
 
-    /// It says that it is still at it.
+    /// The transactor reported that it is still working.
     pub(super) fn goes_on(&mut self) {
         let heard = self.clock.mono();
         self.note_transaction(self.watch.at.map(|at| Transacting { heard, ..at }));
     }
 
-    /// It is known what became of the transaction.
     pub(super) fn ended(&mut self, ended: Ended) {
         self.note_transaction(None);
         match ended {
@@ -70,7 +70,7 @@ impl Worker {
         }
     }
 
-    /// Tells once of a transaction that takes long.
+    /// Reports a slow transaction once.
     pub(super) fn watch_transaction(&mut self) {
         let (Some(transacting), Told::No) = (self.watch.at, self.watch.told) else {
             return;

@@ -1,4 +1,4 @@
-//! The fingerprint by which single-object encoding names a schema.
+//! Schema fingerprints for single-object encoding.
 
 use std::collections::BTreeSet;
 
@@ -6,11 +6,11 @@ use serde_json::Value;
 
 use super::{Field, Schema, Type, TypeId};
 
-/// CRC-64-AVRO of nothing, and its polynomial.
+/// The CRC-64-AVRO of empty input, which is also the polynomial.
 const EMPTY: u64 = 0xc15d_213a_a4d7_a795;
 
 impl Schema {
-    /// CRC-64-AVRO of its Parsing Canonical Form, with all that it refers to within it.
+    /// The CRC-64-AVRO of the schema's Parsing Canonical Form, with references inlined.
     pub fn fingerprint(&self) -> u64 {
         let step = |print: u64, _| (print >> 1) ^ (EMPTY & (print & 1).wrapping_neg());
         self.canonical(self.root, &mut BTreeSet::new())

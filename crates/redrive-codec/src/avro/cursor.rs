@@ -1,32 +1,32 @@
-//! The way through the bytes of one value, within bounds.
+//! A cursor over one encoded value, with limits on depth and work.
 
 use super::decimal::MOST_BYTES;
 use super::{Field, Meaning, Schema, Type, TypeId};
 
-/// The most records, arrays and maps within each other. Each takes a frame of the stack.
+/// The nesting limit for records, arrays and maps. Each level takes a stack frame.
 pub(super) const DEEPEST: usize = 512;
-/// Some values take no bytes, so that a few bytes can stand for any number of them. There may be so many, and
-/// [`VALUES_A_BYTE`] more for each byte.
+/// Some values take no bytes, so a short input can encode any number of them. The limit is this
+/// many values, plus [`VALUES_A_BYTE`] per byte.
 const FREE_VALUES: usize = 100_000;
 const VALUES_A_BYTE: usize = 4;
-/// So many fields have their place in an [`Outline`].
+/// The number of field offsets in an [`Outline`].
 const OUTLINED: usize = 32;
 
 const TEXT: &str = "a length, and so many bytes of UTF-8";
 
-/// Why bytes are no value of a schema, and where that shows. Says nothing of the bytes themselves.
+/// The bytes do not match the schema. The error never includes their content.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("no Avro of its schema: byte {at} of {length} should be {expected}")]
 pub struct NotAvro {
-    /// How many bytes before it are well formed, without those that name the schema.
+    /// The offset of the error, not counting the schema ID prefix.
     pub at: usize,
-    /// How many bytes there are.
+    /// The length of the input.
     pub length: usize,
-    /// What the schema has there.
+    /// What the schema expects at that offset.
     pub expected: &'static str,
 }
 
-/// A whole value, or the beginning of one that holds others.
+/// A scalar, or the start of a container.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Item<'a> {
     Null,
@@ -38,16 +38,16 @@ pub(super) enum Item<'a> {
     Float(f32),
     Double(f64),
     Bytes(&'a [u8], Meaning),
-    /// Stands in the value.
+    /// Borrowed from the value.
     Text(&'a str),
-    /// Stands in the schema.
+    /// Borrowed from the schema.
     Symbol(&'a str),
     Array(TypeId),
     Map(TypeId),
     Record(&'a [Field]),
 }
 
-/// How many items are left in the block of an array or a map that is being read.
+/// The number of items left in the current block of an array or map.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Block(u64);
 
@@ -58,12 +58,13 @@ pub(super) struct Cursor<'a> {
     values_left: usize,
 }
 
-/// Where the first fields of a value begin, if that is a record: checking notes it, so that finding need not go there again.
+/// The offsets of a top-level record's first fields. Validation records them, so that lookups can
+/// skip ahead.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Outline([usize; OUTLINED]);
 
 impl Outline {
-    /// The last noted field that is not behind this one, and the number of bytes before it.
+    /// The index and byte offset of the last recorded field at or before `field`.
     pub(super) fn nearest(&self, field: usize) -> Option<(usize, usize)> {
         let noted = field.min(OUTLINED - 1);
         self.0.get(noted).map(|start| (noted, *start))
@@ -71,15 +72,16 @@ impl Outline {
 }
 
 impl Schema {
-    /// Whether these bytes are one value of it, and nothing more.
+    /// Checks that the bytes are exactly one value of this schema.
     ///
     /// # Errors
-    /// Where they are not, or are beyond the bounds of depth and work.
+    ///
+    /// Fails if they are not, or if they exceed the limits on depth and work.
     pub fn check(&self, bytes: &[u8]) -> Result<(), NotAvro> {
         self.outline(bytes).map(drop)
     }
 
-    /// As [`Self::check`].
+    /// Like [`Self::check`], but also returns the field offsets.
     pub(crate) fn outline(&self, bytes: &[u8]) -> Result<Outline, NotAvro> {
         let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; OUTLINED]);
         let root = cursor.begin(self.root, 0)?;
@@ -98,21 +100,21 @@ impl Schema {
     }
 }
 
-/// How many values may be gone through for so many bytes.
+/// The most values allowed in an input of this length.
 pub(super) const fn most_values(bytes: usize) -> usize {
     bytes
         .saturating_mul(VALUES_A_BYTE)
         .saturating_add(FREE_VALUES)
 }
 
-/// Takes a `long` off the front of some bytes.
+/// Reads a zigzag-encoded `long` and advances `bytes`.
 #[inline]
 pub(crate) fn zigzag(bytes: &mut &[u8]) -> Option<i64> {
     let (mut number, mut shift) = (0_u64, 0);
     let mut rest = *bytes;
     loop {
         let byte = *rest.split_off_first()?;
-        // The tenth byte has one bit of the number, and is the last.
+        // The tenth byte holds only one bit and must be the last.
         if shift == 63 && byte > 1 {
             return None;
         }
@@ -135,13 +137,14 @@ impl<'a> Cursor<'a> {
         }
     }
 
-    /// Reads what begins here, within `depth` others; of a union, its branch.
+    /// Reads the next item at nesting level `depth`, resolving a union to its branch.
     pub(super) fn item(&mut self, of: TypeId, depth: usize) -> Result<Item<'a>, NotAvro> {
         let of = self.begin(of, depth)?;
         self.item_begun(of)
     }
 
-    /// Counts the value that begins here, and tells its type; of a union, that of its branch.
+    /// Counts the next value against the limits and returns its type, resolving a union to its
+    /// branch.
     #[inline(always)]
     fn begin(&mut self, of: TypeId, depth: usize) -> Result<&'a Type, NotAvro> {
         self.values_left = self
@@ -206,7 +209,7 @@ impl<'a> Cursor<'a> {
         if *left == 0 {
             *left = self.take("the count of a block", |rest| {
                 let count = zigzag(rest)?;
-                // Its size follows, for readers that pass over it unchecked.
+                // A negative count is followed by the block size, for readers that skip blocks.
                 (count >= 0 || zigzag(rest)? >= 0).then_some(count.unsigned_abs())
             })?;
         }
@@ -220,7 +223,7 @@ impl<'a> Cursor<'a> {
         self.take(TEXT, |rest| str::from_utf8(counted(rest)?).ok())
     }
 
-    /// Checks a whole value. Only one that holds others costs a call.
+    /// Validates and skips a value. Only containers cost a function call.
     #[inline(always)]
     pub(super) fn skip(&mut self, of: TypeId, depth: usize) -> Result<(), NotAvro> {
         let of = self.begin(of, depth)?;
@@ -259,7 +262,7 @@ impl<'a> Cursor<'a> {
         Ok(())
     }
 
-    /// Most texts are short and ASCII, which is told in a fraction of the time.
+    /// Most strings are short ASCII, which is much faster to check than UTF-8.
     #[inline(always)]
     fn skip_text(&mut self) -> Result<(), NotAvro> {
         let is_text = |bytes: &&[u8]| bytes.is_ascii() || str::from_utf8(bytes).is_ok();
@@ -267,7 +270,7 @@ impl<'a> Cursor<'a> {
             .map(drop)
     }
 
-    /// Goes on behind so many bytes of the value, which are not before where it stands.
+    /// Advances to byte offset `at`. `None` if that is before the current position or past the end.
     pub(super) fn leap_to(&mut self, at: usize) -> Option<()> {
         self.rest.split_off(..at.checked_sub(self.at())?).map(drop)
     }
@@ -312,7 +315,7 @@ impl<'a> Cursor<'a> {
         })
     }
 
-    /// Goes on only where `read` finds something.
+    /// Advances only if `read` succeeds.
     #[inline]
     fn take<T>(
         &mut self,

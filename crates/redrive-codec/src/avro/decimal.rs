@@ -1,13 +1,13 @@
-//! Decimals: a whole number in two's complement, and the scale of its schema.
+//! Decimals: a two's complement integer, with the scale taken from the schema.
 
 use num_bigint::{BigInt, Sign};
 
 /// PostgreSQL's limit, the highest of the common databases.
 pub(super) const MOST_DIGITS: usize = 1_000;
-/// Room for as many digits. To spell a number takes time by the square of its length.
+/// Enough for that many digits. Formatting takes time quadratic in the length.
 pub(super) const MOST_BYTES: usize = 512;
 
-/// With exactly `scale` digits behind the point.
+/// Formats a decimal with exactly `scale` fractional digits.
 pub(super) fn digits(bytes: &[u8], scale: usize) -> String {
     let number = BigInt::from_signed_bytes_be(bytes);
     let sign = if number.sign() == Sign::Minus {
@@ -27,7 +27,8 @@ pub(super) fn digits(bytes: &[u8], scale: usize) -> String {
     )
 }
 
-/// The bytes of a text like `-12.50`, as few as it takes or `size`; `None` where it is none, or would have to be rounded or cut.
+/// Encodes text like `-12.50` in `size` bytes, or in as few as possible. `None` if it is invalid or
+/// would be rounded or truncated.
 pub(super) fn bytes(
     text: &str,
     (precision, scale): (usize, usize),

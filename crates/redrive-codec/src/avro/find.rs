@@ -1,4 +1,4 @@
-//! What stands at one place of a value. What is before it is passed over, what is behind it is not looked at.
+//! Finds the value at a JSON pointer. Skips earlier data and does not read later data.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -10,11 +10,13 @@ use crate::frame::Uuid;
 use crate::plan::Typed;
 use redrive_core::pointer::{Pointer, Step};
 
-/// Two writers may give one amount other scales, and its digits alone would then say that they differ, or the wrong one is later.
+/// Writers may use different scales for one amount, so its digits cannot be compared for equality
+/// or order.
 const DECIMAL: &str = "a decimal (its digits depend on the scale of its schema)";
 
 impl Schema {
-    /// Of a value that was checked. `None` where there is nothing, or a null: that is how Avro leaves something out.
+    /// `value` must have been validated. Returns `None` for a missing value and for null, which is
+    /// how Avro omits one.
     pub(crate) fn find(&self, value: &Bytes, outline: &Outline, place: &Pointer) -> Option<Typed> {
         let mut cursor = Cursor::new(self, value);
         let mut outline = Some(outline);
@@ -40,7 +42,7 @@ impl Schema {
     }
 }
 
-/// Bytes as JSON and names have them.
+/// Formats bytes for JSON and for IDs.
 pub(super) fn in_letters(bytes: &[u8], meaning: Meaning) -> String {
     match (meaning, bytes.try_into()) {
         (Meaning::Uuid, Ok(uuid)) => Uuid(u128::from_be_bytes(uuid)).to_string(),
@@ -49,7 +51,7 @@ pub(super) fn in_letters(bytes: &[u8], meaning: Meaning) -> String {
     }
 }
 
-/// Goes to where a step leads within the value that begins here, and tells its type. Only the whole value has an outline.
+/// Advances to the child that `step` selects and returns its type. Only the root has field offsets.
 fn enter(
     cursor: &mut Cursor<'_>,
     of: TypeId,

@@ -1,4 +1,4 @@
-//! From the text of a schema to its types, as leniently as the writers in Java that registries serve.
+//! Parses schemas as leniently as the Java clients that register them.
 
 use std::collections::BTreeMap;
 use std::sync::Once;
@@ -14,24 +14,28 @@ use super::decimal::MOST_DIGITS;
 use super::{Field, Meaning, Schema, Type, TypeId};
 use crate::schema::parse_json;
 
-/// Where the default of a field stands while it is parsed. The library refuses one that does not fit its type; registries
-/// take it, and no reader of the writer's own schema needs it.
+/// The attribute that holds a field's default during parsing. The library rejects a default that
+/// does not match its type, but registries accept it, and reading with the writer's schema does not
+/// need it.
 const DEFAULT: &str = "redrive.default";
 
-/// Why a text is no schema, in the parser's words.
+/// An invalid schema, with the parser's error message.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct BadSchema(String);
 
 impl Schema {
-    /// Reads a schema that may use the named types of those `before` it, each of which may use those before itself.
+    /// Parses a schema that may use named types from `before`. Each of those may use types from
+    /// earlier ones.
     ///
     /// # Errors
-    /// Where any of them is no schema.
+    ///
+    /// Fails if any of the schemas is invalid.
     pub fn parse(text: &str, before: &[&str]) -> Result<Self, BadSchema> {
         static ANY_NAMES: Once = Once::new();
         ANY_NAMES.call_once(AnyName::install);
-        // As fields of one record: the library's own list of schemas is read in no order.
+        // Wrap them as fields of one record, because the library parses a list of schemas in
+        // arbitrary order.
         let field = |(place, text): (usize, &&str)| {
             let mut json = parse_json(text).map_err(BadSchema)?;
             loosen(&mut json);
@@ -61,7 +65,7 @@ impl Schema {
     }
 }
 
-/// Takes out of a type what says nothing of its bytes and might be refused.
+/// Removes attributes that do not affect the encoding and that the library might reject.
 fn loosen(json: &mut Value) {
     match json {
         Value::Array(branches) => branches.iter_mut().for_each(loosen),
@@ -108,7 +112,7 @@ impl Graph {
                 .copied()
                 .ok_or_else(|| BadSchema(format!("there is no type `{name}`")));
         }
-        // Its place comes first: what is within it may refer to it.
+        // Reserve the ID first, because nested types may refer to it.
         let id = TypeId(self.types.len());
         self.types.push(Type::Null);
         let made = match parsed {
@@ -160,7 +164,7 @@ impl Graph {
                 inner,
             }) => {
                 let (precision, scale) = (*precision, *scale);
-                // A logical type that cannot be used is ignored, says the specification.
+                // The specification says to ignore an invalid logical type.
                 let meaning = if scale <= MOST_DIGITS {
                     Meaning::Decimal { precision, scale }
                 } else {
@@ -207,11 +211,12 @@ impl Graph {
     }
 }
 
-/// Java takes any letter in a name, and long took anything in a namespace: `my-company.com` is common.
+/// Accepts any name. Java allows any letter in a name, and long allowed anything in a namespace:
+/// `my-company.com` is common.
 struct AnyName;
 
 impl AnyName {
-    /// The library has these for the whole process; a program that has set its own keeps them.
+    /// Validators are process-wide. An application that has set its own keeps them.
     fn install() {
         let _ = validator::set_schema_name_validator(Box::new(Self));
         let _ = validator::set_schema_namespace_validator(Box::new(Self));

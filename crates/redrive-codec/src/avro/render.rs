@@ -1,4 +1,4 @@
-//! A value as JSON, as docs/payloads.md maps it.
+//! Converts a value to JSON, as described in docs/payloads.md.
 
 use serde::Serialize;
 
@@ -6,14 +6,15 @@ use super::cursor::{Block, Cursor, Item, NotAvro};
 use super::find::in_letters;
 use super::{Schema, TypeId};
 
-/// The most bytes of JSON that a value may become: names stand in a schema once, and in JSON again and again.
+/// The size limit of the JSON, which repeats field names and so can be far larger than the input.
 pub(crate) const LARGEST_JSON: usize = 16 << 20;
 
 impl Schema {
-    /// What these bytes hold, as one document.
+    /// Converts an encoded value to JSON.
     ///
     /// # Errors
-    /// As [`Self::check`], and where that would be more than 16 MiB.
+    ///
+    /// Fails like [`Self::check`], and if the JSON would exceed 16 MiB.
     pub fn to_json(&self, bytes: &[u8]) -> Result<Vec<u8>, NotAvro> {
         let json = Vec::with_capacity(bytes.len().saturating_mul(3).min(LARGEST_JSON));
         let mut render = Render {
@@ -49,7 +50,7 @@ impl Render<'_> {
                 self.json.push(b'{');
                 for field in fields {
                     self.json.extend_from_slice(field.label.as_bytes());
-                    // Before it goes deeper: a long name may be that of its own record.
+                    // Check before recursing: a recursive record can repeat a long field name.
                     self.within_bounds()?;
                     self.value(field.of, depth + 1)?;
                     self.json.push(b',');
@@ -87,7 +88,7 @@ impl Render<'_> {
     }
 
     fn scalar(&mut self, value: &(impl Serialize + ?Sized)) {
-        // Neither a vector nor a scalar can fail.
+        // Writing a scalar to a vector cannot fail.
         let _ = serde_json::to_writer(&mut self.json, value);
     }
 
@@ -100,7 +101,7 @@ impl Render<'_> {
     }
 }
 
-/// The word for what is no number of JSON, as Protobuf's mapping has it.
+/// The string for a non-finite number, as in Protobuf's JSON mapping.
 fn endless(number: f64) -> &'static str {
     match (number.is_nan(), number > 0.0) {
         (true, _) => "NaN",

@@ -1,4 +1,5 @@
-//! JSON as a value of a schema: the way back of [`Schema::to_json`]. No member is dropped, and no decimal rounded.
+//! Encodes JSON as Avro: the inverse of [`Schema::to_json`]. Never drops a member or rounds a
+//! decimal.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -7,24 +8,26 @@ use serde_json::{Map, Value};
 use super::cursor::{DEEPEST, most_values};
 use super::{Field, LARGEST_JSON, Meaning, Schema, Type, TypeId, decimal};
 
-/// A number of JSON that is not whole has come through a double, which keeps so many digits for sure.
+/// A non-integer JSON number is parsed as a double, which preserves this many digits.
 const DIGITS_OF_DOUBLE: usize = 15;
 
-/// Why a document is no value of a schema. Names places, and no value.
+/// A JSON document does not match the schema. The error includes the path but no values.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{} should be {expected}", if path.is_empty() { "it".to_owned() } else { format!("`{}`", path.join(".")) })]
 pub struct Unfit {
-    /// The fields and items that lead there; `*` for any key of a map.
+    /// The field names and indexes that lead to the error; `*` stands for a map key.
     pub path: Vec<String>,
-    /// What the schema has there.
+    /// What the schema expects there.
     pub expected: String,
 }
 
 impl Schema {
-    /// Adds the bytes of a document to `avro`.
+    /// Encodes a JSON document and appends it to `avro`.
     ///
     /// # Errors
-    /// Where it is no JSON or does not fit; `avro` then holds a part of it.
+    ///
+    /// Fails if the JSON is invalid or does not match the schema. `avro` may then hold partial
+    /// output.
     pub fn write(&self, json: &[u8], avro: &mut Vec<u8>) -> Result<(), Unfit> {
         let value = serde_json::from_slice(json).map_err(|error| {
             unfit(format!(
@@ -42,19 +45,19 @@ impl Schema {
     }
 }
 
-/// How bytes stand in JSON.
+/// How bytes are represented in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Spelling {
-    /// As in a rendered value.
+    /// As in [`Schema::to_json`].
     Mapping,
-    /// As in the default of a field: one letter for each.
+    /// As in a field default: one character per byte.
     Default,
 }
 
 struct Write<'a> {
     schema: &'a Schema,
     avro: &'a mut Vec<u8>,
-    /// Unions are tried branch by branch, and defaults may hold themselves.
+    /// Bounds the work: unions are tried branch by branch, and defaults can be recursive.
     values_left: usize,
 }
 
@@ -130,7 +133,7 @@ impl Write<'_> {
         Some(())
     }
 
-    /// The first branch that fits, those first that take a value as it is.
+    /// Writes the first matching branch, preferring those that need no conversion.
     fn branch(
         &mut self,
         branches: &[TypeId],
@@ -190,7 +193,7 @@ impl Write<'_> {
             let written = match (member, &field.default) {
                 (Some(member), _) => self.value(field.of, member, spelling, depth),
                 (None, Some(default)) => self.value(field.of, default, Spelling::Default, depth),
-                // Many writers of JSON leave nulls out.
+                // Many JSON writers omit nulls.
                 (None, None) => self
                     .value(field.of, &Value::Null, spelling, depth)
                     .map_err(|_| unfit("there")),

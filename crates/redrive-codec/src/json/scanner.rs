@@ -1,10 +1,9 @@
-//! From one token of a document to the next.
+//! The JSON tokenizer.
 
-/// What the grammar has where a document has something else: there the scanner stands.
+/// The expected token. The scanner is left at the error.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Expected(pub(super) &'static str);
 
-/// Where the reading of a document stands.
 #[derive(Clone, Copy)]
 pub(super) struct Scanner<'d> {
     document: &'d str,
@@ -25,7 +24,7 @@ impl<'d> Scanner<'d> {
         self.document.as_bytes().get(self.at).copied()
     }
 
-    /// Goes on behind one byte, if it is the next.
+    /// Consumes `byte` if it is next.
     #[inline]
     fn take(&mut self, byte: u8) -> bool {
         if self.peek() != Some(byte) {
@@ -42,7 +41,7 @@ impl<'d> Scanner<'d> {
         }
     }
 
-    /// Nothing but space is left.
+    /// Checks that only whitespace remains.
     pub(super) fn end(&mut self) -> Result<(), Expected> {
         self.skip_space();
         match self.peek() {
@@ -51,7 +50,7 @@ impl<'d> Scanner<'d> {
         }
     }
 
-    /// Goes into the list or object that begins here; whether it ends at once.
+    /// Enters an array or object. Returns whether it is empty.
     #[inline]
     pub(super) fn opens(&mut self, close: u8) -> bool {
         self.at += 1;
@@ -59,7 +58,7 @@ impl<'d> Scanner<'d> {
         self.take(close)
     }
 
-    /// Goes on behind a value inside of a list or an object; whether another follows.
+    /// Consumes the comma or closing bracket after a value. Returns whether another value follows.
     #[inline]
     pub(super) fn goes_on(&mut self, close: u8) -> Result<bool, Expected> {
         self.skip_space();
@@ -81,14 +80,14 @@ impl<'d> Scanner<'d> {
         }
     }
 
-    /// Reads the name of a member up to its value.
+    /// Reads a member name and advances to its value.
     pub(super) fn name(&mut self) -> Result<&'d str, Expected> {
         let start = self.at.saturating_add(1);
         let end = self.skip_name()?;
         Ok(self.document.get(start..end).unwrap_or_default())
     }
 
-    /// As [`Self::name`]; where its last character ends.
+    /// Like [`Self::name`], but returns the end offset of the name.
     #[inline]
     fn skip_name(&mut self) -> Result<usize, Expected> {
         if self.peek() != Some(b'"') {
@@ -104,9 +103,9 @@ impl<'d> Scanner<'d> {
         Ok(end)
     }
 
-    /// Goes on behind the value that begins here, whatever it holds. `open` is room for what closes the lists and objects in it.
+    /// Skips the next value. `open` is scratch space for closing brackets.
     pub(super) fn skip_value(&mut self, open: &mut Vec<u8>) -> Result<(), Expected> {
-        // A copy, so that the position is in a register all the way.
+        // Work on a copy, so that the position stays in a register.
         let mut here = *self;
         let end = here.pass_value(open);
         *self = here;
@@ -229,12 +228,13 @@ impl<'d> Scanner<'d> {
     }
 }
 
-/// How many bytes at the beginning stand for themselves in a text. Eight at a time: most of a document is text.
+/// Counts the leading bytes of a string that need no escape handling. Checks eight at a time,
+/// because strings make up most of a document.
 #[inline]
 fn plain(bytes: &[u8]) -> usize {
     const EACH: u64 = u64::MAX / 0xff;
     const TOP: u64 = EACH * 0x80;
-    // The top bit of every byte that is zero, exact up to the first of them.
+    // Sets the top bit of each zero byte. Exact up to the first one.
     let zeros = |word: u64| word.wrapping_sub(EACH) & !word;
     let mut count = 0;
     let mut rest = bytes;

@@ -263,7 +263,7 @@ fn everything_else_is_refused_wherever_it_stands() {
     for document in bad {
         refused(document);
         let shown = String::from_utf8_lossy(document);
-        // Where it is looked into, and where it is passed over.
+        // Test both values that are searched and values that are skipped.
         for (before, behind) in [("{\"a\":{\"b\":", "}}"), ("{\"x\":[0,", ",0]}"), ("[", "]")] {
             if document.trim_ascii().is_empty() || shown == "1 2" && before == "[" {
                 continue;
@@ -317,7 +317,7 @@ fn no_depth_exhausts_the_stack() {
     }
 }
 
-/// A document before it is written.
+/// A generated document before serialization.
 #[derive(Clone, Debug)]
 enum Draft {
     Word(&'static str),
@@ -326,7 +326,7 @@ enum Draft {
     Object(Vec<(String, Draft)>),
 }
 
-/// Few names, so that members meet places and each other.
+/// Few names, so that they often match pointers and each other.
 const NAMES: [&str; 6] = ["a", "b", "0", "1", "a/b", "é\"~"];
 const PLACES: [&str; 12] = [
     "",
@@ -375,7 +375,7 @@ fn draft() -> impl Strategy<Value = Draft> {
     })
 }
 
-/// Writes a document, spaced and escaped as `luck` has it.
+/// Serializes a document with random whitespace and escapes.
 fn write(draft: &Draft, luck: &mut impl Iterator<Item = u8>, to: &mut String) {
     let mut luck_of = |most: u8| luck.next().unwrap_or_default() % most;
     to.push_str(["", "", " ", "\n\t", "\r "][usize::from(luck_of(5))]);
@@ -447,7 +447,7 @@ fn as_found(value: &Value, written: &Scalar<'_>) -> bool {
     }
 }
 
-/// A number that is not whole.
+/// Parses a non-integer number.
 fn number_of(written: &Scalar<'_>) -> Option<Value> {
     let Scalar::Other(written) = written else {
         return None;

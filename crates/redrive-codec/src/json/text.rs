@@ -1,9 +1,8 @@
-//! What the escapes of a text stand for.
+//! Unescapes JSON strings.
 
 use std::borrow::Cow;
 
-/// The text that is written so between its quotes; `None` where an escape stands for no character by itself. What is
-/// written is well formed.
+/// Unescapes the content of a well-formed string. `None` if it has an unpaired surrogate.
 pub(super) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
     let Some((plain, mut rest)) = written.split_once('\\') else {
         return Some(Cow::Borrowed(written));
@@ -38,8 +37,8 @@ pub(super) fn unescaped(written: &str) -> Option<Cow<'_, str>> {
     }
 }
 
-/// The character of a `\u` escape, of which the digits are left, and what stands behind it. Characters beyond the first plane are
-/// two escapes, a surrogate pair.
+/// Decodes the digits of a `\u` escape, and returns the character and the remaining text. A
+/// character outside the BMP takes two escapes, a surrogate pair.
 fn character(digits: &str) -> Option<(char, &str)> {
     let (first, rest) = unit(digits)?;
     let Some(second) = rest

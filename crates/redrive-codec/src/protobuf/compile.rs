@@ -16,7 +16,7 @@ use crate::schema::Referred;
 
 /// The name of the schema's own file.
 const OWN: &str = "schema-of-the-record.proto";
-/// The parser calls itself for every bracket; `protoc` stops at 32 messages within each other.
+/// The nesting limit. The parser recurses for every bracket; `protoc` allows 32 nested messages.
 const DEEPEST: i32 = 100;
 
 /// The registered files by their names. One that cannot be parsed matters only if it is imported.
@@ -193,7 +193,7 @@ fn is_standard(option: &UninterpretedOption) -> bool {
 fn is_too_deep(text: &str) -> bool {
     let (mut depth, mut rest) = (0, text.as_bytes());
     while let Some(byte) = rest.split_off_first() {
-        // What ends the comment or the string that begins here.
+        // The terminator of the comment or string that starts here.
         let end: &[u8] = match (byte, rest.first()) {
             (b'/', Some(b'/')) => b"\n",
             (b'/', Some(b'*')) => b"*/",

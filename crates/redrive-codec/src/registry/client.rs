@@ -1,6 +1,6 @@
-//! One try to get a schema, with all that it refers to, from any address of a registry.
+//! Makes one attempt to fetch a schema and its references from any of the registry's URLs.
 //!
-//! A schema is missing only if every address reports that.
+//! A schema is missing only if every URL reports that.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -15,17 +15,17 @@ use redrive_tls;
 use redrive_tls::Trust;
 use redrive_topology::model::{Auth, Format, OutputSchema, SchemaRegistry, Token};
 
-/// What is escaped of a subject in a path or a query.
+/// The characters escaped in a subject name.
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
     .remove(b'-')
     .remove(b'.')
     .remove(b'_')
     .remove(b'~')
     .remove(b':');
-/// The most schemas that one refers to, also through others.
+/// The limit on direct and transitive references.
 const MOST_REFERENCES: usize = 1_000;
 
-/// Why a try brought no schema, for people.
+/// Why an attempt failed.
 #[derive(Debug)]
 pub(super) enum Miss {
     NotFound(String),
@@ -35,7 +35,7 @@ pub(super) enum Miss {
 pub(super) struct Client {
     settings: SchemaRegistry,
     http: reqwest::Client,
-    /// The address that has last answered.
+    /// The index of the URL that last responded.
     first: AtomicUsize,
 }
 
@@ -47,7 +47,7 @@ impl Client {
         } else {
             Trust::System(settings.ca_file.as_deref())
         };
-        // As for handlers: no proxy of the environment, and no redirect.
+        // As for handlers, ignore proxy variables and follow no redirects.
         let http = reqwest::Client::builder()
             .tls_backend_preconfigured(
                 redrive_tls::client(trust).map_err(|error| error.to_string())?,
@@ -117,7 +117,7 @@ impl Client {
             OutputSchema::Given { subject, text } => {
                 let path = format!("/subjects/{}", escaped(subject));
                 let body = serde_json::json!({ "schema": text }).to_string();
-                // Looked for first: who may only read can use what is there.
+                // Look it up first, so that read-only credentials work for a registered schema.
                 let found = match self
                     .call(&format!("{path}?deleted=false"), Some(&body))
                     .await
@@ -148,7 +148,7 @@ impl Client {
         )
     }
 
-    /// Gets what a schema refers to, each once and behind what it refers to itself, and parses it.
+    /// Fetches each reference once, dependencies first, and parses the schema.
     async fn whole(&self, id: Option<u32>, raw: Registered, subject: &str) -> Result<Schema, Miss> {
         let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
         let (text, references) = parts(raw, subject)?;
@@ -186,7 +186,7 @@ impl Client {
             size = size.saturating_add(text.len());
             open.push((Some(Referred { name, text }), references.into_iter()));
         }
-        // Whoever may register a schema could else end the question with a panic of some parser, and it would never be answered.
+        // Otherwise a schema that makes a parser panic would leave the lookup pending forever.
         std::panic::catch_unwind(|| Schema::parse(id, &kind, &text, &referred)).or_else(|_| {
             Ok(Schema {
                 id,
@@ -196,7 +196,7 @@ impl Client {
         })
     }
 
-    /// One request to each address in turn, until one answers it. A request with a body is a POST.
+    /// Tries each URL in turn until one succeeds. A request with a body is a POST.
     async fn call(&self, path: &str, body: Option<&str>) -> Result<Registered, Miss> {
         let SchemaRegistry { urls, auth, .. } = &self.settings;
         let secret = auth.as_ref().map(secret).transpose().map_err(Miss::Away)?;
@@ -283,7 +283,7 @@ fn context(subject: &str) -> Option<&str> {
         .map(|(context, _)| context)
 }
 
-/// An output's schema that cannot be used is no fault of any record: they wait.
+/// An unusable output schema is not the fault of any record, so records wait instead of failing.
 fn usable(schema: Schema) -> Result<Schema, Miss> {
     schema.flaw(Format::Avro).map_or(Ok(schema), |why| {
         Err(Miss::Away(format!("what it has {why}")))

@@ -1,4 +1,4 @@
-//! One question to a registry, from its first try until it has its answer or nobody wants that any more.
+//! Retries one schema lookup until it succeeds or is no longer needed.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,19 +10,20 @@ use super::client::Miss;
 use super::{Question, Shared, State, Wanted, locked};
 use redrive_topology::model::OutputSchema;
 
-/// The pause after the first try in vain; doubled after each further one.
+/// The initial backoff, doubled after each failure.
 const FIRST_PAUSE: Duration = Duration::from_millis(100);
-/// The longest pause, and so the longest that "unknown" is believed without asking again.
+/// The maximum backoff, and so the longest time that an "unknown" result is cached.
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
-/// An unknown schema that nobody asks for is still tried so often, so that its next record need not wait the whole time again.
+/// The number of retries for an unknown schema that is no longer requested. They spare its next
+/// record the full wait.
 const TRIES_FOR_NOBODY: u32 = 30;
-/// The latest schema of a subject is asked for anew after this.
+/// The refresh interval for a subject's latest schema.
 const LATEST_FOR: Duration = Duration::from_secs(60);
 
 pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
     let is_output = matches!(question.wanted, Wanted::Output(..));
     let (mut backoff, mut unwanted, mut is_known) = (FIRST_PAUSE, 0, false);
-    // The pauses between two answers in a row that there is no such schema: no time of an outage counts.
+    // Counts only the time between consecutive "not found" responses, so that outages are excluded.
     let (mut missing_for, mut last_pause) = (Duration::ZERO, Duration::ZERO);
     loop {
         let is_first = backoff == FIRST_PAUSE;
@@ -52,7 +53,8 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
         };
         let is_away = matches!(state, State::Away(_));
         last_pause = if is_away { Duration::ZERO } else { pause };
-        // A registry that is in trouble gets no more requests for more schemas.
+        // Keep the permit during the backoff, so that load on a failing registry does not grow with
+        // the number of schemas.
         drop(turn.take_if(|_| is_first || !is_away));
         let lingers = if matches!(state, State::Unknown) {
             TRIES_FOR_NOBODY
@@ -74,14 +76,14 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
                 drop(book);
                 return tell(&shared, &question, state);
             }
-            // The one that was the latest goes on being used.
+            // Keep using the last known schema.
             _ if is_known => {}
             _ => tell(&shared, &question, state),
         }
         sleep(pause).await;
         drop(turn);
         backoff = (backoff * 2).min(LONGEST_PAUSE);
-        // Tickets are given under this lock. The book has one, and so has this task.
+        // Tickets are issued under this lock. The table and this task each hold one reference.
         let mut book = locked(&shared.book);
         let is_wanted =
             question.was_asked.swap(false, Ordering::Relaxed) || Arc::strong_count(&question) > 2;
@@ -93,7 +95,7 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
     }
 }
 
-/// Wakes whoever watches, where records can go on.
+/// Publishes the state, and wakes the watchers if records can continue.
 fn tell(shared: &Shared, question: &Question, state: State) {
     let is_answer = matches!(state, State::Known(_) | State::Unknown);
     *locked(&question.state) = state;

@@ -12,7 +12,7 @@ use serde::Deserialize;
 use super::client::Miss;
 use crate::schema::{LARGEST, short};
 
-/// The `error_code` of a subject, a version and a schema that is not found.
+/// The `error_code` values for a missing subject, version and schema.
 const NOT_FOUND: [u32; 3] = [40401, 40402, 40403];
 /// The size limit of a response body in bytes: the largest schema, with every character escaped.
 const LARGEST_RESPONSE: usize = 2 * LARGEST;

@@ -1,4 +1,4 @@
-//! From an HTTP answer to an outcome.
+//! Converts an HTTP response to an outcome.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,7 @@ use redrive_topology::model::{OutputHeaders, Pipeline};
 
 const REDRIVE_REASON: HeaderName = HeaderName::from_static("redrive-reason");
 
-/// Takes from answers what the pipeline goes by.
+/// Interprets responses according to a pipeline's rules and output settings.
 #[derive(Debug)]
 pub(super) struct Reader {
     pub(super) rules: Vec<Rule>,
@@ -36,7 +36,7 @@ pub(super) struct Reader {
     encodes: bool,
 }
 
-/// How much of a 2xx answer rules look at.
+/// How much of a 2xx response the rules inspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum Scrutiny {
     Nothing,
@@ -81,7 +81,7 @@ impl Reader {
         }
     }
 
-    /// The outcome of an answer whose status says that the work is done.
+    /// The outcome of a response whose status means that the work is done.
     pub(super) fn result(&self, whole: Whole, envelope: &Envelope) -> Outcome {
         let status = whole.status;
         if self.success != Scrutiny::Nothing && status.is_success() {
@@ -95,7 +95,7 @@ impl Reader {
                 Outcome::Done(vec![self.output(value, &whole.headers, envelope)])
             }
             (Body::Whole(_), _) => Outcome::done(),
-            // Unless its code, which was not read, might have said no.
+            // The body is not needed, unless a rule could match an error code in it.
             (_, Answer::Ignored) if self.success != Scrutiny::Body => Outcome::done(),
             (Body::Longer(limit), _) => {
                 let detail = format!(
@@ -114,7 +114,7 @@ impl Reader {
     fn output(&self, value: Bytes, response: &HeaderMap, envelope: &Envelope) -> Output {
         let mut headers = envelope.foreign.clone();
         if self.output_headers == OutputHeaders::DescribeResponse {
-            // A value that comes back unchanged may need its schema id to be read.
+            // A value that is returned unchanged may need its schema ID header to be decoded.
             let is_echo = envelope.value.as_ref() == Some(&value)
                 && !self.encodes
                 && !response.contains_key("ce-id");
@@ -134,7 +134,7 @@ impl Reader {
         }
     }
 
-    /// An answer in the parts that rules match.
+    /// Extracts the parts of a response that rules match on.
     pub(super) fn failure(&self, whole: &Whole) -> Failure {
         let (
             Whole {
@@ -159,7 +159,7 @@ impl Reader {
         if let Some(code) = code.as_deref().and_then(explanation::one_line) {
             detail = format!("{detail}, code `{code}`");
         }
-        // The body of a 2xx is a result, whatever its type.
+        // The body of a 2xx response is a result, not an error message.
         if !status.is_success()
             && let Some(text) = explanation::of(whole)
         {
@@ -179,7 +179,7 @@ impl Reader {
     }
 }
 
-/// The string or the number at this place of a JSON body.
+/// The string or number at a pointer into a JSON body.
 fn code(body: &[u8], place: &Pointer) -> Option<String> {
     let document: Value = serde_json::from_slice(without_bom(body)).ok()?;
     match document.pointer(place.as_str())? {

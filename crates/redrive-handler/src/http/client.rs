@@ -1,4 +1,4 @@
-//! The client that an HTTP handler calls with: connections, TLS, no surprises.
+//! Creates HTTP clients and their TLS configuration.
 
 use std::path::Path;
 use std::time::Duration;
@@ -18,32 +18,30 @@ use redrive_tls;
 use redrive_tls::{TlsError, Trust};
 use redrive_topology::model::{HttpHandler, HttpProtocol};
 
-/// An idle connection is closed after this: before the server does it, since a request that meets a closing
-/// connection has an unknown outcome. Common servers close theirs after 2 s (gunicorn), 5 s (Node, uvicorn) or more.
+/// The idle timeout. It is shorter than the server's, because a request on a closing connection has
+/// an unknown outcome. Common servers close after 2 s (gunicorn), 5 s (Node, uvicorn) or more.
 pub(super) const IDLE: Duration = Duration::from_millis(1500);
 
-/// By what it speaks.
 #[derive(Debug)]
 pub(super) enum Client {
     Http1(Box<Http1>),
     Http2(Box<Http2>),
 }
 
-/// It follows no redirect and knows no proxy. By itself it repeats only a request that never reached a connection.
+/// Follows no redirects and uses no proxy. Retries only requests that never reached a connection.
 pub type Pool = legacy::Client<Connector, Full<Bytes>>;
 
-/// What it sends.
 pub(super) type Request = hyper::Request<Full<Bytes>>;
 
-/// The client for calls to `url` that may take `timeout`.
+/// Creates a client for calls to `url` with the given call timeout.
 pub(super) fn new(
     spec: &HttpHandler,
     url: &Url,
     timeout: Duration,
     max_age: Option<Duration>,
 ) -> Result<Client, BuildHandlerError> {
-    // Ends before the call's own time limit does, so that a host that does not answer at all is told from one
-    // that was asked: nothing was sent.
+    // The connect timeout is shorter than the call timeout, so that an unreachable host is reported
+    // as "not sent" instead of as an unknown outcome.
     let connector = Connector::new(
         tls(url, spec.ca_file.as_deref(), spec.protocol)?,
         timeout / 2,
@@ -59,7 +57,7 @@ pub(super) fn new(
     })
 }
 
-/// A client for one call at a time, by HTTP/1.1.
+/// An HTTP/1.1 client for one call at a time.
 pub fn single(
     url: &Url,
     ca_file: Option<&Path>,

@@ -1,4 +1,4 @@
-//! Opens connections, and records the evidence that a request on one never reached the handler whole.
+//! Opens connections, and records evidence that a request never fully reached the handler.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, ErrorKind, IoSlice};

@@ -23,7 +23,7 @@ const MESSAGE_FIELDS: [&str; 7] = [
     "errors",
 ];
 
-/// The message of a response that is no success, if it has one.
+/// The error message of a non-2xx response, if it has one.
 pub(super) fn of(response: &Whole) -> Option<String> {
     let header = |name| {
         response
@@ -53,7 +53,7 @@ pub(super) fn of(response: &Whole) -> Option<String> {
     one_line(&message(document.is_object().then_some(&document)?)?)
 }
 
-/// A text on one line and cut to length; `None` if it is empty.
+/// Truncates text and puts it on one line. `None` if it is empty.
 pub(super) fn one_line(text: &str) -> Option<String> {
     let line = text
         .trim()

@@ -1,4 +1,5 @@
-//! Calls that share one connection: which of them were never processed, and so are sent again or count as not sent.
+//! HTTP/2 calls on a shared connection. Requests that the server did not process are resent or
+//! reported as not sent.
 
 use std::pin::pin;
 use std::sync::{Arc, Mutex, PoisonError};
@@ -20,11 +21,13 @@ use crate::http::response::Whole;
 use crate::http::{Bounds, broken, chain, not_sent};
 use redrive_core::outcome::{Cause, Failure};
 
-/// How often a request is sent that is turned away unprocessed: the second time is on a new connection.
+/// The most attempts for a request that is refused unprocessed. The second one uses a new
+/// connection.
 const MOST_TRIES: u8 = 3;
 
-/// Servers end the whole connection for a head that is too large, nginx from 8 KiB. Key and forwarded headers are a
-/// producer's to choose, and one record must not cut the calls of others.
+/// Requests with larger headers get their own connection. Servers close the whole connection on
+/// oversized headers (nginx from 8 KiB). Producers control the key and the forwarded headers, and
+/// one record must not break other calls.
 const LARGE_HEAD: usize = 8_000;
 
 /// The connections to one server.
@@ -35,7 +38,7 @@ pub(super) struct Http2 {
     max_age: Option<Duration>,
     /// The one connection that calls share, and when it is replaced. Calls in flight finish on the old one.
     shared: Mutex<(Pool, Option<Instant>)>,
-    /// Makes one for each request.
+    /// Opens a connection per request.
     apart: Pool,
 }
 
@@ -48,12 +51,14 @@ impl Http2 {
     ) -> Self {
         let mut builder = Builder::new(OneAtATime::default());
         builder.http2_only(true).timer(TokioTimer::new());
-        // A call that times out leaves its connection open: a dead one would take all further calls with it.
+        // A call that times out leaves its connection open. Pings detect a dead one, which would
+        // fail all later calls.
         builder
             .http2_keep_alive_interval(timeout)
             .http2_keep_alive_timeout(timeout);
         builder.http2_keep_alive_while_idle(true);
-        // Until the server has told its limit. Nobody knows what became of a call that waits for a stream at a GOAWAY.
+        // Applies until the server announces its limit. A call that is waiting for a stream at a
+        // GOAWAY has an unknown outcome.
         builder.http2_initial_max_send_streams(concurrency + 1);
         let [shared, apart] = [1, 0].map(|kept| pool(builder.clone(), connector.clone(), kept));
         Self {
@@ -75,8 +80,8 @@ impl Http2 {
         Whole::read(response.map_err(|_| bounds.timed_out())??, bounds).await
     }
 
-    /// A request until the head of its answer. All calls wait for one of them to connect, and when that fails for the next: so
-    /// each gives up by itself after `to_connect`.
+    /// Sends a request and waits for the response headers. Calls wait for each other's connection
+    /// attempts in turn, so each has its own timeout, `to_connect`.
     async fn send(
         &self,
         request: impl Fn() -> Request,
@@ -140,8 +145,9 @@ fn refused_handshake(connection: &CaptureConnection) -> Option<String> {
     extras.get::<Evidence>()?.refused_handshake()
 }
 
-/// Whether the connection ended before a request was begun, or the server has said that it does not process it (RFC 9113,
-/// section 8.7): it refuses the stream, or ends the connection in order before it, as nginx does after every 1,000 requests.
+/// Whether the request was certainly not processed (RFC 9113, section 8.7). The connection closed
+/// before it started, the server refused the stream, or a graceful GOAWAY excluded it. nginx sends
+/// one after every 1,000 requests.
 fn is_turned_away(error: &Error) -> bool {
     let promises = |said: &h2::Error| {
         let promise = if said.is_go_away() {
@@ -157,11 +163,12 @@ fn is_turned_away(error: &Error) -> bool {
     })
 }
 
-/// Runs the tasks of a client, never two at a time. Otherwise (hyper 1.12, `proto::h2::client`):
+/// Polls a client's tasks one at a time. This avoids a race in hyper 1.12 (`proto::h2::client`):
 ///
-/// 1. one task queues the head of a request;
-/// 2. another sends it, and reads that the server goes away *behind* that request;
-/// 3. the first fails the request with that GOAWAY, as if it had been turned away, and it is sent twice.
+/// 1. One task queues the request headers.
+/// 2. Another task sends them, and reads a GOAWAY that still covers the request.
+/// 3. The first task fails the request with that GOAWAY as if it were unprocessed, so it is sent
+///    twice.
 #[derive(Clone, Default)]
 struct OneAtATime(Arc<Mutex<()>>);
 

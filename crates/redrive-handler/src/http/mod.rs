@@ -1,12 +1,13 @@
-//! The HTTP handler: one POST per execution, and one question per verification.
+//! The HTTP handler: one POST per execution, and one request per verification.
 //!
-//! Owns the connection, what goes over it and how the answer is read. It reports what happened; what that means for
-//! the record is decided in the core.
+//! It sends requests and reports their results. The engine decides what a result means for the
+//! record.
 //!
-//! **What was sent.** A side effect is possible as soon as the whole request may have reached the handler. So
-//! a call without a response is transient only with proof that it did not: there was no connection, the TLS handshake was refused, part
-//! of the request was never written, or HTTP/2 promises that it was not processed. Only such requests are repeated here and,
-//! once, a call whose token was refused.
+//! A side effect is possible once the whole request may have reached the handler. A call without a
+//! response is therefore transient only with proof that it did not: there was no connection, the
+//! TLS handshake was refused, part of the request was never written, or HTTP/2 guarantees that it
+//! was not processed. This module retries only such requests and, once, a call whose token was
+//! rejected.
 
 use std::error::Error;
 use std::io;
@@ -92,7 +93,7 @@ impl Http {
         })
     }
 
-    /// A call, and once more where the token was refused and there is a newer one.
+    /// Makes a call, and repeats it once if the token was rejected and a newer one exists.
     async fn send(
         &self,
         client: &Client,
@@ -197,14 +198,15 @@ fn without_bom(json: &[u8]) -> &[u8] {
     json.strip_prefix(b"\xef\xbb\xbf").unwrap_or(json)
 }
 
-/// An error and what lies behind it.
+/// An error and its sources.
 fn chain<'a>(error: &'a (dyn Error + 'static)) -> impl Iterator<Item = &'a (dyn Error + 'static)> {
     std::iter::successors(Some(error), |&error| error.source())
 }
 
-/// A call that ended without a whole answer. The client's words do not hold the URL, which may hold secrets.
+/// The failure for a call without a complete response. The client's error omits the URL, which may
+/// contain secrets.
 fn broken(cause: Cause, error: &(dyn Error + 'static)) -> Failure {
-    // The system has time limits of its own: for keep-alive, and for bytes that are not acknowledged.
+    // The OS has its own timeouts, for keep-alive and for unacknowledged data.
     let mut of_system = chain(error).filter_map(|error| {
         error
             .downcast_ref()

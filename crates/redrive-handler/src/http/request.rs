@@ -1,4 +1,5 @@
-//! What one call sends: the value's bytes, and everything else in headers (CloudEvents 1.0, binary mode).
+//! Builds requests: the record value is the body, and metadata goes in headers (CloudEvents 1.0,
+//! binary mode).
 
 use std::str::FromStr;
 
@@ -40,7 +41,7 @@ const TOMBSTONE: HeaderName = HeaderName::from_static("redrive-tombstone");
 const TRACEPARENT: HeaderName = HeaderName::from_static(trace::TRACEPARENT);
 const TRACESTATE: HeaderName = HeaderName::from_static(trace::TRACESTATE);
 
-/// Room for the headers that differ from call to call, and those that the client adds.
+/// Capacity for per-call headers and those that the client adds.
 const OF_EACH_CALL: usize = 20;
 
 /// A record adds no further header names beyond this. No server accepts so many, and `HeaderMap` panics at 32,768.
@@ -48,7 +49,7 @@ const MAX_HEADERS: usize = 1_000;
 
 const AGENT: HeaderValue = HeaderValue::from_static(concat!("redrive/", env!("CARGO_PKG_VERSION")));
 
-/// What is the same in every call of a handler.
+/// The parts of a request that are the same for every call.
 #[derive(Debug)]
 pub(super) struct Form {
     url: Url,
@@ -59,7 +60,7 @@ pub(super) struct Form {
     cloudevents: CloudEvents,
     /// The names in `forward-headers`.
     forward: Vec<HeaderName>,
-    /// Its patterns, without their `*`.
+    /// The patterns in `forward-headers`, without their `*`.
     forward_prefixes: Vec<String>,
     trace_context: bool,
 }
@@ -99,7 +100,7 @@ impl Form {
                     "it is forwarded, and the handler sets it as well",
                 ));
             }
-            // The context is sent anyway, and only where it is well-formed.
+            // The trace context is sent separately, and only if it is well-formed.
             if !(spec.trace_context && [TRACEPARENT, TRACESTATE].contains(&key)) {
                 forward.push(key);
             }
@@ -122,17 +123,16 @@ impl Form {
         })
     }
 
-    /// Where the calls go.
     pub(super) const fn url(&self) -> &Url {
         &self.url
     }
 
-    /// Whether the topology sets `Accept-Encoding`, and so wants results in the coding that the handler chooses.
+    /// Whether the topology sets `Accept-Encoding`. Results then keep the handler's content coding.
     pub(super) fn asks_for_coding(&self) -> bool {
         self.headers.contains_key(ACCEPT_ENCODING)
     }
 
-    /// The request of one execution. Shares the value's bytes.
+    /// Builds the request for an execution, without copying the value.
     pub(super) fn request(&self, delivery: &Delivery) -> Request {
         let mut request = self.head(Method::POST, self.uri.clone(), delivery);
         if !request.headers().contains_key(CONTENT_TYPE)
@@ -144,17 +144,17 @@ impl Form {
         request
     }
 
-    /// The request of one verification: the headers of an execution, and no value.
+    /// Builds the request for a verification: the same headers as an execution, and no body.
     pub(super) fn question(&self, method: VerifyMethod, url: Uri, delivery: &Delivery) -> Request {
         let mut request = self.head(Method::GET, url, delivery);
-        // A 404 may be cached without saying so (RFC 9110, section 15.1).
+        // A 404 is cacheable by default (RFC 9110, section 15.1).
         request.headers_mut().append(
             CACHE_CONTROL,
             HeaderValue::from_static("no-cache, no-store"),
         );
         if method == VerifyMethod::Post {
             *request.method_mut() = Method::POST;
-            // Or whatever makes POSTs idempotent would keep this answer, and give it again when it is no longer true.
+            // Idempotency middleware would store the response and replay it when it is stale.
             request.headers_mut().remove(IDEMPOTENCY_KEY);
             set_body(&mut request, Bytes::new());
         }
@@ -275,7 +275,8 @@ impl Form {
 
 fn set_body(request: &mut Request, body: Bytes) {
     if body.is_empty() {
-        // The client leaves it out, and some servers then answer 411 (RFC 9110, 8.6 asks for it).
+        // The client omits the header, and some servers then respond with 411 (see RFC 9110,
+        // section 8.6).
         request
             .headers_mut()
             .insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
@@ -283,7 +284,7 @@ fn set_body(request: &mut Request, body: Bytes) {
     *request.body_mut() = body.into();
 }
 
-/// The name of a header that the topology adds, as HTTP spells it.
+/// Parses a header name from the topology, and rejects reserved names.
 fn own_name(name: &str) -> Result<HeaderName, BuildHandlerError> {
     let key = HeaderName::from_str(name).map_err(|_| header(name, "HTTP allows no such name"))?;
     if key.as_str().starts_with("redrive-") || IDENTITY_HEADERS.contains(&key.as_str()) {
@@ -302,7 +303,7 @@ fn header(name: &str, why: &'static str) -> BuildHandlerError {
     }
 }
 
-/// The URL in normal form and as the client takes it, if it can be called.
+/// Validates a URL. Returns it normalized, and as a `Uri` for the client.
 pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
     let refuse = |url: &str, why: &str, hint| {
         Err(BuildHandlerError::Url {

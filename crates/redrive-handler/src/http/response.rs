@@ -21,10 +21,9 @@ pub(super) struct Whole {
     pub(super) body: Body,
 }
 
-/// The body of a response.
 pub(super) enum Body {
     Whole(Bytes),
-    /// It exceeds this limit. The rest was not read, so the connection is closed.
+    /// The body exceeds this limit. The rest was not read, so the connection is closed.
     Longer(usize),
     /// Its content coding cannot be removed, for this reason.
     Undecodable(String),
@@ -99,7 +98,8 @@ async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<
     if expected > limit {
         return Ok(Body::Longer(limit));
     }
-    // Copied even if it comes in one piece, which would keep a connection's whole buffer until it is committed.
+    // Copy even a single chunk, which would otherwise keep the connection's whole buffer alive
+    // until the commit.
     let mut all = Vec::with_capacity(expected);
     while let Some(frame) = incoming.frame().await {
         let piece = frame?.into_data().unwrap_or_default();

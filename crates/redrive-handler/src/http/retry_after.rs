@@ -1,12 +1,12 @@
-//! How long an answer asks to be left alone.
+//! Parses the `Retry-After` header.
 
 use std::time::{Duration, SystemTime};
 
 use hyper::header::{DATE, HeaderMap, RETRY_AFTER};
 
-/// The wait that `Retry-After` asks for, in seconds or as a date. A date is counted from the answer's own `Date`, so
-/// a clock that differs from the endpoint's does no harm; this machine's clock serves where there is none. A date
-/// that has passed is no wait; what cannot be read is no request.
+/// The delay in `Retry-After`, given in seconds or as a date. A date is relative to the response's
+/// `Date`, so clock skew does no harm; without one, the local clock is used. A past date is a zero
+/// delay, and an invalid value is ignored.
 pub(super) fn read(headers: &HeaderMap) -> Option<Duration> {
     let asked = headers.get(RETRY_AFTER)?.to_str().ok()?.trim();
     if !asked.is_empty() && asked.bytes().all(|byte| byte.is_ascii_digit()) {

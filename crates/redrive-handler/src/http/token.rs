@@ -1,4 +1,4 @@
-//! The bearer token, and a newer one where the old was refused.
+//! The bearer token, which is reloaded from its file when it is rejected.
 
 use std::path::{Path, PathBuf};
 use std::sync::{PoisonError, RwLock};
@@ -9,21 +9,18 @@ use crate::BuildHandlerError;
 use redrive_topology::model::Token as Spec;
 use redrive_topology::text_file;
 
-/// A bearer token in use.
 #[derive(Debug)]
 pub(super) struct Token {
     current: RwLock<HeaderValue>,
     file: Option<PathBuf>,
 }
 
-/// What there is instead of a token that was refused.
+/// The result of looking for a newer token.
 #[derive(Debug)]
 pub(super) enum Renewal {
-    /// This one.
     Newer(HeaderValue),
-    /// The same one.
     Same,
-    /// Nobody knows: the file cannot be read.
+    /// The token file cannot be read.
     Unreadable(String),
 }
 
@@ -61,8 +58,8 @@ impl Token {
             .clone()
     }
 
-    /// Looks for a newer token than the one refused. Of many calls refused at once the first reads the file, the
-    /// others mostly find what it read.
+    /// Looks for a token newer than the rejected one. If many calls are rejected at once, the first
+    /// reads the file and most others reuse its result.
     pub(super) async fn renew(&self, refused: &HeaderValue) -> Renewal {
         let current = self.current();
         if current != *refused {
@@ -91,7 +88,7 @@ fn read(path: &Path) -> Result<HeaderValue, String> {
     bearer(&text).map_err(str::to_owned)
 }
 
-/// The header value of a token; white space around it, such as a file's last line break, is no part of it.
+/// The header value for a token, ignoring surrounding whitespace such as a trailing newline.
 fn bearer(token: &str) -> Result<HeaderValue, &'static str> {
     let token = token.trim();
     if token.is_empty() {

@@ -1,13 +1,13 @@
-//! Text and time as header values, and text in a URL.
+//! Encodes bytes and timestamps for headers and URLs.
 
 use bytes::Bytes;
 use hyper::header::HeaderValue;
 
 use redrive_core::time::Timestamp;
 
-/// Any bytes as a header value, as the CloudEvents HTTP binding (1.0, 3.1.3.2) says: spaces, `"`, `%` and everything
-/// outside printable ASCII are percent-encoded. Different bytes stay different, so two operation ids never become
-/// one; ordinary ids stay as they are and are not copied.
+/// Encodes bytes as a header value, following the CloudEvents HTTP binding (1.0, 3.1.3.2): spaces,
+/// `"`, `%` and everything outside printable ASCII are percent-encoded. Distinct operation IDs stay
+/// distinct. Ordinary IDs are unchanged and are not copied.
 #[expect(
     clippy::expect_used,
     reason = "printable ASCII only, which every header value may hold"
@@ -21,8 +21,8 @@ pub(super) fn text(bytes: &Bytes) -> HeaderValue {
     value.expect("printable ASCII")
 }
 
-/// Any bytes as one segment of a path or one value of a query: all but the unreserved characters of RFC 3986,
-/// section 2.3, are percent-encoded.
+/// Encodes bytes as a path segment or query value. Only the unreserved characters of RFC 3986,
+/// section 2.3, stay as they are.
 pub(super) fn in_url(bytes: &[u8]) -> String {
     let unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
     encoded(bytes, unreserved)
@@ -54,8 +54,8 @@ const fn hex(digit: u8) -> u8 {
     }
 }
 
-/// A time as RFC 3339 with milliseconds, in UTC. `None` where the record carries none (Kafka's −1) or the year has
-/// more than four digits.
+/// Formats a timestamp as RFC 3339 in UTC, with milliseconds. `None` if the record has no timestamp
+/// (Kafka's -1) or the year has more than four digits.
 pub(super) fn rfc3339(time: Timestamp) -> Option<HeaderValue> {
     const DAY: u64 = 86_400_000;
     let millis = u64::try_from(time.as_millis()).ok()?;

@@ -1,7 +1,7 @@
-//! The question whether the work of a record was done: where it goes, and how its answer is read.
+//! Verification requests, which ask the handler whether an operation was applied.
 //!
-//! A 404 lets the work be done again. So a question goes to exactly the URL of its operation or nowhere, and no cache
-//! may answer it.
+//! A 404 allows the work to be repeated. So a request must go to exactly its operation's URL or not
+//! be sent, and must not be served from a cache.
 
 use std::time::Duration;
 
@@ -19,16 +19,15 @@ use redrive_topology::model::{HttpHandler, Verify, VerifyStatus};
 /// The operation id cannot be put into the URL.
 const UNVERIFIABLE: ReasonName = ReasonName::from_static("unverifiable-id");
 
-/// Stands for the operation id while the URL is brought into its normal form, which leaves these characters alone.
+/// Replaces the operation ID during URL normalization, which leaves these characters unchanged.
 const MARK: &str = "~redrive~operation~id~";
 
-/// Asks an endpoint about operations.
 #[derive(Debug)]
 pub(super) struct Verifier {
     spec: Verify,
-    /// Its own: scheme and time limit need not be those of executions.
+    /// A separate client, because the scheme and timeout may differ from those of executions.
     client: Client,
-    /// In normal form, with [`MARK`].
+    /// The normalized URL, containing [`MARK`].
     template: Url,
 }
 
@@ -55,7 +54,7 @@ impl Verifier {
         })
     }
 
-    /// One question and its whole answer.
+    /// Sends one verification request and interprets the response.
     pub(super) async fn ask(
         &self,
         http: &Http,
@@ -82,8 +81,9 @@ impl Verifier {
         }
     }
 
-    /// `None` where the id cannot be spelled. Parsers resolve `.` and `..` even as `%2E`
-    /// (<https://url.spec.whatwg.org/#double-dot-path-segment>), and proxies such as nginx do so between `%2F`, too.
+    /// `None` if the URL cannot represent the ID. Parsers resolve `.` and `..` even as `%2E`
+    /// (<https://url.spec.whatwg.org/#double-dot-path-segment>), and proxies such as nginx also do
+    /// so between `%2F`.
     fn url(&self, id: &[u8]) -> Option<Uri> {
         let has_dots = id
             .split(|byte| matches!(byte, b'/' | b'\\'))

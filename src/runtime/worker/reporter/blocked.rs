@@ -14,20 +14,20 @@ pub(super) struct BlockedTasks {
     health: WorkerHealth,
 }
 
-/// What of a task does not go on.
+/// The blocked part of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Stop {
-    /// This part of it, until a topic can be written.
+    /// This part, until a topic is writable.
     Part(Part),
-    /// Everything but its answers, until a person accepts repeats.
+    /// Everything except control responses, until an operator accepts duplicates.
     Positions,
-    /// All of it, until redrive's own topics have as many partitions as the source.
+    /// The whole task, until the internal topics have as many partitions as the source.
     Partitions,
-    /// Its source, until held records are released.
+    /// The source, until held records are released.
     Source,
-    /// All of it, until it can go by its state.
+    /// The whole task, until its state is usable.
     State,
-    /// Some of its lanes, until their schemas are there.
+    /// Some lanes, until their schemas are available.
     Schemas,
     /// One lane, until a corrupt batch can be read or is deleted.
     Corrupt(Lane),
@@ -68,12 +68,11 @@ impl BlockedTasks {
             .for_each(|by| self.health.unblocked(by));
     }
 
-    /// Whether any task is blocked by this.
+    /// Whether this cause blocks any task.
     pub(super) fn has(&self, by: BlockedBy) -> bool {
         self.tasks.keys().any(|(cause, _)| *cause == by)
     }
 
-    /// What blocks a task.
     pub(super) fn causes(&self, task: Partition) -> impl Iterator<Item = BlockedBy> {
         self.tasks
             .iter()
