@@ -27,7 +27,7 @@ impl Handler for ApplyPayment {
             .and_then(|text| text.parse::<u64>().ok())
         else {
             // A retry cannot help, so the record goes straight to the DLQ.
-            return Outcome::failed(Class::Permanent, NO_AMOUNT, "the value is no amount");
+            return Outcome::failed(Class::Permanent, NO_AMOUNT, "the value is not an amount");
         };
         // Stable across attempts and crashes, so the ledger can use it as an idempotency key.
         let operation = delivery.envelope.operation_id();

@@ -70,12 +70,12 @@ impl Step {
 impl fmt::Display for Step {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Prepared => "its topics are there",
-            Self::Sent => "it is in its source",
-            Self::Waited => "it has failed, and waits in its tier",
-            Self::Delivered => "it is retried, and in its output",
+            Self::Prepared => "topics exist",
+            Self::Sent => "record produced to the source topic",
+            Self::Waited => "first attempt failed; record is in the retry tier",
+            Self::Delivered => "retry succeeded; record is in the output topic",
             Self::Committed => "no lag is left",
-            Self::Left => "its worker has ended in order",
+            Self::Left => "worker shut down gracefully",
         })
     }
 }
@@ -91,7 +91,7 @@ impl Canary {
         };
         if given.pipelines.iter().any(|pipeline| pipeline.name == NAME) {
             return Err(refused(format!(
-                "pipeline `{NAME}` has the name of the canary's\nhint: call it otherwise"
+                "pipeline `{NAME}` uses the name reserved for the canary\nhint: rename the pipeline"
             )));
         }
         let (app, bootstrap) = (&given.app, &given.kafka.bootstrap);
@@ -160,14 +160,14 @@ workers.transaction-timeout = "5s"
     pub(crate) fn send(
         self,
         within: Duration,
-        mut tell: impl FnMut(Step, Duration),
+        mut on_step: impl FnMut(Step, Duration),
     ) -> Result<(), RunError> {
-        let ((progress, heard), shutdown, clock) = (unbounded(), Shutdown::new(), Clock::start());
-        let (began, told) = (clock.mono(), shutdown.clone());
+        let ((progress, steps), shutdown, clock) = (unbounded(), Shutdown::new(), Clock::start());
+        let (began, thread_shutdown) = (clock.mono(), shutdown.clone());
         let group = self.pipeline.group.clone();
         let follow = move || {
             drop(
-                self.follow(&progress, &told)
+                self.follow(&progress, &thread_shutdown)
                     .map_err(|error| progress.send(Err(error))),
             )
         };
@@ -177,22 +177,23 @@ workers.transaction-timeout = "5s"
             .map_err(from_system)?;
         let elapsed = || clock.mono().since(began);
         let result = Step::ALL.into_iter().try_for_each(|step| {
-            heard.recv_timeout(within.saturating_sub(elapsed())).map_err(|_| RunError {
+            steps.recv_timeout(within.saturating_sub(elapsed())).map_err(|_| RunError {
                 ended: Ended::NeedsPerson,
                 detail: format!(
-                    "the canary has not come this far within `{}` s: {step}\nhint: are the brokers up, and may this login read \
-                     and write the topics, the group and the transactional ids that begin with `{group}`? If the log says that \
-                     its task waits for a person, delete those topics",
+                    "the canary did not reach this step within {} s: {step}\nhint: check \
+                     that the brokers are up, and that the ACLs allow access to the topics, group and \
+                     transactional ids prefixed `{group}`. If the log says that the canary's task needs an \
+                     operator, delete those topics",
                     within.as_secs()
                 ),
             })??;
-            tell(step, elapsed());
+            on_step(step, elapsed());
             Ok(())
         });
         shutdown.drain();
         if result.is_err() {
             // A member that does not leave the group delays the next canary by a session timeout.
-            let _ = heard.recv_timeout(LEAVE_WITHIN);
+            let _ = steps.recv_timeout(LEAVE_WITHIN);
         }
         result
     }
@@ -208,13 +209,14 @@ workers.transaction-timeout = "5s"
 
         // Concurrent canaries share the group, so either of them may handle both records.
         let name = format!("{:016x}", control_client::random());
-        let (own, instance, ends, told) = (
+        let (own, instance, ends, thread_shutdown) = (
             topology.clone(),
             name.clone(),
             progress.clone(),
             shutdown.clone(),
         );
-        let work = move || drop(ends.send(run(&own, &Handlers::new(), &instance, &told)));
+        let work =
+            move || drop(ends.send(run(&own, &Handlers::new(), &instance, &thread_shutdown)));
         thread::Builder::new()
             .name("canary-worker".to_owned())
             .spawn(work)
@@ -229,10 +231,10 @@ workers.transaction-timeout = "5s"
             )
         };
         let tiers = || pipeline.tiers.iter().map(|tier| &tier.topic.name);
-        let way = tiers()
+        let topics = tiers()
             .chain(&pipeline.output)
             .map(|topic| Ok((topic, end(topic)?)));
-        let way: Vec<(&TopicName, Offset)> = way.collect::<Result<_, DeskError>>()?;
+        let topics: Vec<(&TopicName, Offset)> = topics.collect::<Result<_, DeskError>>()?;
 
         let record = Record {
             offset: Offset(0),
@@ -250,7 +252,7 @@ workers.transaction-timeout = "5s"
         )])?;
         reached();
 
-        for (topic, from) in way {
+        for (topic, from) in topics {
             until_seen(&logs, topic, from, name.as_bytes())?;
             reached();
         }

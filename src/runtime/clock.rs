@@ -13,7 +13,10 @@ pub(crate) struct Clock {
 
 impl Clock {
     /// Monotonic time is measured from this call.
-    #[expect(clippy::disallowed_methods, reason = "time enters here")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this module is the source of time"
+    )]
     pub(crate) fn start() -> Self {
         Self {
             start: Instant::now(),
@@ -21,7 +24,10 @@ impl Clock {
         }
     }
 
-    #[expect(clippy::disallowed_methods, reason = "time enters here")]
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "this module is the source of time"
+    )]
     pub(crate) fn now(self) -> Now {
         let wall = match SystemTime::now().duration_since(UNIX_EPOCH) {
             Ok(since) => i64::try_from(since.as_millis()).unwrap_or(i64::MAX),
@@ -42,7 +48,10 @@ impl Clock {
 }
 
 /// Wall-clock time at full resolution, for spans.
-#[expect(clippy::disallowed_methods, reason = "time enters here")]
+#[expect(
+    clippy::disallowed_methods,
+    reason = "this module is the source of time"
+)]
 pub(super) fn calendar() -> SystemTime {
     SystemTime::now()
 }
@@ -56,7 +65,7 @@ const fn skew() -> i64 {
 #[cfg(feature = "broker-tests")]
 #[expect(
     clippy::disallowed_methods,
-    reason = "it is for the tests alone, and no release has it"
+    reason = "test-only; not compiled into releases"
 )]
 fn skew() -> i64 {
     std::env::var("REDRIVE_CLOCK_SKEW_MS")

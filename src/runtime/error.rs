@@ -65,7 +65,7 @@ pub(super) fn worst(so_far: Result<(), RunError>, next: RunError) -> Result<(), 
 pub(super) fn from_system(error: io::Error) -> RunError {
     RunError {
         ended: Ended::NeedsPerson,
-        detail: format!("the system gives no thread: {error}"),
+        detail: format!("cannot start a thread: {error}"),
     }
 }
 

@@ -47,7 +47,7 @@ impl Allotment {
     /// before its first task.
     pub(super) fn join(&self, pipeline: &str, worker: Sender<Note>) {
         if let Some(allotted) = self.lock().get_mut(pipeline) {
-            allotted.tell(&worker);
+            allotted.send_to(&worker);
             allotted.workers.push(worker);
         }
     }
@@ -84,7 +84,7 @@ impl Allotment {
 }
 
 impl Allotted {
-    fn tell(&self, worker: &Sender<Note>) {
+    fn send_to(&self, worker: &Sender<Note>) {
         // Fails only if the worker has stopped.
         let _ = worker.send(Note::Allotted(Box::new(self.limits.clone()), self.spread));
     }
@@ -118,7 +118,7 @@ fn spread(all: &mut Pipelines, changed: &[&Pipeline]) {
             allotted
                 .workers
                 .iter()
-                .for_each(|worker| allotted.tell(worker));
+                .for_each(|worker| allotted.send_to(worker));
         }
     }
 }
@@ -156,7 +156,7 @@ mod tests {
         inbox
     }
 
-    fn told(worker: &Inbox) -> Vec<(u32, u32)> {
+    fn received_counts(worker: &Inbox) -> Vec<(u32, u32)> {
         let spread = |note| {
             let Note::Allotted(_, spread) = note else {
                 panic!("{note:?}")
@@ -189,21 +189,21 @@ mod tests {
         let allotment = allotment();
         let other = worker(&allotment, "b");
         allotment.limit(&[pipeline("a", None)]);
-        assert_eq!(told(&other), [(3, 5), (3, 3)]);
+        assert_eq!(received_counts(&other), [(3, 5), (3, 3)]);
     }
 
     #[test]
-    fn a_source_that_grows_is_told_once_to_every_worker_of_its_group_and_to_no_other() {
+    fn a_new_partition_count_is_sent_once_and_only_within_the_limit_group() {
         let allotment = allotment();
         let workers = ["a", "a", "b", "c"].map(|name| worker(&allotment, name));
         assert_eq!(
-            workers.each_ref().map(told),
+            workers.each_ref().map(received_counts),
             [[(2, 5)], [(2, 5)], [(3, 5)], [(4, 4)]]
         );
         allotment.count("a", 6);
         allotment.count("a", 6);
         assert_eq!(
-            workers.each_ref().map(told),
+            workers.each_ref().map(received_counts),
             [vec![(6, 9)], vec![(6, 9)], vec![(3, 9)], vec![]]
         );
     }

@@ -308,15 +308,15 @@ fn spawn(
             Ok(StopReason::CutOff { records: 0 }) => Err(RunError {
                 ended: Ended::NeedsPerson,
                 detail: format!(
-                    "worker `{id}` was told to end and could not finish its last transaction: nothing is lost, whoever \
-                     gets its tasks finds it whole or not at all\nhint: were the brokers away, or could a topic not be written?"
+                    "worker `{id}` could not finish its last transaction during shutdown: nothing is lost, \
+                     it either commits or aborts as a whole\nhint: check for unreachable brokers or an unwritable topic"
                 ),
             }),
             Ok(StopReason::CutOff { records }) => Err(RunError {
                 ended: Ended::NeedsPerson,
                 detail: format!(
-                    "worker `{id}` was told to end and could not commit `{records}` settled records: nothing is lost, \
-                     whoever gets its tasks does them again\nhint: were the brokers away, or could a topic not be written?"
+                    "worker `{id}` could not commit {records} settled records during shutdown: nothing is lost, \
+                     the next owner of its tasks processes them again\nhint: check for unreachable brokers or an unwritable topic"
                 ),
             }),
             Ok(StopReason::TwinProcess { times }) => Err(RunError {

@@ -27,7 +27,7 @@ use redrive_topology::model::{Topology, Tracing};
 /// The timeout of one export. This is the OTLP default.
 const TIMEOUT: Duration = Duration::from_secs(10);
 /// A response holds only a count and an error message.
-const LONGEST_ANSWER: usize = 1 << 20;
+const MAX_RESPONSE_BYTES: usize = 1 << 20;
 
 /// Starts the span exporter if the topology configures one. Does not connect.
 pub(super) fn export(
@@ -39,7 +39,7 @@ pub(super) fn export(
         return Ok(None);
     };
     let collector =
-        Collector::new(spec, &resource(&topology.app, instance)).map_err(|error| RunError {
+        OtlpExporter::new(spec, &resource(&topology.app, instance)).map_err(|error| RunError {
             ended: Ended::BadConfiguration,
             detail: format!(
                 "spans cannot be exported: {error}\nhint: correct [tracing], or leave it out"
@@ -56,7 +56,7 @@ pub(super) fn export(
 /// `OTEL_SERVICE_NAME` and `OTEL_RESOURCE_ATTRIBUTES` override the default attributes.
 fn resource(app: &str, instance: &str) -> Resource {
     let detected = Resource::builder().build();
-    let is_open = |key: &Key| {
+    let is_unset = |key: &Key| {
         detected
             .get(key)
             .is_none_or(|value| value.as_str().starts_with("unknown_service"))
@@ -66,17 +66,17 @@ fn resource(app: &str, instance: &str) -> Resource {
         .into_iter()
         .map(|(key, value)| KeyValue::new(key, value.to_owned()));
     Resource::builder()
-        .with_attributes(ours.filter(|pair| is_open(&pair.key)))
+        .with_attributes(ours.filter(|pair| is_unset(&pair.key)))
         .build()
 }
 
 #[derive(Debug)]
-struct Collector {
+struct OtlpExporter {
     otlp: opentelemetry_otlp::SpanExporter,
     connection: Arc<Connection>,
 }
 
-impl Collector {
+impl OtlpExporter {
     fn new(spec: &Tracing, resource: &Resource) -> Result<Self, HttpError> {
         let url = Url::parse(&spec.url)?;
         // Set here because the library would percent-decode the values.
@@ -94,7 +94,7 @@ impl Collector {
                     .enable_all()
                     .build()?,
             ),
-            trouble: Mutex::default(),
+            last_error: Mutex::default(),
         });
         let builder = opentelemetry_otlp::SpanExporter::builder()
             .with_http()
@@ -108,16 +108,16 @@ impl Collector {
     }
 }
 
-impl SpanExporter for Collector {
+impl SpanExporter for OtlpExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         let result = self.otlp.export(batch).await;
-        let trouble = self
+        let last_error = self
             .connection
-            .trouble
+            .last_error
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
             .take();
-        result.map_err(|error| trouble.map_or(error, OTelSdkError::InternalFailure))
+        result.map_err(|error| last_error.map_or(error, OTelSdkError::InternalFailure))
     }
 }
 
@@ -128,7 +128,7 @@ struct Connection {
     /// Driven by the exporter thread and not shared with handlers. `None` once dropped.
     runtime: Option<Runtime>,
     /// Why the last request failed. The library reports every failure as "network error".
-    trouble: Mutex<Option<String>>,
+    last_error: Mutex<Option<String>>,
 }
 
 #[async_trait::async_trait]
@@ -141,16 +141,19 @@ impl HttpClient for Connection {
                 .request(request.map(Full::new))
                 .await?
                 .into_parts();
-            let body = Limited::new(body, LONGEST_ANSWER).collect().await?;
+            let body = Limited::new(body, MAX_RESPONSE_BYTES).collect().await?;
             Ok::<_, HttpError>(Response::from_parts(head, body.to_bytes()))
         };
-        let runtime = self.runtime.as_ref().ok_or("the export has ended")?;
-        let answer = runtime.block_on(async { tokio::time::timeout(TIMEOUT, call).await });
-        let answer =
-            answer.unwrap_or_else(|_| Err(format!("no whole answer within {TIMEOUT:?}").into()));
-        *self.trouble.lock().unwrap_or_else(PoisonError::into_inner) =
-            answer.as_ref().err().map(|error| in_words(&**error));
-        answer
+        let runtime = self.runtime.as_ref().ok_or("the exporter has stopped")?;
+        let response = runtime.block_on(async { tokio::time::timeout(TIMEOUT, call).await });
+        let response = response
+            .unwrap_or_else(|_| Err(format!("no complete response within {TIMEOUT:?}").into()));
+        *self
+            .last_error
+            .lock()
+            .unwrap_or_else(PoisonError::into_inner) =
+            response.as_ref().err().map(|error| in_words(&**error));
+        response
     }
 }
 

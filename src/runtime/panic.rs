@@ -8,7 +8,7 @@ pub(super) struct AbortOnPanic;
 impl Drop for AbortOnPanic {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            tracing::error!("a panic ends the process; nothing was committed that is not whole");
+            tracing::error!("a panic ends the process; no partial transaction was committed");
             std::process::abort();
         }
     }

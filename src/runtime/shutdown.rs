@@ -90,19 +90,19 @@ mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
     #[test]
-    fn every_listener_is_told_once_whenever_it_came() {
-        let (shutdown, told) = (Shutdown::new(), Arc::new(AtomicUsize::new(0)));
+    fn listeners_are_called_once_even_if_added_after_shutdown() {
+        let (shutdown, calls) = (Shutdown::new(), Arc::new(AtomicUsize::new(0)));
         let listen = || {
-            let told = Arc::clone(&told);
+            let calls = Arc::clone(&calls);
             shutdown.on_drain(move || {
-                told.fetch_add(1, Ordering::SeqCst);
+                calls.fetch_add(1, Ordering::SeqCst);
             });
         };
         listen();
-        assert_eq!(told.load(Ordering::SeqCst), 0);
+        assert_eq!(calls.load(Ordering::SeqCst), 0);
         shutdown.drain();
         shutdown.drain();
         listen();
-        assert_eq!(told.load(Ordering::SeqCst), 2);
+        assert_eq!(calls.load(Ordering::SeqCst), 2);
     }
 }

@@ -19,12 +19,12 @@ use redrive_kafka::transaction::Patience;
 use redrive_topology::model::Topology;
 
 /// The timeout of one attempt, which also bounds the delay of a shutdown.
-const TRY: Duration = Duration::from_millis(500);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_millis(500);
 /// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(500);
 /// The wait is reported as an outage after this. Healthy brokers respond sooner, even on a busy
 /// machine.
-const TOLD_AFTER: Duration = Duration::from_secs(5);
+const REPORT_AFTER: Duration = Duration::from_secs(5);
 
 /// Verifies the topics, retrying until the brokers respond. Returns `None` on shutdown.
 pub(super) fn until_verified(
@@ -34,10 +34,10 @@ pub(super) fn until_verified(
     shutdown: &Shutdown,
 ) -> Result<Option<Verified>, RunError> {
     let inquiry = Inquiry::of(topology)?;
-    let ended = told_to_end(shutdown);
+    let ended = shutdown_channel(shutdown);
     let mut wait = Wait::begin(clock);
     loop {
-        let detail = match inquiry.attempt(TRY) {
+        let detail = match inquiry.attempt(ATTEMPT_TIMEOUT) {
             Ok(verified) => {
                 wait.over(accounts);
                 return Ok(Some(verified));
@@ -95,11 +95,11 @@ impl<'a> Starting<'a> {
 struct Wait {
     clock: Clock,
     since: Monotonic,
-    told: Told,
+    reported: OutageReported,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum OutageReported {
     No,
     Yes,
 }
@@ -109,14 +109,16 @@ impl Wait {
         Self {
             clock,
             since: clock.mono(),
-            told: Told::No,
+            reported: OutageReported::No,
         }
     }
 
     fn goes_on(&mut self, accounts: &mut [Account], detail: &str) {
         accounts.iter_mut().for_each(Account::starting);
-        if self.told == Told::No && self.clock.mono().since(self.since) >= TOLD_AFTER {
-            self.told = Told::Yes;
+        if self.reported == OutageReported::No
+            && self.clock.mono().since(self.since) >= REPORT_AFTER
+        {
+            self.reported = OutageReported::Yes;
             accounts
                 .iter()
                 .for_each(|account| account.broker_lost(detail));
@@ -124,15 +126,15 @@ impl Wait {
     }
 
     fn over(&mut self, accounts: &mut [Account]) {
-        if self.told == Told::Yes {
-            self.told = Told::No;
+        if self.reported == OutageReported::Yes {
+            self.reported = OutageReported::No;
             accounts.iter().for_each(Account::broker_found);
         }
     }
 }
 
 /// Returns a channel that closes on shutdown.
-fn told_to_end(shutdown: &Shutdown) -> Receiver<()> {
+fn shutdown_channel(shutdown: &Shutdown) -> Receiver<()> {
     let (ending, ended) = bounded(0);
     shutdown.on_drain(move || drop(ending));
     ended

@@ -80,10 +80,8 @@ pub(crate) enum WorkerError {
     /// The transactor failed to start.
     #[error(transparent)]
     Transactor(#[from] TransactorError),
-    #[error("the transactor cannot go on: {detail}")]
-    TransactorEnded {
-        detail: String,
-    },
+    #[error("the transactional producer failed: {detail}")]
+    TransactorEnded { detail: String },
 }
 
 /// Whether the event loop continues.
@@ -239,8 +237,8 @@ impl Worker {
     /// Feeds events to the engine and executes its actions, until it is idle or has handled a full
     /// burst.
     fn settle(&mut self) -> Result<Step, WorkerError> {
-        let mut heard = 0;
-        while heard < BURST && self.has_work() {
+        let mut handled = 0;
+        while handled < BURST && self.has_work() {
             // Read even if a tick is queued: a timer may be due on every iteration.
             if self.due.iter().all(|event| matches!(event, Event::Tick)) && self.may_read() {
                 self.read_next();
@@ -252,7 +250,7 @@ impl Worker {
                     return Ok(stop);
                 }
             }
-            heard += 1 + self.outcomes.len();
+            handled += 1 + self.outcomes.len();
             if !self.outcomes.is_empty() {
                 self.processor
                     .handle_outcomes(self.outcomes.drain(..), self.clock.now());
@@ -394,14 +392,14 @@ impl Worker {
             }
             Found::Position { epoch, loss } => {
                 // A repeated request gets a second response, by which time the lane has moved on.
-                let stands = self
+                let is_unmoved = self
                     .reading
                     .position(loss.id)
                     .is_some_and(|(_, next)| next == loss.from);
                 // Restarting the source would acknowledge a pending revocation too early. The
                 // request will be repeated.
                 let free = self.revoked.is_none() || loss.id.lane != Lane::Source;
-                if stands && free && self.epochs.is_current(loss.id.partition, epoch) {
+                if is_unmoved && free && self.epochs.is_current(loss.id.partition, epoch) {
                     self.account.records_lost(loss);
                     self.reading.begin_anew(loss.id, loss.to)?;
                     // Commit the new position even if no record follows, or the next owner would

@@ -57,7 +57,7 @@ mod tests {
     use crate::schema::Kind;
 
     #[test]
-    fn what_is_used_stays_and_the_rest_is_bounded_by_count_and_by_size() {
+    fn used_entries_stay_and_the_cache_is_bounded_by_count_and_size() {
         for (size, most) in [(10, 2_048), (1 << 20, 16)] {
             let mut cache = Cache::default();
             for id in 0..10_000 {

@@ -128,7 +128,7 @@ impl Epilogue {
             Ok(json) => mask
                 .secrets(Some(&json), &[])
                 .scrub_cut(std::mem::take(&mut failure.detail)),
-            Err(_) => "not told: the value has no JSON in which its masked fields could be found"
+            Err(_) => "withheld: the value cannot be converted to JSON to find its masked fields"
                 .to_owned(),
         };
     }

@@ -159,16 +159,17 @@ impl Opener {
 
     fn schema(&mut self, side: Side, name: SchemaName, awaited: &mut Awaited) -> Answer {
         if let SchemaName::Fingerprint(print) = name {
-            return self.given.get(&print).cloned().map_or(
-                Answer::Unknown("is none of `decode-schemas`"),
-                Answer::Known,
-            );
+            return self
+                .given
+                .get(&print)
+                .cloned()
+                .map_or(Answer::Unknown("is not in `decode-schemas`"), Answer::Known);
         }
         if let Some(schema) = self.seen.find((side, name)) {
             return Answer::Known(schema);
         }
         let Some(registry) = &self.registry else {
-            return Answer::Unknown("takes a `schema-registry`");
+            return Answer::Unknown("requires a `schema-registry`");
         };
         let subject = if side == Side::Key {
             &self.key_subject
@@ -265,11 +266,9 @@ impl Codec {
                 Ok(json) => rendered.value = json,
                 Err(Unread::Never(undecodable)) => rendered.why_not = Some(undecodable.detail),
                 Err(Unread::NotYet) => {
-                    rendered.why_not = Some(
-                        awaited
-                            .hindrance()
-                            .unwrap_or_else(|| "its schema has only just come".to_owned()),
-                    )
+                    rendered.why_not = Some(awaited.hindrance().unwrap_or_else(|| {
+                        "its schema has only just been fetched; try again".to_owned()
+                    }))
                 }
             }
         }

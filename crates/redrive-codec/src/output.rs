@@ -56,13 +56,13 @@ impl Writer {
             ..
         } = &*self.0
         else {
-            return Err("the schema of the output is no Avro with an id".to_owned());
+            return Err("the output schema is not an Avro schema with an id".to_owned());
         };
         let mut framed = Vec::with_capacity(json.len());
         framed.push(MAGIC);
         framed.extend(id.to_be_bytes());
         let unfit = |unfit: Unfit| {
-            format!("the work is done, but its answer does not fit schema `{id}`: {unfit}")
+            format!("the handler succeeded, but its response does not fit schema `{id}`: {unfit}")
         };
         schema.write(json, &mut framed).map_err(unfit)?;
         Ok(framed.into())

@@ -209,7 +209,7 @@ mod tests {
     use crate::frame::SchemaName;
 
     #[test]
-    fn an_any_within_an_any_without_end_has_no_json() {
+    fn deeply_nested_any_is_not_converted_to_json() {
         let schema = Schema::parse(
             r#"syntax = "proto3"; import "google/protobuf/any.proto"; message M { google.protobuf.Any a = 2; }"#,
             &[],

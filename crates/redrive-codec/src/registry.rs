@@ -25,7 +25,7 @@ mod question;
 mod request;
 
 /// The concurrency limit for first attempts, and separately for retries.
-const AT_A_TIME: usize = 8;
+const MAX_CONCURRENT_FETCHES: usize = 8;
 /// Schema parsers recurse, some with large stack frames.
 const STACK: usize = 16 << 20;
 
@@ -43,12 +43,12 @@ struct Shared {
     /// Separate from retries, so that failing lookups do not delay a new one.
     first_tries: Semaphore,
     further_tries: Semaphore,
-    book: Mutex<Book>,
+    book: Mutex<SchemaTable>,
     watchers: Mutex<Vec<Box<dyn Fn() + Send>>>,
 }
 
 #[derive(Default)]
-struct Book {
+struct SchemaTable {
     known: Cache<(SchemaName, Subject)>,
     open: BTreeMap<Wanted, Ticket>,
 }
@@ -117,18 +117,19 @@ impl Registry {
         let shared = Arc::new(Shared {
             client: Client::new(settings).map_err(failed)?,
             unknown_after: settings.unknown_after,
-            first_tries: Semaphore::new(AT_A_TIME),
-            further_tries: Semaphore::new(AT_A_TIME),
+            first_tries: Semaphore::new(MAX_CONCURRENT_FETCHES),
+            further_tries: Semaphore::new(MAX_CONCURRENT_FETCHES),
             book: Mutex::default(),
             watchers: Mutex::default(),
         });
-        let ((alive, ended), (tell, started)) = (oneshot::channel(), crossbeam_channel::bounded(1));
+        let ((alive, ended), (started_sender, started)) =
+            (oneshot::channel(), crossbeam_channel::bounded(1));
         let work = move || match Builder::new_current_thread().enable_all().build() {
             Ok(runtime) => {
-                let _ = tell.send(Ok(runtime.handle().clone()));
+                let _ = started_sender.send(Ok(runtime.handle().clone()));
                 let _ = runtime.block_on(ended);
             }
-            Err(error) => drop(tell.send(Err(error))),
+            Err(error) => drop(started_sender.send(Err(error))),
         };
         let thread = thread::Builder::new()
             .name("schema-registry".to_owned())
@@ -190,7 +191,7 @@ impl Registry {
         )
     }
 
-    fn ticket(&self, book: &mut Book, wanted: Wanted) -> Ticket {
+    fn ticket(&self, book: &mut SchemaTable, wanted: Wanted) -> Ticket {
         let ticket = book.open.entry(wanted).or_insert_with_key(|wanted| {
             let (wanted, state) = (wanted.clone(), Mutex::new(State::Asked));
             let question = Arc::new(Question {

@@ -56,7 +56,11 @@ fn decoded(
             ..
         },
     ] = records;
-    assert_eq!(after.as_deref(), Some(value.as_bytes()), "the bytes stay");
+    assert_eq!(
+        after.as_deref(),
+        Some(value.as_bytes()),
+        "the bytes are unchanged"
+    );
     decoded.map(|decoded| *decoded)
 }
 
@@ -65,7 +69,7 @@ fn text(text: &'static str) -> Option<Found> {
 }
 
 #[test]
-fn each_place_is_read_for_what_it_is_named_for() {
+fn each_pointer_fills_its_configured_field() {
     let value = r#"{"id":"e-1","op":7,"new":8,"old":9,"customer":"c\u00e9"}"#;
     let found = decoded(&mut codec(EVERYTHING), Lane::Source, value)
         .unwrap()
@@ -82,7 +86,7 @@ fn each_place_is_read_for_what_it_is_named_for() {
 }
 
 #[test]
-fn the_first_version_that_exists_is_told_with_its_place_in_the_list() {
+fn the_first_present_version_is_returned_with_its_index() {
     let mut codec = codec(EVERYTHING);
     let mut version = |value| {
         decoded(&mut codec, Lane::Source, value)
@@ -102,7 +106,7 @@ fn the_first_version_that_exists_is_told_with_its_place_in_the_list() {
 }
 
 #[test]
-fn a_tier_is_read_for_what_does_not_travel_with_the_record() {
+fn tier_records_are_decoded_only_for_ordering_fields() {
     let found = decoded(
         &mut codec(EVERYTHING),
         TIER,
@@ -124,7 +128,7 @@ fn a_tier_is_read_for_what_does_not_travel_with_the_record() {
 }
 
 #[test]
-fn a_value_that_is_none_is_told_wherever_it_was_to_be_read() {
+fn invalid_json_is_reported_on_every_decoded_lane() {
     for keys in [EVERYTHING, "decode = \"json\""] {
         let told = decoded(&mut codec(keys), Lane::Source, "{\"id\":")
             .unwrap()
@@ -157,7 +161,7 @@ fn tombstones_requests_and_plain_bytes_are_not_read() {
 }
 
 #[test]
-fn what_is_found_shares_the_bytes_of_the_value() {
+fn extracted_fields_share_the_bytes_of_the_value() {
     let value =
         Bytes::from(r#"{"id":"e-1","op":"","new":-0,"old":{},"customer":"a\tb"}"#.to_owned());
     let mut records = [Record {
@@ -183,6 +187,6 @@ fn what_is_found_shares_the_bytes_of_the_value() {
     };
     assert!(inside(&event_id.unwrap()));
     assert_eq!(operation_id, text(""));
-    assert_eq!(order_key, text("a\tb"), "escaped, so it is written anew");
+    assert_eq!(order_key, text("a\tb"), "escaped, so it is copied");
     assert_eq!(version, Some((0, Found::Whole(Bytes::from_static(b"0")))));
 }

@@ -54,7 +54,7 @@ pub enum BuildHandlerError {
         why: String,
     },
     /// The HTTP client cannot be created.
-    #[error("the HTTP client cannot be made: {why}")]
+    #[error("cannot create the HTTP client: {why}")]
     Client {
         /// The client's error message.
         why: String,

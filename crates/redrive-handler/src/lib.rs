@@ -39,7 +39,7 @@ pub use registry::Handlers;
 /// use redrive_core::class::{Class, ReasonName};
 /// use redrive_core::event::Delivery;
 /// use redrive_core::outcome::Outcome;
-/// use crate::{AnyHandler, Handler, Handlers};
+/// use redrive_handler::{Handler, Handlers};
 ///
 /// const NO_VALUE: ReasonName = ReasonName::from_static("no-value");
 ///

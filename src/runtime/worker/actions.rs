@@ -171,7 +171,7 @@ impl Worker {
             fail_point!(Formed);
             self.transactor.transact(transaction, group);
         } else {
-            let detail = "this worker is no member of the group at the moment".to_owned();
+            let detail = "this worker is not currently a member of the group".to_owned();
             let result = TransactionResult::Aborted(AbortCause::Passing { detail });
             self.transacted(id, result);
         }

@@ -86,7 +86,7 @@ impl Reading {
             return Met::Nothing;
         };
         if let Some(records) = self.decoder.release(id, most) {
-            return self.meet(id, epoch, records);
+            return self.complete(id, epoch, records);
         }
         let fetch = match id.lane {
             Lane::Source => self.source.fetch(id.partition, most),
@@ -95,7 +95,7 @@ impl Reading {
         match fetch {
             Fetch::Records(records) => {
                 let records = self.decoder.admit(id, records);
-                self.meet(id, epoch, records)
+                self.complete(id, epoch, records)
             }
             Fetch::Empty => Met::Nothing,
             Fetch::OutOfRange { next } => match self.position(id) {
@@ -109,7 +109,7 @@ impl Reading {
         }
     }
 
-    fn meet(&mut self, id: LaneId, epoch: Epoch, records: Vec<Record>) -> Met {
+    fn complete(&mut self, id: LaneId, epoch: Epoch, records: Vec<Record>) -> Met {
         if records.is_empty() {
             return Met::Nothing;
         }
@@ -136,8 +136,8 @@ impl Reading {
         let mut passed = self.source.passed(&source)?;
         passed.extend(self.tiers.passed(&tiers)?);
         let demands = &self.demands;
-        let told = |(id, next)| demands.of(id).map(|demand| (id, demand.epoch, next));
-        Ok(passed.into_iter().filter_map(told).collect())
+        let with_epoch = |(id, next)| demands.of(id).map(|demand| (id, demand.epoch, next));
+        Ok(passed.into_iter().filter_map(with_epoch).collect())
     }
 
     /// The topic and next offset of an open lane.

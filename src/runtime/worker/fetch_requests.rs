@@ -13,12 +13,12 @@ pub(crate) struct Demand {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Attention {
+enum LaneState {
     /// The lane may have records.
-    InLine,
+    Queued,
     /// The last fetch was empty, but the position may have advanced, such as past a transaction
     /// marker.
-    Stirred,
+    JustPolled,
     Quiet,
 }
 
@@ -26,18 +26,18 @@ enum Attention {
 /// client than it can process.
 #[derive(Debug, Default)]
 pub(crate) struct Demands {
-    open: BTreeMap<LaneId, (Demand, Attention)>,
+    open: BTreeMap<LaneId, (Demand, LaneState)>,
     /// One queue for the source and one for the tiers. They alternate, so that due retries do not
     /// wait for the backlog of all partitions.
-    lines: [Line; 2],
+    queues: [LaneQueue; 2],
     tiers_next: bool,
     /// Where the next round-robin check of quiet lanes starts.
-    rotor: usize,
+    next_quiet: usize,
 }
 
 impl Demands {
     pub(crate) fn add(&mut self, id: LaneId, demand: Demand) {
-        self.open.insert(id, (demand, Attention::Quiet));
+        self.open.insert(id, (demand, LaneState::Quiet));
     }
 
     pub(crate) fn of(&self, id: LaneId) -> Option<Demand> {
@@ -51,9 +51,9 @@ impl Demands {
     /// Queues a lane that may have records.
     pub(crate) fn line_up(&mut self, id: LaneId) {
         if let Some((_, attention)) = self.open.get_mut(&id)
-            && std::mem::replace(attention, Attention::InLine) != Attention::InLine
+            && std::mem::replace(attention, LaneState::Queued) != LaneState::Queued
         {
-            let [source, tiers] = &mut self.lines;
+            let [source, tiers] = &mut self.queues;
             if id.lane == Lane::Source {
                 source.join(id)
             } else {
@@ -63,11 +63,11 @@ impl Demands {
     }
 
     pub(crate) fn has_line(&self) -> bool {
-        self.lines.iter().any(|line| !line.waiting.is_empty())
+        self.queues.iter().any(|line| !line.waiting.is_empty())
     }
 
     pub(crate) fn next_in_line(&mut self) -> Option<LaneId> {
-        let [source, tiers] = &mut self.lines;
+        let [source, tiers] = &mut self.queues;
         let (first, second) = if self.tiers_next {
             (tiers, source)
         } else {
@@ -84,27 +84,27 @@ impl Demands {
     pub(crate) fn stir(&mut self, id: LaneId) {
         self.open
             .entry(id)
-            .and_modify(|(_, attention)| *attention = Attention::Stirred);
+            .and_modify(|(_, attention)| *attention = LaneState::JustPolled);
     }
 
     /// Returns lanes that are not queued: those read since the last call, and up to `quiet` others
     /// in round-robin order.
     pub(crate) fn idle(&mut self, quiet: usize) -> Vec<LaneId> {
-        let from = if quiet.max(self.rotor) >= self.open.len() {
+        let from = if quiet.max(self.next_quiet) >= self.open.len() {
             0
         } else {
-            self.rotor
+            self.next_quiet
         };
-        self.rotor = from.saturating_add(quiet);
+        self.next_quiet = from.saturating_add(quiet);
         let chosen =
             self.open
                 .iter_mut()
                 .enumerate()
                 .filter_map(|(place, (id, (_, attention)))| match attention {
-                    Attention::InLine => None,
-                    Attention::Quiet => (from..self.rotor).contains(&place).then_some(*id),
-                    Attention::Stirred => {
-                        *attention = Attention::Quiet;
+                    LaneState::Queued => None,
+                    LaneState::Quiet => (from..self.next_quiet).contains(&place).then_some(*id),
+                    LaneState::JustPolled => {
+                        *attention = LaneState::Quiet;
                         Some(*id)
                     }
                 });
@@ -113,7 +113,7 @@ impl Demands {
 
     pub(crate) fn give_up(&mut self, partition: Partition) {
         self.open.retain(|id, _| id.partition != partition);
-        self.lines
+        self.queues
             .iter_mut()
             .for_each(|line| line.waiting.retain(|id| id.partition != partition));
     }
@@ -121,18 +121,18 @@ impl Demands {
 
 /// The most consecutive reads of one lane. They give a transaction many records from few
 /// partitions, which matters because the client sends one request per partition.
-const IN_A_ROW: usize = 16;
+const MAX_CONSECUTIVE_READS: usize = 16;
 
 #[derive(Debug, Default)]
-struct Line {
+struct LaneQueue {
     waiting: VecDeque<LaneId>,
     last: Option<LaneId>,
     in_a_row: usize,
 }
 
-impl Line {
+impl LaneQueue {
     fn join(&mut self, id: LaneId) {
-        if self.last == Some(id) && self.in_a_row < IN_A_ROW {
+        if self.last == Some(id) && self.in_a_row < MAX_CONSECUTIVE_READS {
             self.waiting.push_front(id);
         } else {
             self.waiting.push_back(id);
@@ -177,13 +177,13 @@ mod tests {
     }
 
     #[test]
-    fn lanes_that_are_wanted_have_one_turn_each_in_the_order_in_which_they_woke() {
+    fn requested_lanes_are_read_once_in_wake_order() {
         let mut demands = of_five_lanes();
         [3, 1, 3, 7, 2, 0]
             .into_iter()
             .for_each(|partition| demands.line_up(lane(partition)));
         demands.give_up(Partition(2));
-        assert_eq!(demands.idle(9), [lane(4)], "nobody is read before its turn");
+        assert_eq!(demands.idle(9), [lane(4)], "queued lanes are not idle");
         assert_eq!(
             Vec::from_iter(std::iter::from_fn(|| demands.next_in_line())),
             [3, 1, 0].map(lane)
@@ -211,7 +211,7 @@ mod tests {
             .for_each(|id| demands.line_up(id));
         for wanted in [0, 1, 0]
             .into_iter()
-            .flat_map(|partition| [lane(partition), tier].repeat(IN_A_ROW))
+            .flat_map(|partition| [lane(partition), tier].repeat(MAX_CONSECUTIVE_READS))
         {
             assert_eq!(demands.next_in_line(), Some(wanted));
             demands.line_up(wanted);
@@ -219,7 +219,7 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_that_stirred_is_looked_at_next_and_quiet_ones_in_turn() {
+    fn idle_returns_just_polled_lanes_and_rotates_through_quiet_ones() {
         let mut demands = of_five_lanes();
         demands.line_up(lane(4));
         demands.next_in_line();

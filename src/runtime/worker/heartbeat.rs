@@ -83,7 +83,7 @@ impl Herald {
             lateness: self.mean_lateness(&telemetry),
             tasks: processor
                 .task_statuses(now)
-                .map(|(task, status)| (task.0, news(status, &telemetry)))
+                .map(|(task, status)| (task.0, task_heartbeat(status, &telemetry)))
                 .collect(),
         };
         account.complete(&mut bulletin);
@@ -139,7 +139,7 @@ impl Drop for Herald {
     }
 }
 
-fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
+fn task_heartbeat(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
     let (offset, taken) = status.source.map_or((0, 0), |(offset, taken)| {
         (offset.0, u64::try_from(taken).unwrap_or(u64::MAX))
     });
@@ -152,14 +152,14 @@ fn news(status: TaskStatus, telemetry: &Telemetry) -> TaskNews {
             queued,
         },
     )| {
-        let news = HeadNews {
+        let summary = HeadNews {
             offset: offset.0,
             stamp: stamp.as_millis(),
             due: due.as_millis(),
             queued,
             stood: 0,
         };
-        (telemetry.lane_label(lane).to_owned(), news)
+        (telemetry.lane_label(lane).to_owned(), summary)
     };
     TaskNews {
         progress: Progress {

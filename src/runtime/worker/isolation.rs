@@ -8,7 +8,7 @@ use redrive_core::position::WriterId;
 use redrive_core::time::Monotonic;
 
 /// Shared by all topologies in the process, because a crash ends them all.
-static ARBITER: LazyLock<Mutex<IsolationLock>> = LazyLock::new(Mutex::default);
+static ISOLATION_LOCK: LazyLock<Mutex<IsolationLock>> = LazyLock::new(Mutex::default);
 
 /// How often a worker with no request checks the lock. This avoids locking for each record.
 const ASK_EVERY: Duration = Duration::from_millis(50);
@@ -16,7 +16,7 @@ const ASK_EVERY: Duration = Duration::from_millis(50);
 #[derive(Debug)]
 pub(crate) struct Seat {
     worker: WriterId,
-    floor: IsolationGrant,
+    grant: IsolationGrant,
     ask_at: Monotonic,
 }
 
@@ -24,7 +24,7 @@ impl Seat {
     pub(crate) fn new(worker: WriterId) -> Self {
         Self {
             worker,
-            floor: IsolationGrant::Shared,
+            grant: IsolationGrant::Shared,
             ask_at: Monotonic::default(),
         }
     }
@@ -32,24 +32,26 @@ impl Seat {
     /// Returns the grant if it has changed. The engine must receive it before any other event.
     pub(crate) fn ask(
         &mut self,
-        stance: IsolationRequest,
+        request: IsolationRequest,
         now: Monotonic,
     ) -> Option<IsolationGrant> {
-        if self.floor == IsolationGrant::Shared && !stance.wants && now < self.ask_at {
+        if self.grant == IsolationGrant::Shared && !request.wants && now < self.ask_at {
             return None;
         }
         self.ask_at = now.plus(ASK_EVERY);
-        let floor = arbiter().hear(self.worker, stance);
-        (std::mem::replace(&mut self.floor, floor) != floor).then_some(floor)
+        let grant = isolation_lock().hear(self.worker, request);
+        (std::mem::replace(&mut self.grant, grant) != grant).then_some(grant)
     }
 }
 
 impl Drop for Seat {
     fn drop(&mut self) {
-        arbiter().leaves(self.worker);
+        isolation_lock().leaves(self.worker);
     }
 }
 
-fn arbiter() -> MutexGuard<'static, IsolationLock> {
-    ARBITER.lock().unwrap_or_else(PoisonError::into_inner)
+fn isolation_lock() -> MutexGuard<'static, IsolationLock> {
+    ISOLATION_LOCK
+        .lock()
+        .unwrap_or_else(PoisonError::into_inner)
 }

@@ -38,7 +38,7 @@ pub(crate) enum Note {
 /// A lane added after step 2 finds the flag clear and sends a new message.
 #[derive(Debug)]
 pub(crate) struct Wakes {
-    under_way: AtomicBool,
+    is_pending: AtomicBool,
     consumer: AtomicBool,
     lanes: Mutex<BTreeSet<LaneId>>,
     notes: Sender<Note>,
@@ -46,9 +46,9 @@ pub(crate) struct Wakes {
 
 impl Wakes {
     pub(crate) fn new(notes: Sender<Note>) -> Arc<Self> {
-        let (under_way, consumer) = (AtomicBool::new(false), AtomicBool::new(false));
+        let (is_pending, consumer) = (AtomicBool::new(false), AtomicBool::new(false));
         Arc::new(Self {
-            under_way,
+            is_pending,
             consumer,
             lanes: Mutex::new(BTreeSet::new()),
             notes,
@@ -57,7 +57,7 @@ impl Wakes {
 
     /// Takes the lanes woken since the last call. Call this on [`Note::Wake`].
     pub(crate) fn take_lanes(&self) -> BTreeSet<LaneId> {
-        self.under_way.store(false, Ordering::SeqCst);
+        self.is_pending.store(false, Ordering::SeqCst);
         std::mem::take(&mut *self.lanes.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
@@ -67,7 +67,7 @@ impl Wakes {
     }
 
     fn send(&self) {
-        if !self.under_way.swap(true, Ordering::SeqCst) {
+        if !self.is_pending.swap(true, Ordering::SeqCst) {
             // Fails only if the worker has stopped.
             let _ = self.notes.send(Note::Wake);
         }
@@ -125,7 +125,7 @@ mod tests {
     };
 
     #[test]
-    fn many_wakes_are_one_note() {
+    fn wakes_are_coalesced_into_one_message() {
         let (notes, inbox) = channel();
         let wakes = Wakes::new(notes);
         wakes.lane(LANE);
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_wake_after_the_note_was_taken_sends_the_next() {
+    fn a_wake_after_the_message_was_taken_sends_another() {
         let (notes, inbox) = channel();
         let wakes = Wakes::new(notes);
         wakes.lane(LANE);

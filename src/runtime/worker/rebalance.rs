@@ -123,7 +123,7 @@ impl Worker {
                     all,
                 });
                 self.due.push_back(Event::Revoked(partitions));
-                self.answer_if_given()?;
+                self.acknowledge_if_released()?;
             }
             GroupChange::Lost(partitions) => {
                 fail_point!(Lost);
@@ -139,7 +139,7 @@ impl Worker {
                         .open
                         .retain(|partition| !partitions.contains(partition));
                 }
-                self.answer_if_given()?;
+                self.acknowledge_if_released()?;
                 self.due.push_back(Event::Lost(partitions));
             }
         }
@@ -179,12 +179,12 @@ impl Worker {
         if let Some(revoked) = self.revoked.as_mut() {
             revoked.open.remove(&partition);
         }
-        self.answer_if_given()
+        self.acknowledge_if_released()
     }
 
     /// Acknowledges the revocation once the engine has released all its tasks. The group accepts
     /// only one acknowledgement.
-    fn answer_if_given(&mut self) -> Result<(), WorkerError> {
+    fn acknowledge_if_released(&mut self) -> Result<(), WorkerError> {
         if let Some(revoked) = self.revoked.take_if(|revoked| revoked.open.is_empty()) {
             self.reading.source.answer(&revoked.all)?;
             fail_point!(GivenBack);

@@ -91,7 +91,7 @@ impl Worker {
             },
         )?;
         starting.over();
-        let looked = || {
+        let result_sink = || {
             let (answers, abort) = (notes.clone(), AbortOnPanic);
             move |found| {
                 // As above.
@@ -99,25 +99,30 @@ impl Worker {
                 let _ = answers.send(Note::Looked(found));
             }
         };
-        let lookup = Lookup::start(kafka, pipeline, KeyHasher::new(settings.seed), looked())?;
+        let lookup = Lookup::start(
+            kafka,
+            pipeline,
+            KeyHasher::new(settings.seed),
+            result_sink(),
+        )?;
         // Every other start resolves to a later offset if it is resolved again.
         if pipeline.start != Start::Earliest {
             account.await_start_offsets();
             lookup.await_start_offsets();
         }
-        let archivist = Archivist::start(kafka, pipeline, Arc::clone(&epochs), looked())?;
-        let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), looked());
+        let archivist = Archivist::start(kafka, pipeline, Arc::clone(&epochs), result_sink())?;
+        let recaller = || Recaller::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let recaller = pipeline.policy.order.holds().then(recaller).transpose()?;
-        let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), looked());
+        let sweeper = |_| Sweeper::start(kafka, pipeline, Arc::clone(&epochs), result_sink());
         let sweeper = pipeline
             .policy
             .order
             .forget_after
             .map(sweeper)
             .transpose()?;
-        let told = notes.clone();
+        let schema_sender = notes.clone();
         // Sending fails only if the worker has stopped.
-        codec.watch(move || drop(told.send(Note::Schemas)));
+        codec.watch(move || drop(schema_sender.send(Note::Schemas)));
         let wakes = Wakes::new(notes.clone());
         let wake = || -> Arc<dyn Wake> { wakes.clone() };
         let tiers = Lanes::new(kafka, pipeline, settings.partitions, wake())?;

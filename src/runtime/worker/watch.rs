@@ -11,13 +11,13 @@ use redrive_ops::http::health::Transacting;
 #[derive(Debug)]
 pub(super) struct Watch {
     at: Option<Transacting>,
-    told: Told,
+    reported: SlowReported,
 }
 
 /// Whether slow transactions have been reported. In an outage all are slow, so this is reported
 /// once.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Told {
+enum SlowReported {
     No,
     Yes,
 }
@@ -34,7 +34,7 @@ impl Default for Watch {
     fn default() -> Self {
         Self {
             at: None,
-            told: Told::No,
+            reported: SlowReported::No,
         }
     }
 }
@@ -65,19 +65,19 @@ impl Worker {
     pub(super) fn ended(&mut self, ended: Ended) {
         self.note_transaction(None);
         match ended {
-            Ended::Answered => self.watch.told = Told::No,
+            Ended::Answered => self.watch.reported = SlowReported::No,
             Ended::GivenUp => {}
         }
     }
 
     /// Reports a slow transaction once.
     pub(super) fn watch_transaction(&mut self) {
-        let (Some(transacting), Told::No) = (self.watch.at, self.watch.told) else {
+        let (Some(transacting), SlowReported::No) = (self.watch.at, self.watch.reported) else {
             return;
         };
         let age = self.clock.mono().since(transacting.since);
         if age > transacting.late_after() {
-            self.watch.told = Told::Yes;
+            self.watch.reported = SlowReported::Yes;
             self.account.transaction_late(age);
         }
     }

@@ -6,11 +6,11 @@ use super::{Field, Meaning, Schema, Type, TypeId};
 /// The nesting limit for records, arrays and maps. Each level takes a stack frame.
 pub(super) const DEEPEST: usize = 512;
 /// Some values take no bytes, so a short input can encode any number of them. The limit is this
-/// many values, plus [`VALUES_A_BYTE`] per byte.
+/// many values, plus [`VALUES_PER_BYTE`] per byte.
 const FREE_VALUES: usize = 100_000;
-const VALUES_A_BYTE: usize = 4;
+const VALUES_PER_BYTE: usize = 4;
 /// The number of field offsets in an [`Outline`].
-const OUTLINED: usize = 32;
+const RECORDED_FIELDS: usize = 32;
 
 const TEXT: &str = "a length, and so many bytes of UTF-8";
 
@@ -61,12 +61,12 @@ pub(super) struct Cursor<'a> {
 /// The offsets of a top-level record's first fields. Validation records them, so that lookups can
 /// skip ahead.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Outline([usize; OUTLINED]);
+pub(crate) struct Outline([usize; RECORDED_FIELDS]);
 
 impl Outline {
     /// The index and byte offset of the last recorded field at or before `field`.
     pub(super) fn nearest(&self, field: usize) -> Option<(usize, usize)> {
-        let noted = field.min(OUTLINED - 1);
+        let noted = field.min(RECORDED_FIELDS - 1);
         self.0.get(noted).map(|start| (noted, *start))
     }
 }
@@ -83,7 +83,7 @@ impl Schema {
 
     /// Like [`Self::check`], but also returns the field offsets.
     pub(crate) fn outline(&self, bytes: &[u8]) -> Result<Outline, NotAvro> {
-        let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; OUTLINED]);
+        let (mut cursor, mut starts) = (Cursor::new(self, bytes), [0; RECORDED_FIELDS]);
         let root = cursor.begin(self.root, 0)?;
         if let Type::Record { fields, .. } = root {
             for (place, field) in fields.iter().enumerate() {
@@ -103,7 +103,7 @@ impl Schema {
 /// The most values allowed in an input of this length.
 pub(super) const fn most_values(bytes: usize) -> usize {
     bytes
-        .saturating_mul(VALUES_A_BYTE)
+        .saturating_mul(VALUES_PER_BYTE)
         .saturating_add(FREE_VALUES)
 }
 
@@ -152,7 +152,7 @@ impl<'a> Cursor<'a> {
             .checked_sub(1)
             .ok_or_else(|| self.flaw("the end: it has far more values than bytes"))?;
         if depth > DEEPEST {
-            return Err(self.flaw("a value within no more than 512 others"));
+            return Err(self.flaw("a value nested at most 512 levels deep"));
         }
         let mut of = self.schema.type_of(of);
         if let Type::Union(branches) = of {

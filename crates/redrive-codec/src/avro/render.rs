@@ -40,8 +40,8 @@ impl Render<'_> {
             Item::Whole { number, .. } => self.scalar(&number),
             Item::Float(number) if number.is_finite() => self.scalar(&number),
             Item::Double(number) if number.is_finite() => self.scalar(&number),
-            Item::Float(number) => self.scalar(endless(number.into())),
-            Item::Double(number) => self.scalar(endless(number)),
+            Item::Float(number) => self.scalar(non_finite(number.into())),
+            Item::Double(number) => self.scalar(non_finite(number)),
             Item::Bytes(bytes, meaning) => self.scalar(&in_letters(bytes, meaning)),
             Item::Text(text) | Item::Symbol(text) => self.scalar(text),
             Item::Array(items) => self.blocks(*b"[]", items, depth)?,
@@ -94,7 +94,7 @@ impl Render<'_> {
 
     fn within_bounds(&self) -> Result<(), NotAvro> {
         if self.json.len() > LARGEST_JSON {
-            Err(self.cursor.flaw("the end: it is 16 MiB of JSON by now"))
+            Err(self.cursor.flaw("the end: it exceeds 16 MiB of JSON"))
         } else {
             Ok(())
         }
@@ -102,7 +102,7 @@ impl Render<'_> {
 }
 
 /// The string for a non-finite number, as in Protobuf's JSON mapping.
-fn endless(number: f64) -> &'static str {
+fn non_finite(number: f64) -> &'static str {
     match (number.is_nan(), number > 0.0) {
         (true, _) => "NaN",
         (false, true) => "Infinity",

@@ -31,7 +31,7 @@ impl Schema {
     pub fn write(&self, json: &[u8], avro: &mut Vec<u8>) -> Result<(), Unfit> {
         let value = serde_json::from_slice(json).map_err(|error| {
             unfit(format!(
-                "JSON of up to 128 levels, and is none in line {}, column {}",
+                "valid JSON of up to 128 levels (error at line {}, column {})",
                 error.line(),
                 error.column()
             ))
@@ -41,13 +41,13 @@ impl Schema {
             avro,
             values_left: most_values(json.len()),
         }
-        .value(self.root, &value, Spelling::Mapping, 0)
+        .value(self.root, &value, BytesEncoding::Mapping, 0)
     }
 }
 
 /// How bytes are represented in JSON.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Spelling {
+enum BytesEncoding {
     /// As in [`Schema::to_json`].
     Mapping,
     /// As in a field default: one character per byte.
@@ -66,7 +66,7 @@ impl Write<'_> {
         &mut self,
         of: TypeId,
         json: &Value,
-        spelling: Spelling,
+        encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
         let left = self
@@ -77,30 +77,30 @@ impl Write<'_> {
             left.ok_or_else(|| unfit("simpler: it takes too many tries, levels or bytes"))?;
         let of = self.schema.type_of(of);
         match (of, json) {
-            (Type::Union(branches), _) => self.branch(branches, json, spelling, depth),
+            (Type::Union(branches), _) => self.branch(branches, json, encoding, depth),
             (Type::Record { fields, .. }, Value::Object(members)) => {
-                self.record(fields, members, spelling, depth + 1)
+                self.record(fields, members, encoding, depth + 1)
             }
             (Type::Array(items), Value::Array(all)) => {
                 self.block(all.iter().enumerate(), |this, (place, item)| {
-                    this.value(*items, item, spelling, depth + 1)
+                    this.value(*items, item, encoding, depth + 1)
                         .map_err(|unfit| unfit.within(&place.to_string()))
                 })
             }
             (Type::Map(values), Value::Object(all)) => {
                 self.block(all.iter(), |this, (key, value)| {
                     this.counted(key.as_bytes());
-                    this.value(*values, value, spelling, depth + 1)
+                    this.value(*values, value, encoding, depth + 1)
                         .map_err(|unfit| unfit.within("*"))
                 })
             }
             _ => self
-                .scalar(of, json, spelling)
-                .ok_or_else(|| unfit(in_words(of))),
+                .scalar(of, json, encoding)
+                .ok_or_else(|| unfit(describe_type(of))),
         }
     }
 
-    fn scalar(&mut self, of: &Type, json: &Value, spelling: Spelling) -> Option<()> {
+    fn scalar(&mut self, of: &Type, json: &Value, encoding: BytesEncoding) -> Option<()> {
         match of {
             Type::Null => json.as_null()?,
             Type::Boolean => self.avro.push(json.as_bool()?.into()),
@@ -118,10 +118,10 @@ impl Write<'_> {
             }
             Type::Double => self.avro.extend(double(json)?.to_le_bytes()),
             Type::String => self.counted(json.as_str()?.as_bytes()),
-            Type::Bytes(meaning) => self.counted(&bytes(json, *meaning, None, spelling)?),
+            Type::Bytes(meaning) => self.counted(&bytes(json, *meaning, None, encoding)?),
             Type::Fixed { size, meaning, .. } => {
                 self.avro.extend(
-                    bytes(json, *meaning, Some(*size), spelling)
+                    bytes(json, *meaning, Some(*size), encoding)
                         .filter(|bytes| bytes.len() == *size)?,
                 );
             }
@@ -138,13 +138,13 @@ impl Write<'_> {
         &mut self,
         branches: &[TypeId],
         json: &Value,
-        spelling: Spelling,
+        encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
         let (schema, begin) = (self.schema, self.avro.len());
-        let rank = |branch: TypeId| match (schema.type_of(branch), spelling) {
-            (Type::Double, Spelling::Mapping) => 1,
-            (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, Spelling::Mapping) => 2,
+        let rank = |branch: TypeId| match (schema.type_of(branch), encoding) {
+            (Type::Double, BytesEncoding::Mapping) => 1,
+            (Type::Float | Type::Bytes(_) | Type::Fixed { .. }, BytesEncoding::Mapping) => 2,
             _ => 0,
         };
         let mut deepest: Option<Unfit> = None;
@@ -155,7 +155,7 @@ impl Write<'_> {
                 .filter(|(_, branch)| rank(**branch) == turn)
             {
                 self.count(place);
-                let Err(unfit) = self.value(*branch, json, spelling, depth) else {
+                let Err(unfit) = self.value(*branch, json, encoding, depth) else {
                     return Ok(());
                 };
                 if self.values_left == 0 {
@@ -170,7 +170,7 @@ impl Write<'_> {
         let all = || {
             branches
                 .iter()
-                .map(|branch| in_words(schema.type_of(*branch)))
+                .map(|branch| describe_type(schema.type_of(*branch)))
                 .collect::<Vec<_>>()
                 .join(" or ")
         };
@@ -181,7 +181,7 @@ impl Write<'_> {
         &mut self,
         fields: &[Field],
         members: &Map<String, Value>,
-        spelling: Spelling,
+        encoding: BytesEncoding,
         depth: usize,
     ) -> Result<(), Unfit> {
         let mut used = 0;
@@ -191,12 +191,14 @@ impl Write<'_> {
                 .or_else(|| field.aliases.iter().find_map(|alias| members.get(alias)));
             used += usize::from(member.is_some());
             let written = match (member, &field.default) {
-                (Some(member), _) => self.value(field.of, member, spelling, depth),
-                (None, Some(default)) => self.value(field.of, default, Spelling::Default, depth),
+                (Some(member), _) => self.value(field.of, member, encoding, depth),
+                (None, Some(default)) => {
+                    self.value(field.of, default, BytesEncoding::Default, depth)
+                }
                 // Many JSON writers omit nulls.
                 (None, None) => self
-                    .value(field.of, &Value::Null, spelling, depth)
-                    .map_err(|_| unfit("there")),
+                    .value(field.of, &Value::Null, encoding, depth)
+                    .map_err(|_| unfit("present")),
             };
             written.map_err(|unfit| unfit.within(&field.name))?;
         }
@@ -265,10 +267,10 @@ fn bytes(
     json: &Value,
     meaning: Meaning,
     size: Option<usize>,
-    spelling: Spelling,
+    encoding: BytesEncoding,
 ) -> Option<Vec<u8>> {
     match (meaning, json) {
-        _ if spelling == Spelling::Default => json
+        _ if encoding == BytesEncoding::Default => json
             .as_str()?
             .chars()
             .map(|letter| letter.try_into().ok())
@@ -300,7 +302,7 @@ fn bytes(
     }
 }
 
-fn in_words(of: &Type) -> String {
+fn describe_type(of: &Type) -> String {
     let words = match of {
         Type::Null => "null",
         Type::Boolean => "a boolean",
@@ -317,7 +319,7 @@ fn in_words(of: &Type) -> String {
             ..
         } => {
             return format!(
-                "a decimal of up to {precision} digits, {scale} of them behind the point, best as a string"
+                "a decimal of up to {precision} digits, {scale} of them after the decimal point, best as a string"
             );
         }
         Type::Fixed {

@@ -199,8 +199,8 @@ impl<'d> Scanner<'d> {
             }
             if !self.take(b'\\') {
                 return Err(Expected(match self.peek() {
-                    None => "the rest of a text",
-                    Some(_) => "an escape: no control character stands in a text as it is",
+                    None => "the rest of a string",
+                    Some(_) => "an escape sequence instead of a control character",
                 }));
             }
             self.skip_escape()?;

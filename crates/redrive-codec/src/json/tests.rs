@@ -32,7 +32,7 @@ fn refused(document: &[u8]) -> NotJson {
 }
 
 #[test]
-fn places_are_found_wherever_they_are() {
+fn finds_values_at_pointers() {
     let document = r#" { "operation" : {"id":"o-1","n":[10,{"x":true}]}, "version":7 , "":"empty", "a/b":1, "m~n":2 } "#;
     let places = [
         "/operation/id",
@@ -67,7 +67,7 @@ fn places_are_found_wherever_they_are() {
 
 /// The example of RFC 6901, section 5.
 #[test]
-fn the_pointers_of_the_specification_lead_where_it_says() {
+fn resolves_the_rfc_6901_examples() {
     let document = r#"{
         "foo": ["bar", "baz"], "": 0, "a/b": 1, "c%d": 2, "e^f": 3, "g|h": 4, "i\\j": 5, "k\"l": 6, " ": 7, "m~n": 8
     }"#;
@@ -86,7 +86,7 @@ fn the_pointers_of_the_specification_lead_where_it_says() {
 }
 
 #[test]
-fn a_place_may_lie_in_another_and_be_looked_for_twice() {
+fn pointers_may_overlap_and_repeat() {
     let found = read(&["/a", "/a/b", "/a", "/a/b/c"], r#"{"a":{"b":1}}"#).unwrap();
     let outer = Some(Scalar::Other(r#"{"b":1}"#));
     assert_eq!(
@@ -96,7 +96,7 @@ fn a_place_may_lie_in_another_and_be_looked_for_twice() {
 }
 
 #[test]
-fn of_several_members_of_one_name_the_last_counts() {
+fn the_last_duplicate_member_wins() {
     assert_eq!(one("/a", r#"{"a":1,"a":2}"#), Some(Scalar::Whole("2")));
     assert_eq!(
         one("/a/b", r#"{"a":{"b":1},"a":{"b":2}}"#),
@@ -112,7 +112,7 @@ fn of_several_members_of_one_name_the_last_counts() {
 }
 
 #[test]
-fn one_document_leaves_nothing_for_the_next() {
+fn no_state_carries_over_between_documents() {
     let mut finder = Finder::new(vec![pointer("/a")]);
     let mut found = |document: &'static str| {
         finder
@@ -127,7 +127,7 @@ fn one_document_leaves_nothing_for_the_next() {
 }
 
 #[test]
-fn an_item_is_not_a_member_and_a_member_not_an_item() {
+fn array_indexes_and_member_names_are_distinct() {
     assert_eq!(one("/0", r#"{"0":"member"}"#), text("member"));
     assert_eq!(one("/0", r#"["item"]"#), text("item"));
     assert_eq!(one("/00", r#"["item"]"#), None);
@@ -171,7 +171,7 @@ fn escapes_are_resolved_in_texts_and_names() {
 }
 
 #[test]
-fn half_a_surrogate_pair_is_no_text_and_spoils_nothing_else() {
+fn an_unpaired_surrogate_affects_only_its_own_string() {
     for half in [
         r"\ud800",
         r"\udc00",
@@ -196,7 +196,7 @@ fn half_a_surrogate_pair_is_no_text_and_spoils_nothing_else() {
 }
 
 #[test]
-fn what_is_no_json_is_told_with_its_place() {
+fn syntax_errors_report_their_offset() {
     let told = |document: &[u8]| refused(document).to_string();
     assert_eq!(
         told(b""),
@@ -214,7 +214,7 @@ fn what_is_no_json_is_told_with_its_place() {
 }
 
 #[test]
-fn everything_else_is_refused_wherever_it_stands() {
+fn malformed_json_is_rejected_at_any_position() {
     let good = [r#"{"a":true}"#, "[]", "1", r#""x""#];
     let bad: [&[u8]; 42] = [
         b"",
@@ -287,7 +287,7 @@ fn everything_else_is_refused_wherever_it_stands() {
 }
 
 #[test]
-fn every_byte_is_seen_wherever_it_stands_in_a_text() {
+fn every_string_byte_is_checked_at_any_offset() {
     for length in 1..=20 {
         for place in 0..length {
             for byte in 0..0x80u8 {
@@ -460,7 +460,7 @@ proptest! {
     #![proptest_config(ProptestConfig { failure_persistence: None, ..ProptestConfig::with_cases(3_000) })]
 
     #[test]
-    fn it_finds_what_another_parser_finds(draft in draft(), luck in prop::collection::vec(any::<u8>(), 100)) {
+    fn finds_the_same_values_as_serde_json(draft in draft(), luck in prop::collection::vec(any::<u8>(), 100)) {
         let mut document = String::new();
         write(&draft, &mut luck.into_iter(), &mut document);
         let value: Value = serde_json::from_str(&document).unwrap();
@@ -475,7 +475,7 @@ proptest! {
     }
 
     #[test]
-    fn it_takes_and_refuses_what_another_parser_does(
+    fn accepts_the_same_documents_as_serde_json(
         draft in draft(),
         luck in prop::collection::vec(any::<u8>(), 100),
         cut in any::<prop::sample::Index>(),

@@ -74,10 +74,10 @@ impl Client {
             ),
         };
         fetched.map_err(|miss| match miss {
-            Miss::NotFound(words) => {
-                Miss::NotFound(format!("the registry does not have {what}: {words}"))
+            Miss::NotFound(message) => {
+                Miss::NotFound(format!("the registry does not have {what}: {message}"))
             }
-            Miss::Away(words) => Miss::Away(format!("the registry does not give {what}: {words}")),
+            Miss::Away(message) => Miss::Away(format!("cannot fetch {what}: {message}")),
         })
     }
 
@@ -98,7 +98,7 @@ impl Client {
             }
             found => found,
         };
-        self.whole(name.id(), found?, subject).await
+        self.parse_with_references(name.id(), found?, subject).await
     }
 
     async fn of_output(&self, wanted: &OutputSchema, topic_subject: &str) -> Result<Schema, Miss> {
@@ -131,14 +131,14 @@ impl Client {
             }
         };
         let found = found.map_err(|miss| match miss {
-            Miss::NotFound(words) => {
-                Miss::NotFound(format!("register it under subject `{subject}`; {words}"))
+            Miss::NotFound(message) => {
+                Miss::NotFound(format!("register it under subject `{subject}`; {message}"))
             }
             away @ Miss::Away(_) => away,
         })?;
         let id = found
             .id
-            .ok_or_else(|| Miss::Away("its answer has no `id`".to_owned()))?;
+            .ok_or_else(|| Miss::Away("the response has no `id`".to_owned()))?;
         usable(
             self.named(
                 SchemaName::Id(id),
@@ -149,7 +149,12 @@ impl Client {
     }
 
     /// Fetches each reference once, dependencies first, and parses the schema.
-    async fn whole(&self, id: Option<u32>, raw: Registered, subject: &str) -> Result<Schema, Miss> {
+    async fn parse_with_references(
+        &self,
+        id: Option<u32>,
+        raw: Registered,
+        subject: &str,
+    ) -> Result<Schema, Miss> {
         let kind = raw.schema_type.clone().unwrap_or_else(|| "AVRO".to_owned());
         let (text, references) = parts(raw, subject)?;
         let (mut size, mut seen, mut referred) = (text.len(), BTreeSet::new(), Vec::new());
@@ -221,14 +226,14 @@ impl Client {
             };
             match request::send(url, request).await {
                 Ok(raw) if raw.schema.is_none() && raw.id.is_none() => {
-                    away.push(format!("{url} answers with no schema"))
+                    away.push(format!("{url} returned no schema"))
                 }
                 Ok(raw) => {
                     self.first.store(place, Ordering::Relaxed);
                     return Ok(raw);
                 }
-                Err(Miss::Away(words)) => away.push(words),
-                Err(Miss::NotFound(words)) => not_found = words,
+                Err(Miss::Away(message)) => away.push(message),
+                Err(Miss::NotFound(message)) => not_found = message,
             }
         }
         Err(if away.is_empty() {
@@ -257,7 +262,7 @@ fn secret(auth: &Auth) -> Result<String, String> {
 fn parts(raw: Registered, requested_subject: &str) -> Result<(String, Vec<Reference>), Miss> {
     let text = raw
         .schema
-        .ok_or_else(|| Miss::Away("its answer has no `schema`".to_owned()))?;
+        .ok_or_else(|| Miss::Away("the response has no `schema`".to_owned()))?;
     let mut references = raw.references.unwrap_or_default();
     if let Some(name) = raw
         .subject
@@ -286,7 +291,7 @@ fn context(subject: &str) -> Option<&str> {
 /// An unusable output schema is not the fault of any record, so records wait instead of failing.
 fn usable(schema: Schema) -> Result<Schema, Miss> {
     schema.flaw(Format::Avro).map_or(Ok(schema), |why| {
-        Err(Miss::Away(format!("what it has {why}")))
+        Err(Miss::Away(format!("the registered schema {why}")))
     })
 }
 

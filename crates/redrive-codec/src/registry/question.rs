@@ -16,9 +16,9 @@ const FIRST_PAUSE: Duration = Duration::from_millis(100);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// The number of retries for an unknown schema that is no longer requested. They spare its next
 /// record the full wait.
-const TRIES_FOR_NOBODY: u32 = 30;
+const UNREQUESTED_RETRIES: u32 = 30;
 /// The refresh interval for a subject's latest schema.
-const LATEST_FOR: Duration = Duration::from_secs(60);
+const LATEST_REFRESH_INTERVAL: Duration = Duration::from_secs(60);
 
 pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
     let is_output = matches!(question.wanted, Wanted::Output(..));
@@ -27,7 +27,7 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
     let (mut missing_for, mut last_pause) = (Duration::ZERO, Duration::ZERO);
     loop {
         let is_first = backoff == FIRST_PAUSE;
-        let mut turn = if is_first {
+        let mut permit = if is_first {
             &shared.first_tries
         } else {
             &shared.further_tries
@@ -38,15 +38,15 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
         let mut pause = backoff;
         let state = match shared.client.fetch(&question.wanted).await {
             Ok(schema) => State::Known(Arc::new(schema)),
-            Err(Miss::Away(words)) => State::Away(words),
-            Err(Miss::NotFound(words)) => {
+            Err(Miss::Away(message)) => State::Away(message),
+            Err(Miss::NotFound(message)) => {
                 missing_for = missing_for.saturating_add(last_pause);
                 match shared.unknown_after.saturating_sub(missing_for) {
-                    _ if is_output => State::Missing(words),
+                    _ if is_output => State::Missing(message),
                     Duration::ZERO => State::Unknown,
                     left => {
                         pause = pause.min(left);
-                        State::Missing(words)
+                        State::Missing(message)
                     }
                 }
             }
@@ -55,16 +55,16 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
         last_pause = if is_away { Duration::ZERO } else { pause };
         // Keep the permit during the backoff, so that load on a failing registry does not grow with
         // the number of schemas.
-        drop(turn.take_if(|_| is_first || !is_away));
+        drop(permit.take_if(|_| is_first || !is_away));
         let lingers = if matches!(state, State::Unknown) {
-            TRIES_FOR_NOBODY
+            UNREQUESTED_RETRIES
         } else {
             0
         };
         match (&state, &question.wanted) {
             (State::Known(_), Wanted::Output(OutputSchema::Latest { .. }, _)) => {
-                (pause, is_known) = (LATEST_FOR, true);
-                tell(&shared, &question, state);
+                (pause, is_known) = (LATEST_REFRESH_INTERVAL, true);
+                publish(&shared, &question, state);
             }
             (State::Known(schema), wanted) => {
                 let mut book = locked(&shared.book);
@@ -74,14 +74,14 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
                 }
                 book.open.remove(wanted);
                 drop(book);
-                return tell(&shared, &question, state);
+                return publish(&shared, &question, state);
             }
             // Keep using the last known schema.
             _ if is_known => {}
-            _ => tell(&shared, &question, state),
+            _ => publish(&shared, &question, state),
         }
         sleep(pause).await;
-        drop(turn);
+        drop(permit);
         backoff = (backoff * 2).min(LONGEST_PAUSE);
         // Tickets are issued under this lock. The table and this task each hold one reference.
         let mut book = locked(&shared.book);
@@ -96,7 +96,7 @@ pub(super) async fn pursue(shared: Arc<Shared>, question: Arc<Question>) {
 }
 
 /// Publishes the state, and wakes the watchers if records can continue.
-fn tell(shared: &Shared, question: &Question, state: State) {
+fn publish(shared: &Shared, question: &Question, state: State) {
     let is_answer = matches!(state, State::Known(_) | State::Unknown);
     *locked(&question.state) = state;
     question.changed.notify_all();

@@ -86,7 +86,7 @@ pub(super) async fn send(url: &str, request: RequestBuilder) -> Result<Registere
             Miss::NotFound(words)
         }
         StatusCode::NOT_FOUND => Miss::Away(format!(
-            "{words}, as no registry does; is that its base URL, and does it know GUIDs where a record names one?"
+            "{words} without a registry's not-found code; check the base URL, and that the registry supports GUIDs if records use them"
         )),
         StatusCode::UNAUTHORIZED | StatusCode::FORBIDDEN => {
             Miss::Away(format!("{words}; look at `schema-registry.auth`"))
@@ -116,5 +116,8 @@ async fn read_body(url: &str, mut response: Response) -> Result<Vec<u8>, Miss> {
 fn incomplete(url: &str, error: &dyn Error) -> Miss {
     let cause = std::iter::successors(error.source(), |&cause| cause.source()).last();
     let cause = cause.map_or_else(|| error.to_string(), ToString::to_string);
-    Miss::Away(format!("{url} gives no whole answer: {}", short(&cause)))
+    Miss::Away(format!(
+        "no complete response from {url}: {}",
+        short(&cause)
+    ))
 }

@@ -29,7 +29,7 @@ pub(super) struct Reader {
     code: Option<Pointer>,
     /// The headers that rules name.
     named: BTreeSet<String>,
-    success: Scrutiny,
+    success: Inspection,
     answer: Answer,
     output_headers: OutputHeaders,
     /// Whether the body is converted to another format before it is written.
@@ -38,7 +38,7 @@ pub(super) struct Reader {
 
 /// How much of a 2xx response the rules inspect.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Scrutiny {
+enum Inspection {
     Nothing,
     Head,
     Body,
@@ -64,12 +64,12 @@ impl Reader {
             .filter(|when| when.may_match_success() && when.stage != Some(Stage::Verify))
             .map(|when| {
                 if when.code.is_empty() {
-                    Scrutiny::Head
+                    Inspection::Head
                 } else {
-                    Scrutiny::Body
+                    Inspection::Body
                 }
             })
-            .fold(Scrutiny::Nothing, Ord::max);
+            .fold(Inspection::Nothing, Ord::max);
         Self {
             rules: rules.clone(),
             code,
@@ -84,7 +84,7 @@ impl Reader {
     /// The outcome of a response whose status means that the work is done.
     pub(super) fn result(&self, whole: Whole, envelope: &Envelope) -> Outcome {
         let status = whole.status;
-        if self.success != Scrutiny::Nothing && status.is_success() {
+        if self.success != Inspection::Nothing && status.is_success() {
             let failure = self.failure(&whole);
             if classify(&self.rules, &failure).rule.is_some() {
                 return Outcome::Failed(failure);
@@ -96,7 +96,7 @@ impl Reader {
             }
             (Body::Whole(_), _) => Outcome::done(),
             // The body is not needed, unless a rule could match an error code in it.
-            (_, Answer::Ignored) if self.success != Scrutiny::Body => Outcome::done(),
+            (_, Answer::Ignored) if self.success != Inspection::Body => Outcome::done(),
             (Body::Longer(limit), _) => {
                 let detail = format!(
                     "{status} with a body of more than {limit} bytes: raise `max-response-size` or the output topic's `max.message.bytes`"

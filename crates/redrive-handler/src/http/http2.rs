@@ -23,7 +23,7 @@ use redrive_core::outcome::{Cause, Failure};
 
 /// The most attempts for a request that is refused unprocessed. The second one uses a new
 /// connection.
-const MOST_TRIES: u8 = 3;
+const MAX_ATTEMPTS: u8 = 3;
 
 /// Requests with larger headers get their own connection. Servers close the whole connection on
 /// oversized headers (nginx from 8 KiB). Producers control the key and the forwarded headers, and
@@ -39,7 +39,7 @@ pub(super) struct Http2 {
     /// The one connection that calls share, and when it is replaced. Calls in flight finish on the old one.
     shared: Mutex<(Pool, Option<Instant>)>,
     /// Opens a connection per request.
-    apart: Pool,
+    dedicated: Pool,
 }
 
 impl Http2 {
@@ -60,13 +60,13 @@ impl Http2 {
         // Applies until the server announces its limit. A call that is waiting for a stream at a
         // GOAWAY has an unknown outcome.
         builder.http2_initial_max_send_streams(concurrency + 1);
-        let [shared, apart] = [1, 0].map(|kept| pool(builder.clone(), connector.clone(), kept));
+        let [shared, dedicated] = [1, 0].map(|kept| pool(builder.clone(), connector.clone(), kept));
         Self {
             builder,
             connector,
             max_age,
             shared: Mutex::new((shared, expiry(max_age))),
-            apart,
+            dedicated,
         }
     }
 
@@ -87,7 +87,7 @@ impl Http2 {
         request: impl Fn() -> Request,
         to_connect: Duration,
     ) -> Result<Response<Incoming>, Failure> {
-        let mut tries = 1..MOST_TRIES;
+        let mut tries = 1..MAX_ATTEMPTS;
         loop {
             let mut request = request();
             let connection = capture_connection(&mut request);
@@ -98,7 +98,7 @@ impl Http2 {
                 .map(|(name, value)| name.as_str().len() + value.len())
                 .sum();
             let mut response = if head > LARGE_HEAD {
-                self.apart.request(request)
+                self.dedicated.request(request)
             } else {
                 self.on_shared(request)
             };
@@ -113,7 +113,7 @@ impl Http2 {
                 Err((_, error)) if error.is_connect() || !had_connection() => {
                     return Err(broken(Cause::NotSent, &error));
                 }
-                Err((_, error)) if !is_turned_away(&error) => {
+                Err((_, error)) if !is_unprocessed(&error) => {
                     return Err(broken(Cause::Cut, &error));
                 }
                 Err((_, error)) if tries.next().is_none() => {
@@ -148,14 +148,14 @@ fn refused_handshake(connection: &CaptureConnection) -> Option<String> {
 /// Whether the request was certainly not processed (RFC 9113, section 8.7). The connection closed
 /// before it started, the server refused the stream, or a graceful GOAWAY excluded it. nginx sends
 /// one after every 1,000 requests.
-fn is_turned_away(error: &Error) -> bool {
-    let promises = |said: &h2::Error| {
-        let promise = if said.is_go_away() {
+fn is_unprocessed(error: &Error) -> bool {
+    let promises = |h2_error: &h2::Error| {
+        let promise = if h2_error.is_go_away() {
             Reason::NO_ERROR
         } else {
             Reason::REFUSED_STREAM
         };
-        said.is_remote() && said.reason() == Some(promise)
+        h2_error.is_remote() && h2_error.reason() == Some(promise)
     };
     chain(error).any(|error| {
         error.downcast_ref().is_some_and(hyper::Error::is_canceled)

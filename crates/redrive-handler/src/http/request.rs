@@ -42,7 +42,7 @@ const TRACEPARENT: HeaderName = HeaderName::from_static(trace::TRACEPARENT);
 const TRACESTATE: HeaderName = HeaderName::from_static(trace::TRACESTATE);
 
 /// Capacity for per-call headers and those that the client adds.
-const OF_EACH_CALL: usize = 20;
+const PER_CALL_HEADERS: usize = 20;
 
 /// A record adds no further header names beyond this. No server accepts so many, and `HeaderMap` panics at 32,768.
 const MAX_HEADERS: usize = 1_000;
@@ -82,8 +82,12 @@ impl Form {
             if key == AUTHORIZATION && spec.token.is_some() {
                 return Err(header(name, "`token` sets it"));
             }
-            let mut value = HeaderValue::from_str(&text.plain)
-                .map_err(|_| header(name, "its value holds characters that HTTP does not carry"))?;
+            let mut value = HeaderValue::from_str(&text.plain).map_err(|_| {
+                header(
+                    name,
+                    "its value contains characters that HTTP does not allow",
+                )
+            })?;
             value.set_sensitive(text.shown == Shown::Masked);
             headers.append(key, value);
         }
@@ -166,7 +170,7 @@ impl Form {
         let mut request = Request::default();
         (*request.method_mut(), *request.uri_mut()) = (method, url);
         let headers = request.headers_mut();
-        headers.reserve(self.headers.len() + self.forward.len() + OF_EACH_CALL);
+        headers.reserve(self.headers.len() + self.forward.len() + PER_CALL_HEADERS);
         for (name, value) in &self.headers {
             headers.append(name, value.clone());
         }
@@ -286,12 +290,13 @@ fn set_body(request: &mut Request, body: Bytes) {
 
 /// Parses a header name from the topology, and rejects reserved names.
 fn own_name(name: &str) -> Result<HeaderName, BuildHandlerError> {
-    let key = HeaderName::from_str(name).map_err(|_| header(name, "HTTP allows no such name"))?;
+    let key = HeaderName::from_str(name)
+        .map_err(|_| header(name, "it is not a valid HTTP header name"))?;
     if key.as_str().starts_with("redrive-") || IDENTITY_HEADERS.contains(&key.as_str()) {
         return Err(header(name, "redrive sets it"));
     }
     if FRAMING_HEADERS.contains(&key.as_str()) {
-        return Err(header(name, "it frames the request"));
+        return Err(header(name, "it controls HTTP message framing"));
     }
     Ok(key)
 }
@@ -318,7 +323,7 @@ pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
             return refuse(
                 text,
                 &error.to_string(),
-                "a whole one: http://orders:8080/confirm",
+                "use an absolute URL, such as http://orders:8080/confirm",
             );
         }
     };
@@ -339,7 +344,7 @@ pub(super) fn url(text: &str) -> Result<(Url, Uri), BuildHandlerError> {
         Err(error) => refuse(
             text,
             &error.to_string(),
-            "percent-encode what HTTP does not carry",
+            "percent-encode special characters",
         ),
     }
 }

@@ -110,7 +110,7 @@ async fn body(mut incoming: Incoming, version: Version, limit: usize) -> Result<
     }
     // hyper treats a stream that is reset without an error as complete.
     if version == Version::HTTP_2 && !incoming.is_end_stream() {
-        return Err("the stream was reset before the end of the answer".into());
+        return Err("the stream was reset before the end of the response".into());
     }
     Ok(Body::Whole(all.into()))
 }

@@ -27,7 +27,7 @@ pub(super) fn read(headers: &HeaderMap) -> Option<Duration> {
 
 #[expect(
     clippy::disallowed_methods,
-    reason = "a date of the endpoint's counts from the calendar; no decision here"
+    reason = "converts a Retry-After date to a delay"
 )]
 fn now() -> SystemTime {
     SystemTime::now()
@@ -60,7 +60,7 @@ mod tests {
     }
 
     #[test]
-    fn a_date_counts_from_the_answers_own_date() {
+    fn a_date_is_relative_to_the_response_date() {
         let until = ("retry-after", "Wed, 21 Oct 2015 07:30:00 GMT");
         assert_eq!(
             asked(&[until, ("date", "Wed, 21 Oct 2015 07:28:00 GMT")]),
@@ -78,7 +78,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_is_no_request() {
+    fn invalid_values_are_ignored() {
         for unreadable in ["", "soon", "-1", "1.5", "Wed, 21 Oct"] {
             assert_eq!(asked(&[("retry-after", unreadable)]), None, "{unreadable}");
         }

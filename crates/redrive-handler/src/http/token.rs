@@ -95,7 +95,7 @@ fn bearer(token: &str) -> Result<HeaderValue, &'static str> {
         return Err("the token is empty");
     }
     let mut value = HeaderValue::try_from(format!("Bearer {token}"))
-        .map_err(|_| "the token holds characters that HTTP does not carry")?;
+        .map_err(|_| "the token contains characters that HTTP does not allow")?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -43,8 +43,8 @@ impl Verifier {
         {
             return Err(BuildHandlerError::Url {
                 url: spec.url.split('?').next().unwrap_or_default().to_owned(),
-                why: "it leads to the same place for every operation".to_owned(),
-                hint: "`{operation-id}` in its path or query, with no `..` behind it",
+                why: "it is the same for every operation".to_owned(),
+                hint: "`{operation-id}` in its path or query, with no `..` after it",
             });
         }
         Ok(Self {
