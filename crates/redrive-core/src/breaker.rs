@@ -1,18 +1,18 @@
 //! The states of the circuit breaker, as logs, metrics and status report them.
 
-/// How far calls go through.
+/// The state of the circuit breaker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum BreakerState {
-    /// All do.
+    /// All calls are allowed.
     #[default]
     Closed,
-    /// Only probes do.
+    /// Only probe calls are allowed.
     Open(Trip),
-    /// More do with every step.
+    /// The number of allowed calls is ramping up.
     Closing,
 }
 
-/// Why a breaker is open.
+/// Why the circuit breaker is open.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trip {
     /// Too many calls fail.
@@ -33,7 +33,7 @@ impl BreakerState {
         Self::Open(Trip::NoToken),
     ];
 
-    /// Its word in logs, metrics and status: of an open one the reason.
+    /// Returns the name used in logs, metrics and status. For an open breaker, this is the reason.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Closed => "closed",
@@ -44,7 +44,7 @@ impl BreakerState {
         }
     }
 
-    /// Whether only probes go through.
+    /// Returns whether only probe calls are allowed.
     pub const fn is_open(self) -> bool {
         matches!(self, Self::Open(_))
     }

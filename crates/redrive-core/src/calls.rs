@@ -27,7 +27,8 @@ pub struct Failures {
     pub detail: String,
 }
 
-/// How calls ended during one period. Records that become dead letters without a call count as failures too.
+/// How calls ended during one period. Records that become dead letters without a call count as
+/// failures too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CallCounts {
     pub succeeded: u64,

@@ -1,7 +1,8 @@
-//! A case: the business state around one dead letter, and how it may change.
+//! Cases: the workflow state of each dead letter.
 //!
-//! Owns the states, what an operator may do to one, the [entries](Step) of the topic of cases, and what the owner of a task
-//! [keeps of them](Docket). When a change is written is the [processor](redrive_engine::processor)'s.
+//! This module defines the states, the changes that operators may make, the [entries](Step) of the
+//! cases topic and a task's [in-memory index](CaseIndex). The engine decides when a change is
+//! written.
 
 use std::fmt;
 use std::str::FromStr;
@@ -20,12 +21,12 @@ pub use change::Change;
 pub use entry::{CaseChangeInfo, Receipt, Step};
 pub use index::{CaseIndex, Count, Tally};
 
-/// The name of a case: the source record, and which of its dead letters it is, from 1. Text form: `topic/partition/offset#n`.
+/// Identifies a case. Text form: `topic/partition/offset#n`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CaseId {
     /// The source record.
     pub origin: Origin,
-    /// Which of its dead letters.
+    /// Numbers the dead letters of that source record, from 1.
     pub number: u32,
 }
 
@@ -54,35 +55,36 @@ impl FromStr for CaseId {
     }
 }
 
-/// How far a case has come.
+/// The state of a case.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum State {
-    /// Nobody has it.
+    /// Unclaimed.
     Open,
-    /// A person has it, until a lease ends.
+    /// Claimed by an operator until the lease expires.
     Claimed,
-    /// Its record is in the pipeline again.
+    /// The record is being replayed.
     Replaying,
-    /// Its record was handled after all.
+    /// The replay succeeded.
     Recovered,
-    /// Closed: its record is dead again, or a person says that it has failed for good.
+    /// Closed: the replay was dead-lettered again, or an operator marked the case as failed.
     Failed,
-    /// Closed: it was made up for in another way.
+    /// Closed: compensated for outside the pipeline.
     Compensated,
-    /// Closed: its version was applied already.
+    /// Closed: the record's version was already applied.
     Duplicate,
     /// Closed: a newer version was applied.
     Stale,
     /// Closed: nothing will be done.
     WontFix,
-    /// Closed: its work is not wanted any more.
+    /// Closed: the work is no longer wanted.
     Cancelled,
-    /// It is not finished, and retention has deleted its dead letter or the record that this refers to. Never written: time alone leads here.
+    /// Unfinished, and retention has deleted the dead letter or the record that it references. This
+    /// state is derived from the time and never stored.
     EvidenceLost,
 }
 
 impl State {
-    /// All of them; those that are written, by their numbers in an entry.
+    /// All states. The index of a state is its stored number.
     pub const ALL: [Self; 11] = [
         Self::Open,
         Self::Claimed,
@@ -97,7 +99,7 @@ impl State {
         Self::EvidenceLost,
     ];
 
-    /// Its word in filters, metrics and JSON.
+    /// Returns the name used in filters, metrics and JSON.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Open => "open",
@@ -114,12 +116,12 @@ impl State {
         }
     }
 
-    /// Whether it is a person's turn, who can still have it replayed.
+    /// Returns whether the case needs an operator's attention and can still be replayed.
     pub const fn awaits_person(self) -> bool {
         matches!(self, Self::Open | Self::Claimed)
     }
 
-    /// Whether it has ended without being recovered.
+    /// Returns whether the case ended without being recovered.
     pub const fn is_closed(self) -> bool {
         matches!(
             self,
@@ -132,13 +134,13 @@ impl State {
         )
     }
 
-    /// Whether nobody is awaited any more.
+    /// Returns whether the case is closed or recovered.
     pub const fn is_finished(self) -> bool {
         self.is_closed() || matches!(self, Self::Recovered)
     }
 }
 
-/// For people: `open`, `closed(wont-fix)`.
+/// Formats as `open` or `closed(wont-fix)`.
 impl fmt::Display for State {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_closed() {
@@ -161,12 +163,12 @@ impl FromStr for State {
     }
 }
 
-/// A case as its last change has left it.
+/// A case after its most recent change.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Case {
-    /// As it was written; [`Self::state_at`] also knows of leases.
+    /// The stored state. [`Self::state_at`] also accounts for expired leases.
     pub state: State,
-    /// The claim-version: 1 when it is opened, and one more with each change.
+    /// The claim version. It starts at 1 and increases with each change.
     pub version: u32,
     /// When its dead letter was written.
     pub opened: Timestamp,
@@ -174,23 +176,24 @@ pub struct Case {
     pub changed: Timestamp,
     /// The timestamp of its source record.
     pub born: Timestamp,
-    /// Whether its dead letter only names the source record.
+    /// Whether the dead letter only references the source record.
     pub by_reference: bool,
-    /// Who has claimed it, or which replay has taken it.
+    /// The operator or replay that holds the case.
     pub holder: Option<Holder>,
 }
 
-/// Who has a case.
+/// The operator or replay that holds a case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Holder {
-    /// A person, or the id of a replay.
+    /// The operator's name or the replay id.
     pub name: Arc<str>,
-    /// Of a person: for how long from the change.
+    /// The length of an operator's lease, counted from the last change.
     pub lease: Duration,
 }
 
 impl Case {
-    /// A case that has just been opened; also that of a dead letter of which the topic of cases says nothing.
+    /// Creates a newly opened case. This also represents a dead letter with no entry in the cases
+    /// topic.
     pub const fn open(opened: Timestamp, born: Timestamp) -> Self {
         Self {
             state: State::Open,
@@ -203,7 +206,7 @@ impl Case {
         }
     }
 
-    /// Its state, where a lease that has ended counts as released.
+    /// Returns the state at `now`, treating an expired lease as released.
     pub fn state_at(&self, now: Timestamp) -> State {
         if self.lease_end().is_some_and(|end| end <= now) {
             State::Open
@@ -212,7 +215,7 @@ impl Case {
         }
     }
 
-    /// When its claim ends, or has ended.
+    /// Returns when the claim expires or expired.
     pub fn lease_end(&self) -> Option<Timestamp> {
         let holder = self
             .holder
@@ -221,7 +224,7 @@ impl Case {
         Some(self.changed.plus(holder.lease))
     }
 
-    /// The person who has it.
+    /// Returns the operator who holds the claim at `now`.
     pub fn owner(&self, now: Timestamp) -> Option<&str> {
         self.holder
             .as_ref()
@@ -229,7 +232,7 @@ impl Case {
             .map(|holder| &*holder.name)
     }
 
-    /// The replay that has it, or has ended it.
+    /// Returns the id of the replay that holds or finished the case.
     pub fn replay(&self) -> Option<&str> {
         self.holder
             .as_ref()
@@ -237,7 +240,7 @@ impl Case {
             .map(|holder| &*holder.name)
     }
 
-    /// Its state with whoever has it, for people.
+    /// Formats the state and its holder for display.
     pub fn in_words(&self, now: Timestamp) -> String {
         match (self.owner(now).zip(self.lease_end()), self.replay()) {
             (Some((owner, end)), _) => format!("claimed by `{owner}` until {}", end.to_rfc3339()),
@@ -246,7 +249,7 @@ impl Case {
         }
     }
 
-    /// After one more change.
+    /// Returns the case after one more change.
     #[must_use]
     pub fn next(&self, state: State, holder: Option<Holder>, now: Timestamp) -> Self {
         Self {

@@ -1,4 +1,4 @@
-//! The words of failure: class and reason, both closed, since metrics label by them.
+//! Failure classes and reasons. Both are used as metric labels.
 
 use std::cmp::Ordering;
 use std::fmt;
@@ -6,18 +6,22 @@ use std::hash::{Hash, Hasher};
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// What kind of failure it was; decides what follows.
+/// The kind of a failure, which decides whether and how the record is retried.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Class {
-    /// Repeating cannot help: dead letter at once.
+    /// Retrying cannot help. The record is dead-lettered immediately.
     Permanent,
-    /// May heal, and no side effect is possible: in place, then the tiers.
+    /// The call had no side effect and may succeed later. It is retried in place, then through the
+    /// tiers.
     Transient,
-    /// The dependency asks for less: never in place, a tier that waits long enough.
+    /// The downstream service is rate limiting. The record skips in-place retries and goes to a
+    /// tier that waits long enough.
     Throttled,
-    /// The request went out and no verdict came back.
+    /// The request was sent and may have taken effect. The topology decides whether the record is
+    /// dead-lettered, retried or verified.
     Unknown,
-    /// The record cannot be decoded, or its control headers are broken: dead letter at once, bytes unchanged.
+    /// The record cannot be decoded, or its control headers are invalid. It is dead-lettered
+    /// immediately with its bytes unchanged.
     Poison,
 }
 
@@ -31,7 +35,7 @@ impl Class {
         Self::Poison,
     ];
 
-    /// The word that stands in headers, metrics and the topology file.
+    /// Returns the name used in headers, metrics and the topology file.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Permanent => "permanent",
@@ -49,13 +53,13 @@ impl fmt::Display for Class {
     }
 }
 
-/// A word that is not in the list it should come from.
+/// The error for a string that is not a valid class, reason, state or id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{word}` is not a {kind}")]
 pub struct UnknownWord {
-    /// What kind of word was expected.
+    /// What was expected.
     pub kind: &'static str,
-    /// The word found.
+    /// The rejected string.
     pub word: String,
 }
 
@@ -71,58 +75,61 @@ impl FromStr for Class {
     }
 }
 
-/// Why a delivery failed, or why a record ended as a dead letter. Text form: lower-case words with dashes.
+/// Why a delivery failed or a record was dead-lettered. Displayed in kebab-case.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Reason {
-    /// The ladder has no further step.
+    /// The retry schedule is exhausted.
     Exhausted,
-    /// The next step would end past the deadline.
+    /// The next retry could end after the deadline.
     Deadline,
     /// The record is older than `expires-after`.
     Expired,
-    /// The process dies when the record is handled.
+    /// The record is a poison pill: handling it crashes the process.
     Lethal,
-    /// The endpoint has not decided yet whether the work is done.
+    /// Verification reports that the call is still undecided.
     Pending,
     /// `identity.operation-id` is configured and the record has none.
     NoOperationId,
-    /// The order of a guarded pipeline goes by the key, and the record has none.
+    /// The pipeline has a guard that orders by key, and the record has no key.
     NoKey,
-    /// The pipeline has a guard, and the record has no version that can be used.
+    /// The pipeline has a guard, and the record has no valid version.
     NoVersion,
-    /// The version is applied, or held, with another value.
+    /// The same version is already applied or held with a different value.
     VersionConflict,
-    /// The versions before it did not come in time.
+    /// The preceding versions did not arrive within the gap timeout.
     VersionGap,
-    /// The record of its key that it was held behind is a dead letter, and it follows that one.
+    /// The record was held behind a record of the same key that was dead-lettered.
     PredecessorDead,
-    /// The value is not of the format that the topology says.
+    /// The value is not in the configured format.
     DecodeFailed,
-    /// Nobody knows the schema that the value names.
+    /// The value references an unknown schema.
     UnknownSchema,
     /// A control header on one of redrive's own topics is missing, repeated or malformed.
     BadControlHeader,
-    /// A header name that is not UTF-8 cannot be carried by the client.
+    /// A header name is not UTF-8, so the Kafka client cannot write it.
     BadHeaderName,
-    /// The copy or the output of a record is larger than its topic takes.
+    /// The record's copy or output exceeds the topic's size limit.
     TooLarge,
-    /// The broker refuses the copy or the output of a record as invalid.
+    /// The broker rejected the record's copy or output as invalid.
     Refused,
-    /// An operator has cancelled it while it waited.
+    /// An operator cancelled the pending retry.
     Cancelled,
-    /// No connection to the handler.
+    /// Connecting to the handler failed.
     Connect,
-    /// The connection ended before the answer was whole.
+    /// The connection closed before the response was complete.
     Cut,
-    /// The handler did not answer in time.
+    /// The handler call timed out.
     Timeout,
-    /// The handler answered with this HTTP status.
+    /// The handler responded with this HTTP status.
     Http(u16),
-    /// A name that the handler or the topology gave.
+    /// A custom reason from the handler or the topology.
     Named(ReasonName),
 }
 
-/// A reason of the user's own: 1 to 64 characters of `a-z`, `0-9` and `-`, first a letter.
+/// A custom failure reason, such as `out-of-stock`.
+///
+/// A name has 1 to 64 characters from `a-z`, `0-9` and `-`, and starts with a letter. Use
+/// [`Self::from_static`] for a literal and [`str::parse`] for any other string.
 #[derive(Clone, Debug)]
 pub struct ReasonName(Name);
 
@@ -133,24 +140,23 @@ enum Name {
 }
 
 impl ReasonName {
-    /// The longest name, in bytes. It bounds what a failure can add to the headers.
+    /// The maximum length in bytes. It bounds what a failure adds to the headers.
     pub const LONGEST: usize = 64;
 
-    /// A name that is known when the program is built; costs nothing to clone. Make it a constant, so that a name
-    /// that is none is refused by the compiler.
+    /// Creates a name from a string literal, without allocating.
     ///
     /// # Panics
     ///
-    /// Where `name` is no reason name and the call is not in a constant.
+    /// Panics if `name` is invalid. In a `const`, an invalid name is a compile error instead.
     pub const fn from_static(name: &'static str) -> Self {
         assert!(
-            fits(name.as_bytes()),
+            is_valid_name(name.as_bytes()),
             "a reason is 1 to 64 characters of a-z, 0-9 and -, first a letter"
         );
         Self(Name::Static(name))
     }
 
-    /// The name as text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         match &self.0 {
             Name::Static(name) => name,
@@ -159,8 +165,7 @@ impl ReasonName {
     }
 }
 
-/// Whether these bytes are a reason name.
-const fn fits(mut name: &[u8]) -> bool {
+const fn is_valid_name(mut name: &[u8]) -> bool {
     if name.len() > ReasonName::LONGEST || !matches!(name.first(), Some(b'a'..=b'z')) {
         return false;
     }
@@ -173,7 +178,7 @@ const fn fits(mut name: &[u8]) -> bool {
     true
 }
 
-// Equal and ordered by text: how a name is kept says nothing about it.
+// Compare by text, whether the name is static or shared.
 impl PartialEq for ReasonName {
     fn eq(&self, other: &Self) -> bool {
         self.as_str() == other.as_str()
@@ -204,7 +209,7 @@ impl FromStr for ReasonName {
     type Err = UnknownWord;
 
     fn from_str(word: &str) -> Result<Self, UnknownWord> {
-        if fits(word.as_bytes()) {
+        if is_valid_name(word.as_bytes()) {
             Ok(Self(Name::Shared(Arc::from(word))))
         } else {
             let shown = word.chars().take(Self::LONGEST).collect();
@@ -290,7 +295,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn reason_names_are_equal_however_they_are_kept() {
+    fn static_and_shared_reason_names_are_equal() {
         const LIMIT: ReasonName = ReasonName::from_static("limit-2");
         assert_eq!("limit-2".parse(), Ok(LIMIT));
     }

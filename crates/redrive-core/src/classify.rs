@@ -1,4 +1,4 @@
-//! From the parts of a failure to its class and reason: by the first rule that matches, else by the built-in table.
+//! Classifies a failure by the first matching rule, or else by the built-in table.
 
 use std::time::Duration;
 
@@ -6,18 +6,18 @@ use crate::class::{Class, Reason, ReasonName};
 use crate::outcome::{Cause, Failure, Verdict};
 use crate::rule::{Rule, Stage};
 
-/// All that decides what follows a failure.
+/// A classified failure: the input to retry routing.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Classified {
     /// Class and reason.
     pub verdict: Verdict,
-    /// The place of the rule that matched, from 0; `None`: the built-in table.
+    /// The index of the matching rule, or `None` if the built-in table was used.
     pub rule: Option<usize>,
-    /// How long the dependency asked to be left alone.
+    /// The back-off that the downstream service asked for.
     pub retry_after: Option<Duration>,
 }
 
-/// Of a failed execution. Total: every failure has a class.
+/// Classifies a failed handler call.
 pub fn classify(rules: &[Rule], failure: &Failure) -> Classified {
     by_rules(
         rules,
@@ -27,7 +27,7 @@ pub fn classify(rules: &[Rule], failure: &Failure) -> Classified {
     )
 }
 
-/// Of a verification that told nothing: unknown again, unless a rule of that stage says otherwise.
+/// Classifies a failed verify call. The class is `Unknown` unless a rule for that stage matches.
 pub fn classify_unverified(rules: &[Rule], failure: &Failure) -> Classified {
     by_rules(
         rules,
@@ -40,7 +40,7 @@ pub fn classify_unverified(rules: &[Rule], failure: &Failure) -> Classified {
     )
 }
 
-/// Of a value that is not of its format. It is a dead letter whatever its class.
+/// Classifies a value that cannot be decoded. The record is dead-lettered regardless of the class.
 pub fn classify_undecodable(rules: &[Rule], reason: Reason) -> Classified {
     by_rules(
         rules,
@@ -108,7 +108,7 @@ fn built_in(failure: &Failure) -> Verdict {
             reason: Reason::Cut,
         },
         Cause::Status { status, reason, .. } => {
-            let class = class_of_status(*status, Asked::of(failure));
+            let class = class_of_status(*status, RetryAfter::of(failure));
             Verdict {
                 class,
                 reason: reason_of_status(*status, reason.as_ref()),
@@ -117,35 +117,35 @@ fn built_in(failure: &Failure) -> Verdict {
     }
 }
 
-/// What an answer asks of whoever calls again.
+/// Whether a response had a `Retry-After`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Asked {
-    Nothing,
-    ToWait,
+enum RetryAfter {
+    Absent,
+    Present,
 }
 
-impl Asked {
+impl RetryAfter {
     fn of(failure: &Failure) -> Self {
         if failure.retry_after.is_some() {
-            Self::ToWait
+            Self::Present
         } else {
-            Self::Nothing
+            Self::Absent
         }
     }
 }
 
-fn class_of_status(status: u16, asked: Asked) -> Class {
-    match (status, asked) {
-        // The request may have reached the work behind the gateway.
+fn class_of_status(status: u16, retry_after: RetryAfter) -> Class {
+    match (status, retry_after) {
+        // The request may have reached the service behind the gateway.
         (408 | 502 | 504, _) => Class::Unknown,
-        (425 | 429, _) | (503, Asked::ToWait) => Class::Throttled,
+        (425 | 429, _) | (503, RetryAfter::Present) => Class::Throttled,
         (500..=599, _) => Class::Transient,
         _ => Class::Permanent,
     }
 }
 
 fn reason_of_status(status: u16, named: Option<&ReasonName>) -> Reason {
-    // An endpoint cannot pass a record off as `exhausted` or `lethal`.
+    // An endpoint must not be able to claim a built-in reason such as `exhausted` or `lethal`.
     let named = named.filter(|name| matches!(name.as_str().parse(), Ok(Reason::Named(_))));
     named.map_or(Reason::Http(status), |name| Reason::Named(name.clone()))
 }
@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_that_was_never_sent_is_transient_and_one_without_a_verdict_unknown() {
+    fn an_unsent_request_is_transient_and_an_unanswered_one_is_unknown() {
         let verdict = |cause| {
             built_in(&Failure {
                 cause,

@@ -1,8 +1,8 @@
-//! What operators ask of the owner of a task, and what it answers.
+//! Control requests from operators to a task's owner, and their responses.
 //!
-//! Owns the formats: the request on the control lane, the answer among the cases, the record in the audit. Requests are read
-//! from any bytes: what cannot be read, or is not known, is a [`Refusal`] with words, never an error. What a command does
-//! is decided by the [processor](redrive_engine::processor).
+//! This module defines three formats: the request on the control lane, the response in the cases
+//! topic, and the audit record. Parsing accepts any bytes: a malformed or unknown request becomes a
+//! [`Refusal`]. The engine decides what a command does.
 
 mod answer;
 mod command;
@@ -14,7 +14,8 @@ pub use command::Command;
 pub use reply::{Reply, Trace, Withdrawal};
 pub use request::{BadRequestId, Head, LONGEST_NAME, Refusal, Request, RequestId, is_name, read};
 
-/// Cuts a text to so many bytes, on a character border, and takes what moves a terminal's cursor out of it.
+/// Truncates `text` to `most` bytes at a character boundary and replaces control characters with
+/// spaces.
 fn shown(text: &str, most: usize) -> String {
     let text = text
         .get(..text.floor_char_boundary(most))

@@ -1,7 +1,7 @@
-//! What a codec read out of the value of a record, and what may be made of it.
+//! The fields that a codec extracts from a record value.
 //!
-//! A codec says what stands at the places that a pipeline names; what that is good for is decided here. A tombstone has no value,
-//! so nothing is read out of it.
+//! The codec only extracts the configured fields. This module decides whether they are valid ids or
+//! versions. Nothing is extracted from a tombstone.
 
 use std::fmt;
 
@@ -11,61 +11,62 @@ use crate::class::Reason;
 use crate::guard::Version;
 use crate::outcome::{Cause, Failure};
 
-/// What became of the value of a record: `None` where nothing was read out of it, since it has none, or since the pipeline goes
-/// by nothing in it. One pointer, so that bytes which nobody reads cost nothing.
+/// The result of decoding a value. `None` for a tombstone, or if the pipeline uses no field of the
+/// value. Boxed, so that an undecoded record only pays for one pointer.
 pub type Decoding = Option<Box<Result<Decoded, Undecodable>>>;
 
-/// What stands at the places of a value that a pipeline names; `None` where there is nothing.
+/// The configured fields of a value. A missing field is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Decoded {
-    /// Where the event id should stand.
+    /// The event id field.
     pub event_id: Option<Found>,
-    /// Where the operation id should stand.
+    /// The operation id field.
     pub operation_id: Option<Found>,
-    /// The first place of `order.version` that has anything, by its number in that list.
+    /// The first `order.version` field that is present, with its index in that list.
     pub version: Option<(usize, Found)>,
-    /// Where the key of its order should stand.
+    /// The order key field.
     pub order_key: Option<Found>,
-    /// The id that a registry has for the schema of the value.
+    /// The schema registry id of the value.
     pub schema_id: Option<u32>,
 }
 
-/// The value, or the key, cannot be read as what the pipeline says.
+/// The error for a value or key that is not in the configured format.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Undecodable {
-    /// What is wrong, and where, for people. Nothing of the value itself.
+    /// What is wrong and where. Never contains the value itself.
     pub detail: String,
     /// [`Reason::DecodeFailed`] or [`Reason::UnknownSchema`].
     pub reason: Reason,
-    /// The id of a schema that the value names.
+    /// The schema registry id of the value.
     pub schema_id: Option<u32>,
 }
 
-/// What stands at a place of a value.
+/// The content of a field.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Found {
-    /// A text, in UTF-8.
+    /// A UTF-8 string.
     Text(Bytes),
-    /// A whole number of any size: decimal digits, behind a `-` where it is below zero; zero and the others in one way only.
+    /// An integer of any size, as canonical decimal digits with a leading `-` if negative.
     Whole(Bytes),
-    /// Anything else, as people would read it.
+    /// Any other value, as display text.
     Other(Bytes),
-    /// A number or a time of a format with types, where a version is looked for.
+    /// A number or timestamp from a typed format, in a version field.
     Version(Version),
-    /// What is neither a name nor a version by its type, in words.
+    /// A description of a type that cannot be an id or a version.
     Unfit(&'static str),
 }
 
-/// Key and value of a record as JSON, for a handler with `body = "json"`; docs/payloads.md has the mapping.
+/// A record's key and value as JSON, for a handler with `body = "json"`. See `docs/payloads.md` for
+/// the mapping.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AsJson {
-    /// `None` for a null key, and without `decode-key`.
+    /// The key as JSON. `None` for a null key, or if `decode-key` is not set.
     pub key: Option<Bytes>,
-    /// One document in UTF-8.
+    /// The value as one UTF-8 JSON document.
     pub value: Bytes,
 }
 
-/// The id of the schema that a value names, whether it could be read or not.
+/// Returns the value's schema id, even if decoding failed.
 pub fn schema_id_in(decoding: &Decoding) -> Option<u32> {
     decoding
         .as_deref()?
@@ -73,12 +74,12 @@ pub fn schema_id_in(decoding: &Decoding) -> Option<u32> {
         .map_or_else(|not| not.schema_id, |decoded| decoded.schema_id)
 }
 
-/// So much of what stands at a place is shown, in characters.
+/// Fields are truncated to this many characters for display.
 const LONGEST_SHOWN: usize = 40;
 
 impl Found {
-    /// What names something: a text, or the digits of a whole number. A text of digits is the same name as the number, since one
-    /// thing must not have two.
+    /// Returns the field as an id, if it is a string or an integer. `"7"` and `7` yield the same
+    /// id, so that one entity never has two.
     pub const fn name(&self) -> Option<&Bytes> {
         match self {
             Self::Text(name) | Self::Whole(name) => Some(name),
@@ -86,7 +87,7 @@ impl Found {
         }
     }
 
-    /// The version that it is, by the rules of a header: a number of 64 bits, or a time.
+    /// Returns the field as a version. As for a header, it must be a 64-bit integer or a timestamp.
     pub fn version(&self) -> Option<Version> {
         if let Self::Version(version) = self {
             Some(*version)
@@ -96,7 +97,7 @@ impl Found {
     }
 }
 
-/// For people, cut.
+/// Formats the field for error messages, truncated.
 impl fmt::Display for Found {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (kind, found) = match self {
@@ -142,7 +143,7 @@ mod tests {
     }
 
     #[test]
-    fn whole_numbers_of_64_bits_and_texts_that_would_do_in_a_header_are_versions() {
+    fn integers_and_valid_header_strings_are_versions() {
         for (found, version) in [
             (whole("0"), 0),
             (whole("-7"), -7),
@@ -171,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn one_thing_has_one_name() {
+    fn an_integer_and_its_string_yield_the_same_id() {
         assert_eq!(text("7").name(), whole("7").name());
         assert_ne!(text("07").name(), whole("7").name());
         assert_eq!(text("").name(), Some(&Bytes::new()));
@@ -181,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_stands_there_is_shown_cut_and_in_one_line() {
+    fn a_field_is_displayed_truncated_on_one_line() {
         assert_eq!(other("{\"secret\":1}").to_string(), "an object");
         assert_eq!(other("[1]").to_string(), "a list");
         assert_eq!(other("null").to_string(), "`null`");
@@ -194,7 +195,7 @@ mod tests {
     }
 
     #[test]
-    fn a_record_whose_value_nobody_reads_carries_one_pointer_more() {
+    fn decoding_is_the_size_of_one_pointer() {
         assert_eq!(size_of::<Decoding>(), size_of::<usize>());
     }
 }

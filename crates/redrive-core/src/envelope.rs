@@ -1,4 +1,4 @@
-//! A record with its identity, its origin, and what has happened to it so far.
+//! A record with its identity, origin and retry state.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -13,39 +13,43 @@ use crate::record::Header;
 use crate::replay::Replay;
 use crate::time::Timestamp;
 
-/// A record on its way through a pipeline. Key, value and foreign headers are those of the source record.
+/// A record as a handler sees it: the payload, plus its identity, origin and retry state.
+///
+/// The key, value and user headers are those of the source record on every attempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Envelope {
-    /// The key; `None` is Kafka's null.
+    /// The record key. `None` is a null key.
     pub key: Option<Bytes>,
-    /// The value; `None` is a tombstone.
+    /// The record value. `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// All headers not named `redrive-*`, in order.
+    /// The user headers, in order: all headers not named `redrive-*`.
     pub foreign: Vec<Header>,
-    /// Which record and which operation it is.
+    /// The ids found on the record. [`Self::event_id`] and [`Self::operation_id`] apply the
+    /// defaults.
     pub identity: Identity,
-    /// The source record.
+    /// The topic, partition and offset of the source record. Retries do not change it.
     pub origin: Origin,
-    /// The time the source record carries.
+    /// The timestamp of the source record.
     pub origin_timestamp: Timestamp,
-    /// Its place among the versions of its key, where the pipeline has a guard and the record a version.
+    /// The record's version, if the pipeline has a guard and the record has a version.
     pub version: Option<Version>,
-    /// When the gap before it is over at the earliest, by the clock of its task: where there was no room to hold it.
+    /// The earliest time, on the task clock, at which the version gap before this record times out.
+    /// Set only if there was no room to hold the record.
     pub gap_due: Option<Duration>,
-    /// The key of its order, where that stands in the value.
+    /// The order key, if it is read from the value.
     pub order_key: Option<Bytes>,
-    /// The id that a registry has for the schema of its value, where the pipeline decodes that.
+    /// The schema registry id of the value, if the pipeline decodes it.
     pub schema_id: Option<u32>,
-    /// What has happened to it so far.
+    /// The attempts and failures so far.
     pub life: RetryState,
 }
 
-/// The two names of a record. `None` stands for the default, which is only spelled out where it is written.
+/// A record's event id and operation id. `None` means the default, which is computed on demand.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Identity {
-    /// From where it is configured to stand; else the origin.
+    /// The id from the configured header or field. Defaults to the origin.
     pub event_id: Option<Bytes>,
-    /// From where it is configured to stand; else the event id.
+    /// The id from the configured header or field. Defaults to the event id.
     pub operation_id: Option<Bytes>,
 }
 
@@ -55,7 +59,8 @@ impl Envelope {
         &self.foreign
     }
 
-    /// The event id: as configured, else the origin.
+    /// Returns the id of this record: the one in [`Self::identity`], or else the origin as
+    /// `topic/partition/offset`.
     pub fn event_id(&self) -> Bytes {
         self.identity
             .event_id
@@ -63,9 +68,9 @@ impl Envelope {
             .unwrap_or_else(|| self.origin.spelled(|parts| parts.concat().into()))
     }
 
-    /// About how many bytes of memory it takes.
+    /// Estimates the memory that the envelope uses, in bytes.
     pub fn weight(&self) -> usize {
-        /// Everything that has no length of its own.
+        /// Overhead of the fixed-size fields.
         const FIXED: usize = 512;
         let length = |bytes: &Option<Bytes>| bytes.as_ref().map_or(0, Bytes::len);
         let headers = self
@@ -77,7 +82,9 @@ impl Envelope {
             .fold(FIXED, usize::saturating_add)
     }
 
-    /// The operation id, the same on every attempt: as configured, else the event id.
+    /// Returns the configured operation id, or else the event id.
+    ///
+    /// The id is the same on every attempt, so use it as the idempotency key for side effects.
     pub fn operation_id(&self) -> Bytes {
         self.identity
             .operation_id
@@ -86,64 +93,65 @@ impl Envelope {
     }
 }
 
-/// What has happened to a record since it was read from the source, or since its last replay.
+/// A record's attempts and failures since it was read from the source or last replayed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RetryState {
-    /// Deliveries that have ended in an attempt.
+    /// The number of completed attempts.
     pub attempt: u32,
-    /// Handler executions that have ended.
+    /// The number of completed handler calls, including in-place retries.
     pub executions: u32,
-    /// Start of the first attempt.
+    /// When the first attempt started.
     pub first_attempt_at: Option<Timestamp>,
-    /// Fixed at the first attempt.
+    /// The retry deadline, fixed at the first attempt.
     pub deadline_at: Option<Timestamp>,
-    /// The first failure, kept.
+    /// The first failure.
     pub first_failure: Option<FirstFailure>,
-    /// The last failure.
+    /// The most recent failure.
     pub last_failure: Option<LastFailure>,
-    /// All failures, compressed.
+    /// A summary of all failures.
     pub history: History,
-    /// Its work may be done: that is verified before it is executed.
+    /// Whether an earlier call may have taken effect. If so, the record is verified before it is
+    /// handled again.
     pub in_doubt: bool,
-    /// The replay that has begun this life.
+    /// The replay that put the record back into the pipeline.
     pub replay: Option<Arc<Replay>>,
-    /// It was imported as a dead letter that only names its origin.
+    /// Whether the record was imported as a dead letter that only references its origin.
     pub is_by_reference: bool,
 }
 
 /// The first failure of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FirstFailure {
-    /// When it was seen.
+    /// When it happened.
     pub at: Timestamp,
     /// Its class.
     pub class: Class,
     /// Its reason.
     pub reason: Reason,
-    /// The lane's word: `source`, `retry.5s`.
+    /// The name of the lane, such as `source` or `retry.5s`.
     pub lane: Bytes,
 }
 
-/// The last failure of a record.
+/// The most recent failure of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LastFailure {
     /// Its class.
     pub class: Class,
     /// Its reason.
     pub reason: Reason,
-    /// A text for people, cut; empty where there is none.
+    /// Truncated free text for operators. May be empty.
     pub detail: String,
 }
 
-/// One delivery in progress: which record, where it was read.
+/// Identifies a delivery by where its record was read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct DeliveryId {
-    /// The task.
+    /// The task's partition.
     pub partition: crate::position::Partition,
-    /// Its assignment; an answer from an older one is dropped.
+    /// The task's epoch. Results from an older epoch are dropped.
     pub epoch: crate::position::Epoch,
     /// The lane that the record was read from.
     pub lane: Lane,
-    /// Its offset there.
+    /// The record's offset in that lane.
     pub offset: crate::position::Offset,
 }

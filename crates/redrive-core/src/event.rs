@@ -1,4 +1,4 @@
-//! What the shell tells the core, and what the core asks of the shell.
+//! The engine's interface: the events that the runtime feeds in and the actions that come out.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,28 +29,28 @@ mod report;
 mod restored;
 mod result;
 
-/// What happened outside. All events of a worker arrive one after another.
+/// An input to the engine. A worker's events are handled one at a time.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Event {
-    /// The group gave these source partitions to this worker.
+    /// The group assigned these source partitions to this worker.
     Assigned(Vec<Partition>),
-    /// Answer to [`Action::Restore`].
+    /// Response to [`Action::Restore`].
     Restored {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
-        /// What Kafka knows of the task.
+        /// The task's committed offsets and state.
         found: Box<Restored>,
     },
-    /// The group takes these partitions back and waits for [`Action::GiveBack`] of each.
+    /// The group is revoking these partitions and waits for an [`Action::GiveBack`] for each.
     Revoked(Vec<Partition>),
-    /// The group has already given these partitions to somebody else. The shell must have made their epochs
-    /// invalid for the transactor before it tells.
+    /// These partitions already belong to another member. The runtime must invalidate their epochs
+    /// for the transactor before it sends this event.
     Lost(Vec<Partition>),
-    /// Answer to [`Action::Fetch`]: at least one record, rising offsets, at most as many as asked for.
+    /// Response to [`Action::Fetch`]: between one record and the requested number, in offset order.
     Fetched {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
@@ -59,10 +59,11 @@ pub enum Event {
         /// The records.
         records: Vec<Record>,
     },
-    /// A lane whose records are asked for gives none: everything before `next` was handed over, was deleted, or is no record
-    /// that is read, such as the end of a transaction. Comes behind every [`Event::Fetched`] of the lane.
+    /// A lane with a pending fetch advanced without returning records. Every offset before `next`
+    /// was delivered, was deleted, or is not a data record (such as a transaction marker). Follows
+    /// all earlier [`Event::Fetched`] events of the lane.
     Passed {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
@@ -71,245 +72,255 @@ pub enum Event {
         /// The offset that the lane will read next.
         next: Offset,
     },
-    /// Records of a task were deleted unread. Its lane has [passed](Event::Passed) them.
+    /// Records were deleted before they were read. The lane has [passed](Event::Passed) them.
     Deleted {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
         /// The lane.
         lane: Lane,
-        /// Where they stood.
+        /// The deleted offsets.
         offsets: std::ops::Range<Offset>,
     },
-    /// The topic of a lane is gone: no offset of it can be committed.
+    /// A lane's topic was deleted, so its offsets cannot be committed.
     Absent {
-        /// The lane, of all tasks.
+        /// The lane. All tasks are affected.
         lane: Lane,
     },
-    /// It is there again.
+    /// A lane's topic exists again.
     Present {
-        /// The lane, of all tasks.
+        /// The lane. All tasks are affected.
         lane: Lane,
     },
-    /// Answer to [`Action::FindEnd`].
+    /// Response to [`Action::FindEnd`].
     End {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
         /// The lane.
         lane: Lane,
-        /// Its end, records of open transactions included.
+        /// The end offset, including records of open transactions.
         end: Offset,
     },
-    /// Answer to [`Action::Recall`].
+    /// Response to [`Action::Recall`].
     Recalled {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
-        /// Those of the entries that are there.
+        /// The requested entries that still exist.
         entries: Vec<Record>,
     },
-    /// Answer to [`Action::ReadCases`].
+    /// Response to [`Action::ReadCases`].
     Cases {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
-        /// Its cases.
+        /// The task's cases.
         docket: Box<CaseIndex>,
     },
-    /// Answer to [`Action::Seek`].
+    /// Response to [`Action::Seek`].
     Sought {
-        /// Where it was looked for.
+        /// The requested position.
         at: DeliveryId,
-        /// The committed record that stands there.
+        /// The committed record at that position, if any.
         record: Option<Box<Record>>,
     },
-    /// The broker has the records that the open transaction holds behind their keys. Comes before its result.
+    /// The broker acknowledged the held records of the open transaction. Precedes the transaction's
+    /// result.
     Stored {
-        /// Which transaction.
+        /// The transaction.
         transaction: TransactionId,
-        /// Places in [`Transaction::writes`], with their offsets where the broker told them.
+        /// Indexes into [`Transaction::writes`], with the offsets that the broker reported.
         offsets: Vec<(usize, Offset)>,
     },
-    /// Answer to [`Action::Sweep`].
+    /// Response to [`Action::Sweep`].
     Swept {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
         /// The epoch of the action.
         epoch: Epoch,
-        /// The old keys.
+        /// The expired keys.
         found: ExpiryScanResult,
     },
-    /// Answer to [`Action::Handle`].
+    /// Response to [`Action::Handle`].
     Handled {
-        /// Which delivery.
+        /// The delivery.
         delivery: DeliveryId,
-        /// What the handler said.
+        /// The handler's result.
         outcome: Outcome,
     },
-    /// Answer to [`Action::Verify`].
+    /// Response to [`Action::Verify`].
     Verified {
-        /// Which delivery.
+        /// The delivery.
         delivery: DeliveryId,
-        /// What the handler said.
+        /// The handler's result.
         finding: VerifyResult,
     },
-    /// These limits hold from now on.
+    /// The limits changed.
     Limits(Box<Limits>),
-    /// The limits are spread over so many partitions. Comes before the first task, and when that changes.
+    /// The partition counts over which the limits are divided. Sent before the first assignment and
+    /// on every change.
     Spread(PartitionCounts),
-    /// Who in this process may call a handler from now on.
+    /// This worker's access to the process-wide isolation lock changed.
     Floor(IsolationGrant),
-    /// Answer to [`Action::Transact`].
+    /// Response to [`Action::Transact`].
     Transacted {
-        /// Which transaction.
+        /// The transaction.
         transaction: TransactionId,
         /// How it ended.
         result: TransactionResult,
     },
-    /// Answer to [`Action::ReadBack`].
+    /// Response to [`Action::ReadBack`].
     ReadBack {
-        /// Which transaction was in doubt.
+        /// The transaction whose result is unknown.
         transaction: TransactionId,
-        /// The mark of each of its tasks as committed now; `None` where nothing is committed.
+        /// The committed mark of each of its tasks, or `None` if nothing is committed.
         marks: Vec<(Partition, Option<CommitMark>)>,
     },
-    /// Nothing, but time has passed.
+    /// Time has passed.
     Tick,
-    /// The process was told to stop: finish what runs, commit, give everything back.
+    /// Shut down gracefully: finish running calls, commit, and release all partitions.
     Drain,
 }
 
-/// What the shell is to do next. Actions are carried out in the order in which they are polled.
+/// An output of the engine. The runtime executes actions in the order in which it polls them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// Fetch what Kafka knows of a task, waiting for pending transactions; runs beside the worker's loop.
+    /// Load a task's committed offsets and state in the background, waiting for pending
+    /// transactions.
     Restore {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its new epoch, valid for the transactor from now on.
+        /// The task's new epoch, which the transactor accepts from now on.
         epoch: Epoch,
     },
-    /// Begin to read the lanes of a task at these offsets.
+    /// Start reading a task's lanes.
     Open {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
-        /// Where each lane begins.
+        /// The start offset of each lane.
         lanes: Vec<(Lane, Offset)>,
     },
-    /// Find out where a lane of a task ends now.
+    /// Look up the current end offset of a lane.
     FindEnd {
         /// The lane.
         lane: Lane,
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
     },
-    /// Hand over up to `most` records of a lane, once there are any. At most one is open per lane.
+    /// Deliver up to `most` records of a lane once there are any. At most one fetch is pending per
+    /// lane.
     Fetch {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
         /// The lane.
         lane: Lane,
-        /// The most records to hand over.
+        /// The maximum number of records.
         most: usize,
     },
-    /// Read committed entries of a task's partition of the state topic again. At most one is open per task.
+    /// Re-read committed entries from a task's state partition. At most one is pending per task.
     Recall {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
-        /// Where they stand, rising; one at least.
+        /// The offsets of the entries, ascending. Never empty.
         offsets: Vec<Offset>,
     },
-    /// Read the cases of a task, as far as any earlier owner has written them; runs beside the worker's loop.
+    /// Load, in the background, all cases that earlier owners of the task wrote.
     ReadCases {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
     },
-    /// Read one record of a tier out of its turn. At most one is open per task.
+    /// Read a single record of a tier by offset. At most one is pending per task.
     Seek {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
         /// The tier.
         lane: Lane,
-        /// Where it stands.
+        /// The record's offset.
         offset: Offset,
     },
-    /// An entry that was recalled is not there: take the task over anew, with what the state topic holds now.
+    /// Restore the task again from the state topic, because a re-read entry is missing.
     BeginAnew {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
-        /// Where the entry stood.
+        /// The offset of the missing entry.
         missing: Offset,
     },
-    /// Look for keys to forget; runs beside the worker's loop. At most one is open per task.
+    /// Scan for expired keys in the background. At most one scan is pending per task.
     Sweep(Box<ExpiryScan>),
-    /// Run the handler once.
+    /// Call the handler once.
     Handle(Delivery),
-    /// Ask the handler whether the work of a record was done.
+    /// Ask the handler whether an earlier call took effect.
     Verify(Delivery),
-    /// Carry out one transaction, whole. At most one is open per worker.
+    /// Execute a transaction. At most one is open per worker.
     Transact(Box<Transaction>),
-    /// A commit was sent and no verdict came: make a new producer with the same id, **then** fetch the stable
-    /// committed marks of these tasks. The next [`Action::Transact`] comes only after the answer.
+    /// Resolve a commit whose result is unknown: create a new producer with the same transactional
+    /// id, **then** fetch the stable committed marks of these tasks. No [`Action::Transact`]
+    /// follows until the response arrives.
     ReadBack {
-        /// Which transaction is in doubt.
+        /// The transaction whose result is unknown.
         transaction: TransactionId,
-        /// Its tasks.
+        /// The transaction's tasks.
         partitions: Vec<Partition>,
     },
-    /// Stop reading the lanes of a task, make its epoch invalid, and, once that is so for all partitions that the
-    /// group takes back, let the group have them.
+    /// Stop reading a task's lanes and invalidate its epoch. Complete the revocation once this is
+    /// done for all revoked partitions.
     GiveBack {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Its epoch.
+        /// The task's epoch.
         epoch: Epoch,
     },
-    /// A task stopped or goes on; for people: log, metrics, readiness.
+    /// Update logs, metrics and readiness.
     Report(Report),
-    /// End the worker. Nothing follows.
+    /// Stop the worker. This is the last action.
     Stop(StopReason),
 }
 
-/// One execution of the handler.
+/// The input of one handler call: a record and its retry counters.
+///
+/// [`Self::body`] returns the payload. [`Self::envelope`] has the key, headers and ids.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Delivery {
-    /// Which delivery; comes back with the outcome.
+    /// The lane and offset that the record was read from. Matches the outcome to this call.
     pub id: DeliveryId,
-    /// The record.
+    /// The record, with its identity, origin and earlier failures.
     pub envelope: Arc<Envelope>,
-    /// The number of this delivery in the record's life, from 1.
+    /// The attempt number, from 1. It grows with each retry through a tier and restarts after a
+    /// replay.
     pub attempt: u32,
-    /// The number of this execution in the delivery, from 1.
+    /// The number of this call within the attempt, from 1. It grows with each in-place retry.
     pub execution: u32,
-    /// The time before which the record had to wait; `None` on the source lane.
+    /// When the retry was due. `None` on the source lane.
     pub due: Option<Timestamp>,
-    /// How late the handler starts after `due`; `None` from the second execution on and on the source lane.
+    /// How long after `due` the call starts. `None` on the source lane and for in-place retries.
     pub lateness: Option<Duration>,
-    /// With `body = "json"`: key and value as JSON; `None` for a tombstone. The envelope has their bytes.
+    /// The key and value as JSON, if the handler has `body = "json"`. `None` for a tombstone. The
+    /// envelope keeps the original bytes.
     pub json: Option<Arc<AsJson>>,
 }
 
 impl Delivery {
-    /// The value as the topology says that its handler gets it; `None` for a tombstone.
+    /// Returns the payload: the value as JSON with `body = "json"`, otherwise the original bytes.
+    /// Returns `None` for a tombstone.
     pub fn body(&self) -> Option<&Bytes> {
         self.json
             .as_ref()
@@ -318,44 +329,47 @@ impl Delivery {
     }
 }
 
-/// One transaction, whole.
+/// The writes and offset commits of one Kafka transaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Transaction {
-    /// Its number.
+    /// The transaction's id.
     pub id: TransactionId,
-    /// The tasks whose offsets it moves; all epochs must still be valid before the offsets are sent.
+    /// The tasks whose offsets are committed. All their epochs must still be valid when the offsets
+    /// are sent.
     pub tasks: Vec<TaskCommit>,
-    /// The records it writes, in order.
+    /// The records to write, in order.
     pub writes: Vec<Write>,
-    /// How many consumed records get their fate by it.
+    /// The number of consumed records whose fate is committed.
     pub records: usize,
-    /// What was wrong with the last try; the shell checks that first and answers quickly where it still is.
+    /// The target that failed last time. The runtime checks it first and fails fast if it is still
+    /// unwritable.
     pub probe: Option<Target>,
 }
 
 /// What a transaction commits for one task.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TaskCommit {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// The epoch for which it was formed.
+    /// The epoch in which the commit was built.
     pub epoch: Epoch,
-    /// The next offset of each lane; always holds the source lane.
+    /// The next offset of each lane. Always includes the source lane.
     pub offsets: Vec<(Lane, Offset)>,
     /// The mark for the source lane's metadata.
     pub mark: CommitMark,
-    /// The id of each lane's topic, in the order of [`Lane::index`]; for the metadata of the other lanes.
+    /// The topic id of each lane, in [`Lane::index`] order, for the offset metadata of the other
+    /// lanes.
     pub topics: Vec<Option<TopicId>>,
 }
 
 /// One record to write.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Write {
-    /// Where to.
+    /// The destination topic.
     pub target: Target,
-    /// The task that writes it; retry copies and dead letters go to this partition.
+    /// The writing task. Retry copies and dead letters go to this partition.
     pub partition: Partition,
-    /// The time it carries; `None`: the client's time of writing.
+    /// The record timestamp. With `None`, the producer uses the current time.
     pub timestamp: Option<Timestamp>,
     /// The key.
     pub key: Option<Bytes>,
@@ -365,20 +379,21 @@ pub struct Write {
     pub headers: Packed,
 }
 
-/// The parts of a task that go on without each other where a topic cannot be written.
+/// The two parts of a task. When a topic is unwritable, one part can continue while the other is
+/// blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Part {
-    /// What the source and the tiers hold.
+    /// Data records from the source and the tiers.
     Records,
-    /// What operators ask.
+    /// Control requests from operators.
     Requests,
 }
 
 impl Part {
-    /// Both.
+    /// Both parts.
     pub const ALL: [Self; 2] = [Self::Records, Self::Requests];
 
-    /// The part that a lane belongs to.
+    /// Returns the part that a lane belongs to.
     pub const fn of(lane: Lane) -> Self {
         match lane {
             Lane::Control => Self::Requests,

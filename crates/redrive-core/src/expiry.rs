@@ -1,7 +1,7 @@
-//! The search for keys to forget: which entries of the state topic are old, and the last of their keys.
+//! Scans the state topic for keys whose latest entry has expired.
 //!
-//! Memory knows neither the names of keys nor their ages, so both come from the log. One pass reads it to its end and keeps as many
-//! old keys as fit; the next pass begins at the first that did not.
+//! Memory holds neither the keys nor their ages, so both come from the log. A scan reads to the end
+//! and keeps as many expired keys as fit. The next scan starts at the first one that did not fit.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -13,36 +13,37 @@ use crate::position::{Epoch, Lane, Offset, Partition};
 use crate::state::StateEntry;
 use crate::time::Timestamp;
 
-/// About what a key takes in a map beside its own bytes.
+/// The approximate map overhead per key, in bytes.
 const PER_KEY: usize = 80;
 
-/// One pass over a task's partition of the state topic. It must see everything that was committed when it was asked for.
+/// A request to scan a task's state partition. The scan must see everything committed before the
+/// request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ExpiryScan {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Its epoch.
+    /// The task's epoch.
     pub epoch: Epoch,
-    /// Where the pass begins.
+    /// The start offset.
     pub from: Offset,
-    /// When it was asked for.
+    /// When the scan was requested.
     pub at: Timestamp,
-    /// From which age on an entry is old.
+    /// The age at which an entry expires.
     pub age: Duration,
-    /// Where the records of the source and the tiers begin that have no fate yet.
+    /// The first offset without a fate in the source and in each tier.
     pub lanes: Vec<(Lane, Offset)>,
 }
 
-/// What a pass has found; nothing where it failed.
+/// The result of a scan. Empty if the scan failed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExpiryScanResult {
-    /// The order keys whose last entry is old, with its version.
+    /// The expired order keys and their versions.
     pub old: BTreeMap<Bytes, Version>,
-    /// Where the first old entry stands that there was no room for.
+    /// The offset of the first expired entry that did not fit.
     pub more: Option<Offset>,
 }
 
-/// A pass that is under way.
+/// Collects the expired keys during a scan.
 #[derive(Debug)]
 pub struct ExpiryFilter {
     at: Timestamp,
@@ -53,20 +54,23 @@ pub struct ExpiryFilter {
 }
 
 impl ExpiryFilter {
-    /// Keeps about `room` bytes of keys. `backlog` is the time of the first record of each of [`ExpiryScan::lanes`]: ages are measured
-    /// at the earliest, so that what has waited through a standstill meets the versions that it would have met without it.
-    pub fn new(sweep: &ExpiryScan, backlog: &[Timestamp], room: usize) -> Self {
-        let at = backlog.iter().copied().fold(sweep.at, Timestamp::min);
+    /// Creates a filter that keeps about `room` bytes of keys.
+    ///
+    /// `backlog` has the timestamp of the first record of each of [`ExpiryScan::lanes`]. Ages are
+    /// measured at the earliest of them, so that records delayed by downtime see the versions that
+    /// they would have seen without it.
+    pub fn new(scan: &ExpiryScan, backlog: &[Timestamp], room: usize) -> Self {
+        let at = backlog.iter().copied().fold(scan.at, Timestamp::min);
         Self {
             at,
-            age: sweep.age,
+            age: scan.age,
             room,
             used: 0,
             found: ExpiryScanResult::default(),
         }
     }
 
-    /// Takes in the next committed record of the partition.
+    /// Processes the next committed record of the partition.
     pub fn take(&mut self, offset: Offset, key: Option<&[u8]>, value: Option<&[u8]>) {
         let Ok(StateEntry::Applied { key, applied }) = StateEntry::read(key, value) else {
             return;
@@ -88,7 +92,7 @@ impl ExpiryFilter {
         }
     }
 
-    /// The partition is read to its end.
+    /// Returns the result. Call this at the end of the partition.
     pub fn end(self) -> ExpiryScanResult {
         self.found
     }

@@ -1,20 +1,21 @@
-//! When a backlog is gone: `T = B / (μ − λ)`.
+//! Estimates the time to drain a backlog: `T = B / (μ − λ)`.
 
 use std::time::Duration;
 
-/// Records that are due, and how fast they come and go.
+/// A backlog with its arrival and completion rates.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Backlog {
-    /// B.
+    /// B: the number of records that are due.
     pub records: u64,
-    /// λ, per second.
+    /// λ: arrivals per second.
     pub arrivals: f64,
-    /// μ, per second: first-time effects. Failures, hops and drops are none, or an outage would look like progress.
+    /// μ: first-time successes per second. Failures, hops and drops do not count, or an outage
+    /// would look like progress.
     pub completions: f64,
 }
 
 impl Backlog {
-    /// Partitions as one, which completes no more per second than `downstream` takes.
+    /// Sums the partitions, capping the completion rate at `downstream`.
     pub fn together(partitions: &[Self], downstream: Option<f64>) -> Self {
         let completions: f64 = partitions
             .iter()
@@ -30,19 +31,21 @@ impl Backlog {
         }
     }
 
-    /// μ − λ: by how many records it shrinks per second.
+    /// Returns μ − λ: how many records per second the backlog shrinks by.
     pub fn net(self) -> f64 {
         self.completions - self.arrivals
     }
 
-    /// T, rounded up to seconds: zero only without records. `None` where it does not shrink.
+    /// Returns T, rounded up to seconds, or `None` if the backlog is not shrinking. Zero only for
+    /// an empty backlog.
     pub fn drains_in(self) -> Option<Duration> {
         let net = Some(self.net()).filter(|net| net.is_finite() && *net > 0.0)?;
         Duration::try_from_secs_f64((approximate(self.records) / net).ceil()).ok()
     }
 }
 
-/// When the slowest of these partitions is drained; `None` where one never is, or there is none.
+/// Returns the time until the slowest partition is drained. Returns `None` if one never drains or
+/// the list is empty.
 pub fn forecast(partitions: &[Backlog], downstream: Option<f64>) -> Option<Duration> {
     let together = Backlog::together(partitions, downstream).drains_in()?;
     let mut behind = partitions.iter().filter(|partition| partition.records > 0);
@@ -51,12 +54,12 @@ pub fn forecast(partitions: &[Backlog], downstream: Option<f64>) -> Option<Durat
     })
 }
 
-/// A count over a time as a rate; `None` where no time has passed.
+/// Returns `count` per second, or `None` if `time` is zero.
 pub fn per_second(count: u64, time: Duration) -> Option<f64> {
     (!time.is_zero()).then(|| approximate(count) / time.as_secs_f64())
 }
 
-/// A count to calculate with.
+/// Converts a count to a float.
 #[expect(
     clippy::as_conversions,
     reason = "exact up to 2^53, and an estimate anyway"
@@ -90,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn the_forecast_is_that_of_the_vectors() {
+    fn the_forecast_matches_the_test_vectors() {
         for case in vectors("cases") {
             let [lambda, mu, net] =
                 ["lambda", "mu", "net"].map(|name| case[name].as_f64().unwrap());
@@ -105,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn the_capacity_is_that_of_the_vectors() {
+    fn the_capacity_matches_the_test_vectors() {
         for case in vectors("capacity") {
             let one = backlog(1, 0.0, case["per_partition"].as_f64().unwrap());
             let all = vec![one; case["partitions"].as_u64().unwrap().try_into().unwrap()];
@@ -135,7 +138,7 @@ mod tests {
     }
 
     #[test]
-    fn a_backlog_is_never_gone_in_no_time_or_in_an_endless_one() {
+    fn the_drain_time_is_never_zero_or_infinite() {
         assert_eq!(
             backlog(1, 0.0, 1e30).drains_in(),
             Some(Duration::from_secs(1))

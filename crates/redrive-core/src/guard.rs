@@ -1,4 +1,4 @@
-//! Order per key by versions: what is applied, and what an arriving version is to it.
+//! Per-key ordering by version: tracks the applied versions and checks incoming ones.
 
 pub mod extract;
 mod hash;

@@ -1,7 +1,7 @@
-//! The control headers: how redrive writes them, and how far it believes them.
+//! Reads, validates and writes the `redrive-*` control headers.
 //!
-//! On the source topic every `redrive-*` header is foreign talk: ignored, and not written on. On redrive's own topics
-//! a missing, repeated or malformed one is poison, never a guess.
+//! On the source topic these headers are untrusted: they are ignored and not forwarded. On
+//! redrive's own topics, a missing, repeated or malformed one makes the record poison.
 
 use std::fmt;
 
@@ -21,11 +21,12 @@ pub use copy::{Copied, read_copy, with_errand};
 pub use packed::{Packed, Packer};
 pub use read::{BadControlHeader, Waiting, due_of, lenient, read_held, read_waiting};
 
-/// What every control header begins with.
+/// The prefix of all control header names.
 pub const PREFIX: &str = "redrive-";
-/// The longest `redrive-detail`, in bytes.
+/// The maximum length of `redrive-detail`, in bytes.
 pub const LONGEST_DETAIL: usize = 1024;
-/// The longest event id or operation id taken from a source record, in bytes; longer ones count as absent.
+/// The maximum length of an event id or operation id on a source record, in bytes. A longer id is
+/// treated as absent.
 pub const LONGEST_ID: usize = 256;
 
 /// The names of the control headers.
@@ -35,7 +36,7 @@ pub mod name {
     macro_rules! names {
         ($($constant:ident = $text:literal;)*) => {
             $(#[doc = concat!("`", $text, "`")] pub const $constant: HeaderName = HeaderName::from_static($text);)*
-            /// All of them.
+            /// All control header names.
             pub const ALL: &[HeaderName] = &[$($constant),*];
         };
     }
@@ -69,34 +70,36 @@ pub mod name {
         REPLAY_ID = "redrive-replay-id";
         REPLAYS = "redrive-replays";
         FORCED = "redrive-forced";
-        // On the replay lane: the person whose replay it is.
+        // On the replay lane: the operator who started the replay.
         OPERATOR = "redrive-operator";
         ERRAND = "redrive-errand";
     }
 }
 
-/// A source record as an envelope: foreign headers without redrive's, the identity from where it is configured to stand.
-/// Beside it, whether an operation id is configured that the record does not have.
+/// Builds the envelope of a source record. Drops its control headers and reads the ids from their
+/// configured locations.
+///
+/// The second value is an error if an operation id is configured and the record has none.
 pub fn from_source(
     record: Record,
     decoded: Option<&Decoded>,
     origin: Origin,
     policy: &IdentityPolicy,
 ) -> (Envelope, Result<(), NoOperationId>) {
-    let (in_event_place, in_operation_place) = decoded
+    let (event_field, operation_field) = decoded
         .map(|found| (found.event_id.as_ref(), found.operation_id.as_ref()))
         .unwrap_or_default();
     let event_id = policy
         .event_id
         .as_ref()
-        .and_then(|source| id(&record.headers, in_event_place, source));
+        .and_then(|source| id(&record.headers, event_field, source));
     let operation_id = policy
         .operation_id
         .as_ref()
-        .and_then(|source| id(&record.headers, in_operation_place, source));
+        .and_then(|source| id(&record.headers, operation_field, source));
     let found = match (&policy.operation_id, &operation_id) {
         (Some(source), None) => {
-            let unfit = if let Some(Found::Unfit(words)) = in_operation_place {
+            let unfit = if let Some(Found::Unfit(words)) = operation_field {
                 Some(*words)
             } else {
                 None
@@ -127,16 +130,15 @@ pub fn from_source(
     (envelope, found)
 }
 
-/// Where the operation id should stand is nothing, a null, nothing that could be one, or one that is empty or too long.
+/// The error for an operation id that is missing, null, of the wrong type, empty or too long.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoOperationId {
-    /// Where it should stand.
+    /// The configured location of the id.
     pub source: Source,
-    /// What stands there, where its type is the reason.
+    /// A description of the type found, if the type is the problem.
     pub unfit: Option<&'static str>,
 }
 
-/// For people.
 impl fmt::Display for NoOperationId {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = match &self.source {
@@ -153,7 +155,8 @@ impl fmt::Display for NoOperationId {
     }
 }
 
-/// What stands there, if it can serve as an id: of several headers of one name in the last, as Kafka's own clients read them.
+/// Returns the id at `source` if it is valid. If a header is repeated, the last one wins, as in
+/// Kafka's own clients.
 fn id(headers: &[Header], in_value: Option<&Found>, source: &Source) -> Option<Bytes> {
     let fits = |id: &&Bytes| (1..=LONGEST_ID).contains(&id.len());
     match source {
@@ -170,7 +173,7 @@ fn id(headers: &[Header], in_value: Option<&Found>, source: &Source) -> Option<B
     }
 }
 
-/// The headers that are not redrive's, in order.
+/// Removes the control headers, leaving the user headers in order.
 pub fn foreign(mut headers: Vec<Header>) -> Vec<Header> {
     headers.retain(is_foreign);
     headers
@@ -180,23 +183,23 @@ fn is_foreign(header: &Header) -> bool {
     !header.name.as_str().starts_with(PREFIX)
 }
 
-/// Leaves out what a copy can do without: the texts that tell people of its failures.
+/// Removes the optional `redrive-detail` and `redrive-history` headers.
 pub fn stripped(headers: &Packed) -> Packed {
     let mut headers = headers.to_vec();
     headers.retain(|header| header.name != name::DETAIL && header.name != name::HISTORY);
     headers.into()
 }
 
-/// Whether a dead letter holds everything of its record.
+/// Whether a dead letter contains the whole record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Payload {
-    /// All of it.
+    /// The record is complete.
     Carried,
-    /// A part could not be carried: the origin is named as the place of the whole.
+    /// A part could not be copied. The dead letter references the origin for the full record.
     AtOrigin,
 }
 
-/// Cuts a text for `redrive-detail` to [`LONGEST_DETAIL`] bytes, on a character border.
+/// Truncates a `redrive-detail` text to [`LONGEST_DETAIL`] bytes at a character boundary.
 pub fn cut_detail(mut detail: String) -> String {
     if detail.len() > LONGEST_DETAIL {
         detail.truncate(detail.floor_char_boundary(LONGEST_DETAIL));

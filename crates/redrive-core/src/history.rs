@@ -1,4 +1,4 @@
-//! All failures of a record, compressed to a bounded header value.
+//! A record's failure history, summarized to fit in a header.
 
 use std::fmt::{self, Write as _};
 use std::str::FromStr;
@@ -7,29 +7,33 @@ use crate::class::{Class, Reason};
 use crate::outcome::Verdict;
 use crate::time::Timestamp;
 
-/// The longest text form, in bytes: with the other bounds, all control headers of a record stay within 4 KiB.
+/// The maximum length of the text form, in bytes. With the other limits, it keeps a record's
+/// control headers within 4 KiB.
 pub const LONGEST: usize = 1024;
 
-/// No entry takes more bytes beside its lane: class, reason, three numbers, separators, and a count of the rest behind it.
-const BESIDE_LANE: usize = 170;
+/// The maximum size of an entry without its lane: class, reason, three numbers, separators and the
+/// trailing overflow count.
+const ENTRY_OVERHEAD: usize = 170;
 
-/// Failures that share lane, class and reason, in the order of their first.
+/// The failures with the same lane, class and reason. Entries are ordered by first occurrence.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The word of the lane.
+    /// The lane name.
     pub lane: String,
     /// Class and reason.
     pub verdict: Verdict,
-    /// How many.
+    /// The number of failures.
     pub count: u64,
-    /// When the first was seen.
+    /// The time of the first failure.
     pub first: Timestamp,
-    /// When the last was.
+    /// The time of the last failure.
     pub last: Timestamp,
 }
 
-/// All failures of a record, compressed by (lane, class, reason) to count, first and last. Text form:
-/// `source transient http-500 3 1700000000000 1700000009000; retry.5s …`; what no longer fits is only counted: `+7`.
+/// A record's failures, grouped by lane, class and reason.
+///
+/// Text form: `source transient http-500 3 1700000000000 1700000009000; retry.5s …`. Failures that
+/// no longer fit are only counted, as in `+7`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct History {
     entries: Vec<Entry>,
@@ -57,12 +61,13 @@ impl History {
             first: at,
             last: at,
         });
-        // Room for every count and the rest to grow to the longest number: the text never grows past the bound later.
+        // Reserve room for every count to reach its maximum width, so that the text cannot exceed
+        // the limit later.
         let digits = self.entries.len().saturating_add(1).saturating_mul(20);
         let at_most: usize = self
             .entries
             .iter()
-            .map(|entry| entry.lane.len() + BESIDE_LANE)
+            .map(|entry| entry.lane.len() + ENTRY_OVERHEAD)
             .sum();
         if at_most + digits > LONGEST && self.to_string().len().saturating_add(digits) > LONGEST {
             self.entries.pop();
@@ -70,7 +75,7 @@ impl History {
         }
     }
 
-    /// The failures that are not only counted.
+    /// Returns the entries, without the failures that did not fit.
     pub fn entries(&self) -> &[Entry] {
         &self.entries
     }
@@ -105,13 +110,13 @@ impl fmt::Display for History {
     }
 }
 
-/// Whether two failures are written alike. A handler may name a reason like one of redrive's own, and which of the two it
-/// was is not known any more once it has been read back.
+/// Compares failures by their text form. A custom reason may have the name of a built-in one, and
+/// parsing cannot tell them apart.
 fn alike(one: &Verdict, other: &Verdict) -> bool {
     one == other || (one.class == other.class && one.reason.to_string() == other.reason.to_string())
 }
 
-/// A text that is not a history.
+/// The error for a malformed history.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{part}` is not an entry of a failure history")]
 pub struct BadHistory {
@@ -162,7 +167,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_reason_named_like_one_of_redrives_own_takes_one_entry_however_often_it_is_read_back() {
+    fn a_custom_reason_with_a_built_in_name_stays_one_entry_across_round_trips() {
         let verdict = Verdict {
             class: Class::Unknown,
             reason: Reason::Named("timeout".parse().unwrap()),

@@ -1,12 +1,15 @@
-//! The invariants by their ids, and what a breach of one says.
+//! The engine's invariants and their violations.
 
 use std::fmt;
 
-/// An invariant of the core. All are checked by the simulation and by properties; R1 to R4, R6, R8 and R9 while running,
-/// too, as far as that costs nothing for a record: there a breach is counted and reported.
+/// An invariant of the engine.
+///
+/// The simulation and property tests check all of them. R1 to R4, R6, R8 and R9 are also checked at
+/// run time, as far as that adds no per-record cost. A run-time violation is counted and reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum InvariantId {
-    /// A committed transaction holds one fate for each record between the old and the new committed offset.
+    /// A committed transaction holds one fate for each record between the old and the new committed
+    /// offset.
     R1,
     /// Nothing is committed for a task whose epoch is not current.
     R2,
@@ -18,7 +21,8 @@ pub enum InvariantId {
     R5,
     /// After an abort: position = last committed, nothing staged, results kept.
     R6,
-    /// Retry, dead letter and replay keep key, value and foreign headers byte for byte, and lead to the origin.
+    /// Retry, dead letter and replay keep key, value and foreign headers byte for byte, and lead to
+    /// the origin.
     R7,
     /// At most one open transaction per worker, none while only waiting records exist.
     R8,
@@ -26,15 +30,17 @@ pub enum InvariantId {
     R9,
     /// In = emitted + dropped + obeyed + dead + waiting + held, at every read_committed cut.
     R10,
-    /// With `verify`, the owner of a task executes nothing that is applied.
+    /// With `verify`, a task's owner never repeats a call that took effect.
     R11,
-    /// The owners of all tasks together keep to the rate.
+    /// All task owners together stay within the rate limit.
     R12,
     /// A task that is paused calls no handler.
     R13,
-    /// A suspect is handled alone, and only a record that two owners have left as their suspect is `lethal`.
+    /// A suspect is handled in isolation, and a record is `lethal` only after two owners crashed
+    /// with it as their suspect.
     R14,
-    /// Every dead letter has one case, one replay at most has its record, and the case says what has become of that.
+    /// Every dead letter has one case, at most one replay holds its record, and the case reflects
+    /// the result.
     R15,
 }
 
@@ -44,12 +50,12 @@ impl fmt::Display for InvariantId {
     }
 }
 
-/// An invariant that does not hold, and what was seen.
+/// An invariant violation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invariant {id} is broken: {detail}")]
 pub struct Breach {
-    /// Which invariant.
+    /// The violated invariant.
     pub id: InvariantId,
-    /// What was seen, with the numbers.
+    /// The observed values.
     pub detail: String,
 }

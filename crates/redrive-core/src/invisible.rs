@@ -1,9 +1,10 @@
-//! Characters that JSON leaves unescaped, but that reorder or hide text in a terminal, editor or browser.
+//! Characters that JSON leaves unescaped, but that reorder or hide text in a terminal, editor or
+//! browser.
 
 use std::borrow::Cow;
 
-/// Whether a character is a bidirectional control, an invisible separator, or a control character above ASCII's printable range.
-/// The joiners that emoji and some scripts need are not.
+/// Whether a character is a bidirectional control, an invisible separator, or a control character
+/// above ASCII's printable range. The joiners that emoji and some scripts need are not.
 pub const fn is_invisible(character: char) -> bool {
     matches!(
         character,
@@ -18,7 +19,8 @@ pub const fn is_invisible(character: char) -> bool {
     )
 }
 
-/// Writes these characters as `\uXXXX`. A JSON text keeps its meaning, because they can only occur in its strings.
+/// Writes these characters as `\uXXXX`. A JSON text keeps its meaning, because they can only occur
+/// in its strings.
 pub fn escape(text: &str) -> Cow<'_, str> {
     if !text.contains(is_invisible) {
         return Cow::Borrowed(text);

@@ -1,45 +1,49 @@
-//! Which workers of a process may call their handlers. One abort ends them all, so a suspect is handled while all others rest.
+//! The process-wide lock for crash isolation. A crash kills all workers, so a suspect record is
+//! handled while no other worker calls its handler.
 
 use std::collections::BTreeSet;
 
 use crate::position::WriterId;
 
-/// Who may call, as one worker is told.
+/// Whether a worker may call its handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum IsolationGrant {
-    /// Everybody.
+    /// All workers may call.
     #[default]
     Shared,
-    /// Not this worker.
+    /// This worker may not call.
     Taken,
-    /// Only this worker: no other has a call under way.
+    /// Only this worker may call, and no other has a call in flight.
     Ours,
 }
 
-/// What a worker says of itself.
+/// The status that a worker reports to the lock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct IsolationRequest {
-    /// It has a suspect to handle.
+    /// The worker has a suspect to handle.
     pub wants: bool,
-    /// It knows that the floor is taken, and has no call under way.
+    /// The worker has seen that the lock is taken and has no call in flight.
     pub rests: bool,
 }
 
-/// Gives the floor to one worker at a time.
+/// Grants exclusive handler access to one worker at a time.
 #[derive(Debug, Default)]
 pub struct IsolationLock {
     holder: Option<WriterId>,
-    /// Those that may have a call under way.
+    /// The workers that may have a call in flight.
     calling: BTreeSet<u64>,
 }
 
 impl IsolationLock {
-    /// Hears a worker, which goes by the answer before it begins another call. Each asks before its first, and then regularly.
-    pub fn hear(&mut self, worker: WriterId, stance: IsolationRequest) -> IsolationGrant {
+    /// Records a worker's status and returns its grant.
+    ///
+    /// A worker must call this before its first handler call and regularly afterwards, and must
+    /// apply the grant before it starts another call.
+    pub fn hear(&mut self, worker: WriterId, request: IsolationRequest) -> IsolationGrant {
         if self.holder.is_none_or(|holder| holder == worker) {
-            self.holder = stance.wants.then_some(worker);
+            self.holder = request.wants.then_some(worker);
         }
-        let floor = match self.holder {
+        let grant = match self.holder {
             None => IsolationGrant::Shared,
             Some(holder)
                 if holder == worker && self.calling.iter().all(|other| *other == worker.0) =>
@@ -48,15 +52,15 @@ impl IsolationLock {
             }
             Some(_) => IsolationGrant::Taken,
         };
-        if floor != IsolationGrant::Taken {
+        if grant != IsolationGrant::Taken {
             self.calling.insert(worker.0);
-        } else if stance.rests {
+        } else if request.rests {
             self.calling.remove(&worker.0);
         }
-        floor
+        grant
     }
 
-    /// A worker has ended.
+    /// Removes a stopped worker and releases the lock if it held it.
     pub fn leaves(&mut self, worker: WriterId) {
         self.holder.take_if(|holder| *holder == worker);
         self.calling.remove(&worker.0);

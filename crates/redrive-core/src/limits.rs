@@ -1,4 +1,4 @@
-//! The limits that new work, retries and replays share. They may change while workers run.
+//! The limits shared by new records, retries and replays. They can change at run time.
 
 use std::fmt;
 use std::time::Duration;
@@ -8,21 +8,21 @@ use crate::time::in_words;
 /// `[pipeline.X.limits]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Limits {
-    /// Executions and verifications of the whole deployment.
+    /// The rate limit on handler and verify calls, across the whole deployment.
     pub rate: Option<Rate>,
-    /// Pipelines that name one group have one rate together.
+    /// Pipelines in the same group share one rate limit.
     pub group: Option<String>,
-    /// How much of the rate is this site's.
+    /// This site's fraction of the rate limit.
     pub site_share: Fraction,
-    /// How calls are divided when there are not enough for all.
+    /// How calls are divided under contention.
     pub shares: Shares,
-    /// When a worker stops calling a dependency that fails.
+    /// The circuit breaker settings.
     pub breaker: Option<BreakerPolicy>,
-    /// More dead letters than this, over the whole deployment, open the breaker.
+    /// The deployment-wide dead-letter rate above which the circuit breaker opens.
     pub flood: Option<Rate>,
 }
 
-/// So many in so much time. Text form: `900/1s`.
+/// A count per period. Text form: `900/1s`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Rate {
     /// At least 1.
@@ -37,7 +37,7 @@ impl fmt::Display for Rate {
     }
 }
 
-/// A part of a whole; by default all of it.
+/// A fraction in `(0, 1]`. The default is 1.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Fraction(f64);
 
@@ -51,21 +51,21 @@ impl Default for Fraction {
 }
 
 impl Fraction {
-    /// `None` unless it is above 0 and at most 1.
+    /// Returns `None` unless `part` is above 0 and at most 1.
     pub fn new(part: f64) -> Option<Self> {
         (part > 0.0 && part <= 1.0).then_some(Self(part))
     }
 
-    /// Above 0, at most 1.
+    /// Returns the value, which is in `(0, 1]`.
     pub const fn as_f64(self) -> f64 {
         self.0
     }
 }
 
-/// Whose calls they are, by the lane that the record was read from.
+/// The traffic class of a call, determined by the record's lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Share {
-    /// The source, and what was held behind a key.
+    /// Source records and released held records.
     New,
     /// The tiers.
     Retry,
@@ -77,7 +77,7 @@ impl Share {
     /// Every share.
     pub const ALL: [Self; 3] = [Self::New, Self::Retry, Self::Replay];
 
-    /// Its word in the topology and in metrics.
+    /// Returns the name used in the topology and in metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::New => "new",
@@ -90,16 +90,16 @@ impl Share {
 /// One value for each share.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ByShare<T> {
-    /// Of [`Share::New`].
+    /// The value for [`Share::New`].
     pub new: T,
-    /// Of [`Share::Retry`].
+    /// The value for [`Share::Retry`].
     pub retry: T,
-    /// Of [`Share::Replay`].
+    /// The value for [`Share::Replay`].
     pub replay: T,
 }
 
 impl<T> ByShare<T> {
-    /// Each by a function.
+    /// Computes each value with a function.
     pub fn from_fn(mut of: impl FnMut(Share) -> T) -> Self {
         Self {
             new: of(Share::New),
@@ -108,7 +108,7 @@ impl<T> ByShare<T> {
         }
     }
 
-    /// That of one share.
+    /// Returns the value for `share`.
     pub const fn of(&self, share: Share) -> &T {
         match share {
             Share::New => &self.new,
@@ -126,7 +126,7 @@ impl<T> ByShare<T> {
     }
 }
 
-/// The weights of the shares, each at least 1. What one does not use goes to the others by theirs.
+/// The weight of each share, at least 1. Unused capacity goes to the other shares by weight.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Shares(pub ByShare<u32>);
 
@@ -140,24 +140,26 @@ impl Default for Shares {
     }
 }
 
-/// When a worker stops calling a dependency that fails.
+/// The circuit breaker settings.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct BreakerPolicy {
-    /// It opens when so many of the calls are transient, throttled or unknown,
+    /// The fraction of transient, throttled or unknown failures at which the breaker opens.
     pub failing: Fraction,
-    /// over this time,
+    /// The window over which that fraction is measured.
     pub over: Duration,
-    /// and there were at least so many calls.
+    /// The minimum number of calls in the window for the breaker to open.
     pub min: u32,
-    /// While it is open, one record goes through this often.
+    /// The interval between probe calls while the breaker is open.
     pub probe_every: Duration,
 }
 
-/// Over how many partitions the limits are spread: a worker's part is its tasks divided by these.
+/// The partition counts over which limits are divided. A worker's fraction is its task count
+/// divided by these.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PartitionCounts {
-    /// Of the pipeline's source: for the flood.
+    /// The partitions of this pipeline's source. Divides the dead-letter flood limit.
     pub pipeline: u32,
-    /// Of the sources of all pipelines of its group, or its own: for the rate.
+    /// The source partitions of all pipelines in the group, or of this one without a group. Divides
+    /// the rate limit.
     pub group: u32,
 }

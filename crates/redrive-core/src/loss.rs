@@ -1,24 +1,26 @@
-//! That a task has lost records: it stands in the task's mark from the commit that passes them until a person has seen it.
+//! Data loss of a task. It stays in the commit mark from the commit that skips the records until an
+//! operator acknowledges it.
 
 use std::fmt;
 use std::time::Duration;
 
 use crate::time::Timestamp;
 
-/// A loss that nobody acknowledges is shown for so long.
+/// How long an unacknowledged loss is reported.
 const SHOWN_FOR: Duration = Duration::from_secs(86_400);
 
-/// What a task has lost since that was last acknowledged. Text form: `17@1700000000000`.
+/// A task's data loss since the last acknowledgement. Text form: `17@1700000000000`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Lost {
-    /// In offsets. What a topic held that was made anew is not among them: nobody knows.
+    /// The number of lost offsets. Excludes the contents of a recreated topic, which are unknown.
     pub records: u64,
-    /// When it last lost any. Rises with every loss, so that an acknowledgement covers only what was seen.
+    /// The time of the latest loss. It strictly increases, so that an acknowledgement covers only
+    /// what the operator saw.
     pub at: Timestamp,
 }
 
 impl Lost {
-    /// So many records, on top of what was lost `before`.
+    /// Adds `records` to the earlier loss, if that is still reported.
     pub fn after(before: Option<Self>, records: u64, now: Timestamp) -> Self {
         before
             .filter(|before| before.is_shown(now))
@@ -28,7 +30,7 @@ impl Lost {
             })
     }
 
-    /// Whether it is young enough to be shown.
+    /// Returns whether the loss is recent enough to report.
     pub fn is_shown(self, now: Timestamp) -> bool {
         now.since(self.at) < SHOWN_FOR
     }

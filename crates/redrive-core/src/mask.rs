@@ -1,4 +1,4 @@
-//! `dead-letter.mask`: the fields of a record that are not shown, and how they are kept out of texts.
+//! `dead-letter.mask`: redacts sensitive fields from records and from error texts.
 
 use serde_json::Value;
 
@@ -8,26 +8,29 @@ use crate::record::{Header, HeaderName};
 mod credentials;
 mod fields;
 
-/// What stands in place of a masked field.
+/// The replacement for a masked field.
 pub const MASKED: &str = "***";
 
-/// A text that was cut may end with the beginning of a secret; so few bytes of it tell nothing, and often match by chance.
+/// A truncated text may end with the start of a secret. This many bytes reveal nothing and often
+/// match by chance.
 const HARMLESS: usize = 2;
 
 /// Which fields are masked.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Mask {
-    /// Places in a value that is JSON. The step `*` stands for every member or item.
+    /// Pointers into a JSON value. The step `*` matches every member or item.
     pub pointers: Vec<Pointer>,
-    /// Names of headers, and of fields at any depth of a value that is JSON. Letter case is ignored.
+    /// Names of headers, and of fields at any depth of a value that is JSON. Letter case is
+    /// ignored.
     pub headers: Vec<HeaderName>,
 }
 
-/// What stands in the masked fields of one record, the longest first.
+/// The contents of a record's masked fields, longest first.
 #[derive(Clone, Debug, Default)]
 pub struct Secrets {
     texts: Vec<String>,
-    /// If the value may have masked fields: the value as it is written, and what is left of it without the fields; `None` where it is no JSON.
+    /// Set if the value may have masked fields: the raw value, and the value without those fields
+    /// (`None` if it is not JSON).
     written: Option<(String, Option<String>)>,
 }
 
@@ -44,7 +47,8 @@ impl Mask {
         self.pointers.is_empty() && self.headers.is_empty()
     }
 
-    /// Whether a value may have a masked field. A name is also searched in a value that is not JSON, such as XML or a form.
+    /// Whether a value may have a masked field. A name is also searched in a value that is not
+    /// JSON, such as XML or a form.
     fn applies_to(&self, value: &[u8], json: Option<&Value>) -> bool {
         if !self.pointers.is_empty() {
             return true;
@@ -62,7 +66,7 @@ impl Mask {
         names.any(|name| fields::occurs_in(name, value))
     }
 
-    /// What a record has in its masked fields.
+    /// Collects the contents of a record's masked fields.
     pub fn secrets(&self, value: Option<&[u8]>, headers: &[Header]) -> Secrets {
         if self.is_empty() {
             return Secrets::default();
@@ -84,7 +88,7 @@ impl Mask {
                 .flat_map(|text| credentials::within(text))
                 .collect::<Vec<_>>(),
         );
-        // As a handler quotes them in JSON.
+        // Also match the JSON-escaped form, which a handler may quote.
         let quoted = |text: &String| {
             Value::from(text.as_str())
                 .to_string()
@@ -106,8 +110,11 @@ impl Mask {
         }
     }
 
-    /// A value without its masked fields, also where they stand once more; the same bytes where it has none. `None` where it
-    /// is no JSON, and so nobody can tell where they are.
+    /// Returns `value` with its masked fields, and any other occurrence of their contents,
+    /// redacted. A value with nothing to mask is unchanged.
+    ///
+    /// Returns `None` if the value needs masking but is not JSON, because the fields cannot be
+    /// located.
     pub fn value(&self, value: &[u8], secrets: &Secrets) -> Option<Vec<u8>> {
         let json = (!self.is_empty()).then(|| parsed(value)).flatten();
         if !self.applies_to(value, json.as_ref()) && !secrets.are_in(value) {
@@ -126,13 +133,16 @@ impl Mask {
 }
 
 impl Secrets {
-    /// A text without them.
+    /// Redacts the secrets in `text`.
     pub fn scrub(&self, text: String) -> String {
         self.without(text, |_, _| false)
     }
 
-    /// The same of the words of a handler, which may have been cut in the middle of one, quote a part of one, or quote the value
-    /// as it is written: with its escapes, with more digits than a number holds, or though it is no JSON.
+    /// Redacts the secrets in a handler's error text.
+    ///
+    /// Unlike [`Self::scrub`], this also finds a secret that is truncated or partly quoted. It also
+    /// finds quotes from the raw value: with escapes, with more digits than a number holds, or from
+    /// a value that is not JSON.
     pub fn scrub_cut(&self, text: String) -> String {
         if self.texts.is_empty() && self.written.is_none() {
             return text;
@@ -153,7 +163,8 @@ impl Secrets {
         text.split_inclusive(is_separator).flat_map(kept).collect()
     }
 
-    /// Whether a word occurs in the value, and only in its masked fields. Only the last word of a text can be cut.
+    /// Returns whether `word` occurs in the value, and only in masked fields. Only the last word of
+    /// a text can be truncated.
     fn is_quoted_from_value(&self, word: &str, is_whole: bool) -> bool {
         let Some((value, left)) = &self.written else {
             return false;
@@ -165,7 +176,7 @@ impl Secrets {
         word.len() > HARMLESS && has(value) && !left.as_deref().is_some_and(has)
     }
 
-    /// Whether any of them stands in these bytes.
+    /// Returns whether any secret occurs in `bytes`.
     pub fn are_in(&self, bytes: &[u8]) -> bool {
         self.texts.iter().any(|secret| {
             bytes
@@ -174,7 +185,8 @@ impl Secrets {
         })
     }
 
-    /// All are looked for in the text as it was: one that is replaced first would hide another that it is a part of.
+    /// Matches all secrets against the original text. Replacing one first could hide a longer
+    /// secret that contains it.
     fn without(&self, text: String, is_cut: impl Fn(&str, &str) -> bool) -> String {
         if self.texts.is_empty() {
             return text;
@@ -225,7 +237,7 @@ fn compact(text: &str) -> String {
     text.replace(is_separator, "").to_lowercase()
 }
 
-/// Whether a word is a part of a secret, and too unusual to be one by chance.
+/// Returns whether `word` is part of a secret and too long to match by chance.
 fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
     let shortest = if word.contains(|letter: char| letter.is_ascii_digit()) {
         4
@@ -238,7 +250,7 @@ fn is_part_of(word: &str, compact_secrets: &[String]) -> bool {
     }
 }
 
-/// No deeper than 128 levels: the parser refuses more.
+/// The parser rejects nesting deeper than 128 levels.
 fn parsed(value: &[u8]) -> Option<Value> {
     serde_json::from_slice(value).ok()
 }
@@ -276,7 +288,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_loses_what_is_masked_plain_quoted_or_cut() {
+    fn plain_escaped_and_truncated_secrets_are_redacted() {
         let scrubbed = |text: &str| mask().1.scrub_cut(text.to_owned());
         assert_eq!(
             scrubbed(r#"4111 "1111 or "4111 \"1111", 737, s3cret, 12"#),
@@ -360,7 +372,7 @@ mod tests {
     }
 
     #[test]
-    fn a_detail_loses_parts_of_a_secret_and_keeps_ordinary_words() {
+    fn parts_of_a_secret_are_redacted_and_ordinary_words_are_kept() {
         for (header, detail, expected) in [
             (
                 "Bearer abc123xyz",
@@ -403,7 +415,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_is_left_of_a_secret_that_holds_another_or_overlaps_it() {
+    fn nested_and_overlapping_secrets_are_fully_redacted() {
         let secrets = Secrets {
             texts: ["4111737222", "2229", "737"].map(str::to_owned).to_vec(),
             ..Secrets::default()
@@ -413,7 +425,7 @@ mod tests {
     }
 
     #[test]
-    fn a_value_loses_its_masked_fields_wherever_they_stand_and_is_not_shown_where_it_is_no_json() {
+    fn a_value_is_masked_everywhere_and_withheld_if_it_is_not_json() {
         let (mask, secrets) = mask();
         assert_eq!(
             mask.value(VALUE, &secrets).unwrap(),

@@ -4,7 +4,8 @@
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Options {
-    /// Whether the concurrency limit adapts to the handler, with `Policy::concurrency` as its ceiling.
+    /// Whether the concurrency limit adapts to the handler, with `Policy::concurrency` as its
+    /// ceiling.
     pub adaptive_concurrency: bool,
     /// Which failures open the circuit breaker.
     pub breaker_counts: BreakerCounts,
@@ -44,14 +45,16 @@ pub enum BreakerCounts {
     /// Every transient, throttled or unknown failure.
     #[default]
     Failures,
-    /// Only failed connections, timeouts, 401, 408, 429 and 502 to 504. A failed connection costs a record no attempt.
+    /// Only failed connections, timeouts, 401, 408, 429 and 502 to 504. A failed connection costs a
+    /// record no attempt.
     Outages,
 }
 
 /// The event id of a record that has no configured one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum DefaultId {
-    /// `topic/partition/offset`. It repeats when the topic is recreated, and in every pipeline that reads the topic.
+    /// `topic/partition/offset`. It repeats when the topic is recreated, and in every pipeline that
+    /// reads the topic.
     #[default]
     Origin,
     /// `topic/partition/offset-hash`, with a hash of the record's timestamp, key and value.

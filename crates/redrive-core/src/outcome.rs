@@ -1,4 +1,4 @@
-//! What a handler answered.
+//! The results that a handler returns.
 
 use std::borrow::Cow;
 use std::time::Duration;
@@ -9,23 +9,31 @@ use crate::class::{Class, Reason, ReasonName};
 use crate::envelope::Envelope;
 use crate::record::Header;
 
-/// The end of one execution.
+/// The result of one handler call.
+///
+/// Build one with [`Outcome::done`], [`Outcome::output`] or [`Outcome::failed`]. Use the variants
+/// directly to write several records or to set [`Failure::retry_after`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Outcome {
-    /// The work is done; these records are its output, in order. Empty: nothing to write.
+    /// The call succeeded. These records are written in order, in the transaction that commits the
+    /// input record's offset. The list may be empty.
     Done(Vec<Output>),
-    /// The work is not done, or nobody knows.
+    /// The call failed, or its result is unknown. The failure's [`Class`] decides whether the
+    /// record is retried or dead-lettered.
     Failed(Failure),
 }
 
 impl Outcome {
-    /// The work is done and there is nothing to write.
+    /// Returns a success that writes no output.
     pub const fn done() -> Self {
         Self::Done(Vec::new())
     }
 
-    /// The work is done, with one output record: this value under the key and the foreign headers of `envelope`.
+    /// Returns a success that writes one record to the pipeline's main output.
+    ///
+    /// The record has `value`, and the key and user headers of `envelope`. A `value` of `None`
+    /// writes a tombstone.
     pub fn output(envelope: &Envelope, value: Option<Bytes>) -> Self {
         let (key, headers) = (envelope.key.clone(), envelope.foreign.clone());
         Self::Done(vec![Output {
@@ -36,8 +44,11 @@ impl Outcome {
         }])
     }
 
-    /// The work is not done, of a class and for a reason that the handler knows. `detail` is for people: without the
-    /// payload, since it is written to headers and logs.
+    /// Returns a failure with the given class and reason.
+    ///
+    /// `class` decides whether the record is retried, unless a failure rule of the topology matches
+    /// `reason` as its `code`. `detail` is free text for operators. It is written to headers and
+    /// logs, so keep the payload out of it.
     pub fn failed(class: Class, reason: ReasonName, detail: impl Into<String>) -> Self {
         let cause = Cause::Named { class, reason };
         Self::Failed(Failure {
@@ -48,76 +59,86 @@ impl Outcome {
     }
 }
 
-/// One record of a handler's output. Its event id and operation id are added when it is written.
+/// A record that a handler writes. redrive adds the event id and operation id headers.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Output {
-    /// Which of the pipeline's outputs.
+    /// The output to write to.
     pub to: OutputName,
-    /// The key, which decides the partition as Java's default partitioner does.
+    /// The record key. It selects the partition in the same way as the Java client's default
+    /// partitioner.
     pub key: Option<Bytes>,
-    /// The value; `None` writes a tombstone.
+    /// The record value. `None` writes a tombstone.
     pub value: Option<Bytes>,
-    /// The headers.
+    /// The record headers. Headers named `redrive-*` are dropped.
     pub headers: Vec<Header>,
 }
 
-/// Which of a pipeline's outputs a record goes to.
+/// Selects one of a pipeline's output topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OutputName {
-    /// The topic that `output` names.
+    /// The topic configured as `output`.
     Main,
-    /// The topic of this name under `outputs`.
+    /// The topic configured under this name in `outputs`.
     Named(Cow<'static, str>),
 }
 
-/// A failed execution, in parts.
+/// A failed handler call. [`Outcome::failed`] builds the common case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Failure {
-    /// What is known of it; [`crate::classify::classify`] makes class and reason of it.
+    /// What went wrong. [`crate::classify::classify`] derives the class and reason from it.
     pub cause: Cause,
-    /// A text for people, without the payload; cut to [`crate::headers::LONGEST_DETAIL`] bytes when written.
+    /// Free text for operators, without the payload. It is truncated to
+    /// [`crate::headers::LONGEST_DETAIL`] bytes when written.
     pub detail: String,
-    /// How long the dependency asked to be left alone.
+    /// The back-off that the downstream service asked for, as in HTTP's `Retry-After`. The record
+    /// goes to the first tier that waits at least this long. If no tier does, it passes through
+    /// several.
     pub retry_after: Option<Duration>,
 }
 
-/// The parts of a failure that decide its class.
+/// The cause of a [`Failure`], from which its class is derived.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cause {
-    /// The handler knows the class itself.
+    /// The handler classified the failure itself.
     Named {
-        /// The class.
+        /// The class, which decides whether the record is retried.
         class: Class,
-        /// The reason.
+        /// The reason to report in headers, logs and metrics.
         reason: ReasonName,
     },
-    /// Nothing was sent: resolving, connecting, TLS, or a reset before the first byte of the request.
+    /// The request was not sent: DNS, connect or TLS failed, or the connection was reset before the
+    /// first byte. Transient by default.
     NotSent,
-    /// The request went out, and no complete answer came within the time limit.
+    /// The request was sent, but no complete response arrived before the timeout. Unknown by
+    /// default.
     TimedOut,
-    /// The request went out, and the connection ended before the answer was whole.
+    /// The request was sent, but the connection closed before the response was complete. Unknown by
+    /// default.
     Cut,
-    /// The token was refused, and its file cannot be read. No failure of the record: the worker waits.
+    /// The token was rejected and the token file is unreadable. The worker waits; the record is not
+    /// charged with a failure.
     NoToken,
-    /// A schema that the call needs is not there yet, and it was not made. No failure of the record: it waits.
+    /// The call was not made because a schema is not available yet. The record waits and is not
+    /// charged with a failure.
     NoSchema,
-    /// The record cannot be given to the handler as the topology says, for this reason, and no call was made.
+    /// The call was not made because the record cannot be converted to the configured body format.
+    /// Poison by default.
     Undecodable(Reason),
-    /// A whole HTTP answer other than 2xx, or one that a rule matches.
+    /// A complete HTTP response that is not 2xx, or that a failure rule matches.
     Status {
         /// The status code.
         status: u16,
-        /// The `Redrive-Reason` that the answer named.
+        /// The response's `Redrive-Reason` header.
         reason: Option<ReasonName>,
-        /// The business code in its body.
+        /// The business code in the response body.
         code: Option<String>,
-        /// Those of its headers that rules name.
+        /// The response headers that failure rules refer to.
         headers: Vec<(String, String)>,
     },
 }
 
 impl Cause {
-    /// An answer that says nothing but its status.
+    /// Returns the cause for an HTTP response with this status and no reason, code or headers.
     pub const fn status(status: u16) -> Self {
         Self::Status {
             status,
@@ -127,12 +148,12 @@ impl Cause {
         }
     }
 
-    /// Whether the handler has not seen the record at all.
+    /// Returns whether the failure happened before the handler was called.
     pub const fn precedes_call(&self) -> bool {
         matches!(self, Self::NoSchema | Self::Undecodable(_))
     }
 
-    /// Whether the work is done, and only its result cannot be written.
+    /// Returns whether the handler succeeded and only its output cannot be written.
     pub fn follows_success(&self) -> bool {
         matches!(self, Self::Named { reason, .. } if AFTER_SUCCESS.contains(reason))
     }
@@ -141,28 +162,30 @@ impl Cause {
 /// The handler wrote to an output that the topology does not have.
 pub const NO_OUTPUT: ReasonName = ReasonName::from_static("no-such-output");
 
-/// The handler's answer is too long to become a record.
+/// The handler's response is too large for a record.
 pub const ANSWER_TOO_LARGE: ReasonName = ReasonName::from_static("answer-too-large");
-/// The handler's answer does not fit the schema of the output.
+/// The handler's response does not match the output schema.
 pub const ENCODE_FAILED: ReasonName = ReasonName::from_static("encode-failed");
-/// The reasons of work that is done.
+/// The reasons for which the handler succeeded but its output cannot be written.
 pub const AFTER_SUCCESS: [ReasonName; 3] = [NO_OUTPUT, ANSWER_TOO_LARGE, ENCODE_FAILED];
 
-/// The answer to the question whether the work of a record was done.
+/// The result of a verify call, which asks whether an earlier call with an unknown outcome took
+/// effect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum VerifyResult {
-    /// It was, and this is what its execution would have answered.
+    /// The call took effect. This is the outcome that it would have returned.
     Applied(Outcome),
-    /// It was not, and will not be by a call that is still under way.
+    /// The call did not take effect, and no call still in flight will. It is safe to repeat.
     NotApplied,
-    /// It is not decided yet.
+    /// The call is still undecided. The record waits in the first tier and is verified again, until
+    /// its deadline.
     Pending,
-    /// Anything else.
+    /// The verify call itself failed, or its response was inconclusive.
     NoAnswer(Failure),
 }
 
-/// Class and reason of a failed execution.
+/// The class and reason of a failed call.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Verdict {
     /// The class.

@@ -1,10 +1,11 @@
-//! Which place of a value is meant: JSON pointers (RFC 6901, <https://www.rfc-editor.org/rfc/rfc6901>) and Avro paths.
+//! Paths into a record value: JSON pointers (RFC 6901, <https://www.rfc-editor.org/rfc/rfc6901>)
+//! and Avro paths.
 
 use std::fmt;
 use std::str::FromStr;
 use std::sync::Arc;
 
-/// A place in a value: from the whole of it one step after the other, each a member of an object or an item of a list.
+/// A path into a value. Each step selects an object member or an array item.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Pointer {
     text: Arc<str>,
@@ -12,7 +13,7 @@ pub struct Pointer {
     notation: Notation,
 }
 
-/// How a place is written.
+/// The syntax of a path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Notation {
     /// `/customer/id`.
@@ -22,7 +23,7 @@ pub enum Notation {
 }
 
 impl Notation {
-    /// Its key in a topology.
+    /// Returns the key used in the topology.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Json => "json",
@@ -36,18 +37,19 @@ impl Notation {
 pub struct Step {
     /// The name of the member.
     pub name: Box<str>,
-    /// The number of the item, from 0, where the name is one.
+    /// The array index, if the name is a valid one.
     pub item: Option<usize>,
 }
 
 impl Pointer {
-    /// The most steps of a pointer. It bounds how deep a codec follows one.
+    /// The maximum number of steps. It bounds a codec's recursion depth.
     pub const MOST_STEPS: usize = 64;
 
-    /// An Avro path: names with dots between them; empty for the whole value.
+    /// Parses a dot-separated Avro path. An empty path selects the whole value.
     ///
     /// # Errors
-    /// Where a name is empty, or there are too many.
+    ///
+    /// Fails if a name is empty or starts with `/`, or if there are too many steps.
     pub fn dotted(text: &str) -> Result<Self, BadPointer> {
         let named = |name: &str| match name.chars().next() {
             None => Err(BadPointer::NoName),
@@ -76,7 +78,7 @@ impl Pointer {
         })
     }
 
-    /// How it was written.
+    /// Returns the syntax that the path was written in.
     pub const fn notation(&self) -> Notation {
         self.notation
     }
@@ -86,20 +88,20 @@ impl Pointer {
         &self.text
     }
 
-    /// Its steps; none where the whole value is meant.
+    /// Returns the steps. Empty for the whole value.
     pub fn steps(&self) -> &[Step] {
         &self.steps
     }
 }
 
-/// A text that is no pointer.
+/// The error for an invalid path.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadPointer {
-    /// It is not empty and begins with something else than `/`.
+    /// A non-empty JSON pointer does not start with `/`.
     #[error("it does not begin with `/`")]
     NoSlash,
-    /// A `~` stands for nothing.
-    #[error("`~` stands only before `0` or `1`")]
+    /// A `~` is not followed by `0` or `1`.
+    #[error("`~` must be followed by `0` or `1`")]
     Tilde,
     /// A path has a dot at an end, or two in a row.
     #[error("a name is empty")]
@@ -110,7 +112,7 @@ pub enum BadPointer {
     /// It has too many steps.
     #[error("it has `{found}` steps, more than `{most}`", most = Pointer::MOST_STEPS)]
     TooDeep {
-        /// How many it has.
+        /// The number of steps.
         found: usize,
     },
 }
@@ -193,7 +195,7 @@ mod tests {
         let name = |name: &str| (name.to_owned(), None);
         assert_eq!(steps("/a~1b"), [name("a/b")]);
         assert_eq!(steps("/m~0n"), [name("m~n")]);
-        // In the order of RFC 6901, section 4: not a slash.
+        // RFC 6901, section 4 defines the decoding order, so this is not a slash.
         assert_eq!(steps("/~01"), [name("~1")]);
         assert_eq!(steps("/~1~0~1"), [name("/~/")]);
     }
@@ -221,7 +223,7 @@ mod tests {
     }
 
     #[test]
-    fn an_avro_path_has_the_steps_of_the_pointer_to_its_place() {
+    fn an_avro_path_has_the_same_steps_as_its_json_pointer() {
         for (path, pointer) in [("", ""), ("id", "/id"), ("items.0.sku", "/items/0/sku")] {
             assert_eq!(
                 Pointer::dotted(path).unwrap().steps(),
@@ -235,7 +237,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_pointer_is_told() {
+    fn invalid_pointers_are_rejected() {
         for text in ["version", "#/version", "$.version", " /version"] {
             assert_eq!(text.parse::<Pointer>(), Err(BadPointer::NoSlash), "{text}");
         }

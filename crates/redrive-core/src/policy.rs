@@ -1,4 +1,4 @@
-//! What a pipeline's topology asks of the core, checked and in the core's own types.
+//! A pipeline's validated configuration, as the engine uses it.
 
 use std::fmt;
 use std::time::Duration;
@@ -19,64 +19,65 @@ pub use failure::{FailurePolicy, InPlace, RetrySchedule, UnknownOutcome};
 mod dead_letter;
 mod failure;
 
-/// Everything the core needs to know of one pipeline.
+/// The engine's configuration for one pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Policy {
-    /// The name of the pipeline, for audits.
+    /// The pipeline name, for audit records.
     pub name: String,
     /// The source topic: the first part of every origin.
     pub source: TopicName,
-    /// The control lane: requests of operators.
+    /// The control topic, which carries operator requests.
     pub control: TopicName,
-    /// The replay lane.
+    /// The replay topic.
     pub replay: TopicName,
-    /// The topic of each tier, in the ladder's order; then those of the tiers that are only drained.
+    /// The topic of each tier in schedule order, followed by those of the draining tiers.
     pub tiers: Vec<TopicName>,
-    /// The delays of tiers that the ladder does not have and that still hold records: read, never written.
+    /// The delays of tiers that were removed from the schedule but still hold records. They are
+    /// read but never written.
     pub draining: Vec<Duration>,
-    /// Where handlers may write.
+    /// The output topics.
     pub outputs: Outputs,
-    /// Where the identity of a source record comes from.
+    /// Where a source record's ids come from.
     pub identity: IdentityPolicy,
-    /// What belongs together, and what may overtake what.
+    /// The ordering settings.
     pub order: OrderPolicy,
-    /// The tries inside one delivery.
+    /// The retries within one delivery.
     pub in_place: InPlace,
-    /// The tiers and how often the last is repeated.
+    /// The retry schedule.
     pub ladder: RetrySchedule,
-    /// From the first attempt; nothing is scheduled that could end after it.
+    /// The time limit from the first attempt. No retry is scheduled that could end later.
     pub deadline: Duration,
-    /// What an unknown outcome becomes.
+    /// How unknown outcomes are treated.
     pub unknown: UnknownOutcome,
-    /// The longest that one execution may take; zero where the handler has no time limit.
+    /// The timeout of one handler call, or zero for none.
     pub handler_timeout: Duration,
-    /// The most calls that the handler of one worker has at a time; `None`: as many as the windows hold.
+    /// The maximum concurrent handler calls per worker. With `None`, only the windows limit them.
     pub concurrency: Option<usize>,
-    /// What counts as which failure.
+    /// The failure classification settings.
     pub failure: FailurePolicy,
-    /// Whose its dead letters are, and what may be done with them.
+    /// The dead letter settings.
     pub dead_letters: DeadLetterPolicy,
     /// The limits that a worker starts with.
     pub limits: Limits,
-    /// The header of a source record that says when it is first handled.
+    /// The source header that delays a record's first attempt.
     pub due: Option<HeaderName>,
-    /// The bounds of what is in flight.
+    /// The limits on in-flight work.
     pub flow: Flow,
 }
 
 impl Policy {
-    /// Whether the handler can be asked if work was done.
+    /// Returns whether unknown outcomes are verified.
     pub fn verifies(&self) -> bool {
         self.unknown == UnknownOutcome::Verify
     }
 
-    /// Where it can: the most records of one lane that are executed and not committed. A window is in flight while the one
-    /// before it is in its transaction.
+    /// With verification, returns the maximum number of handled but uncommitted records per lane.
+    /// One window is in flight while the previous one is being committed.
     pub fn most_in_doubt(&self) -> Option<usize> {
         self.verifies().then(|| self.flow.window.saturating_mul(2))
     }
 
-    /// The topic of a lane; of what was held the source, where it is from.
+    /// Returns a lane's topic. The held lane maps to the source topic.
     pub fn topic(&self, lane: Lane) -> &TopicName {
         match lane {
             Lane::Source | Lane::Held => &self.source,
@@ -98,7 +99,7 @@ impl Policy {
         (0..first.saturating_add(tiers)).map(Lane::at)
     }
 
-    /// How long a record waits in a lane; `None` where it does not.
+    /// Returns a tier's delay, or `None` for other lanes.
     pub fn lane_delay(&self, lane: Lane) -> Option<Duration> {
         match lane {
             Lane::Source | Lane::Control | Lane::Held | Lane::Replay => None,
@@ -109,8 +110,10 @@ impl Policy {
         }
     }
 
-    /// Whether tasks wait for the topic of a lane where it is missing: not for requests and replays that nobody can make, nor for a tier
-    /// that is only drained and so may be deleted.
+    /// Returns whether tasks must wait if the lane's topic is missing.
+    ///
+    /// They do not wait for the control or replay topic, since nobody can write to a missing one,
+    /// or for a draining tier, which may be deleted.
     pub fn needs(&self, lane: Lane) -> bool {
         match lane {
             Lane::Source => true,
@@ -119,7 +122,8 @@ impl Policy {
         }
     }
 
-    /// The word of a lane in headers, logs and metrics: `source`, `control`, `held`, `replay`, `retry.5s`.
+    /// Returns the lane name used in headers, logs and metrics: `source`, `control`, `held`,
+    /// `replay` or `retry.5s`.
     pub fn word(&self, lane: Lane) -> String {
         match lane {
             Lane::Source => "source".to_owned(),
@@ -137,14 +141,14 @@ impl Policy {
 /// The outputs of a pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Outputs {
-    /// The topic of its output.
+    /// The main output topic.
     pub main: Option<TopicName>,
     /// Further outputs, by name.
     pub named: Vec<(String, TopicName)>,
 }
 
 impl Outputs {
-    /// Where a handler's output goes; `None` where the topology has no such output.
+    /// Resolves an output name. Returns `None` if the topology has no such output.
     pub fn target(&self, name: &OutputName) -> Option<Target> {
         match name {
             OutputName::Main => self.main.as_ref().map(|_| Target::Output),
@@ -159,22 +163,23 @@ impl Outputs {
 /// Where event id and operation id are read from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct IdentityPolicy {
-    /// Where the event id stands; absent (here or on the record): the origin is the event id.
+    /// The location of the event id. If it is not configured or not on the record, the origin is
+    /// used.
     pub event_id: Option<Source>,
-    /// Where the operation id stands. Absent here: the event id. Absent on the record: `no-operation-id`.
+    /// The location of the operation id. If it is not configured, the event id is used. A record
+    /// without the configured id fails with `no-operation-id`.
     pub operation_id: Option<Source>,
 }
 
-/// Where a record says something of itself.
+/// The location of a field in a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Source {
     /// In a header.
     Header(HeaderName),
-    /// At this place of its value.
+    /// At this path in the value.
     Value(Pointer),
 }
 
-/// For people.
 impl fmt::Display for Source {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -184,23 +189,23 @@ impl fmt::Display for Source {
     }
 }
 
-/// What belongs together, and what may overtake what.
+/// A pipeline's ordering settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct OrderPolicy {
-    /// What the records of one order have in common.
+    /// The key within which records are ordered.
     pub key: OrderKey,
-    /// What keeps an older version from following a newer one.
+    /// The version check that stops an older version from following a newer one.
     pub guard: Guard,
-    /// What becomes of later records of a key of which one waits in a tier.
+    /// What happens to later records of a key while one of its records waits in a tier.
     pub retrying: WhileRetrying,
-    /// How much is held behind keys.
+    /// The limits on held records.
     pub held: HeldBounds,
-    /// How long after its last effect a key is forgotten; `None`: never.
+    /// How long after its last effect a key's state expires. `None` means never.
     pub forget_after: Option<Duration>,
 }
 
 impl OrderPolicy {
-    /// Whether versions decide what has an effect.
+    /// Returns whether the pipeline has a guard.
     pub const fn is_guarded(&self) -> bool {
         match self.guard {
             Guard::None => false,
@@ -213,7 +218,7 @@ impl OrderPolicy {
         self.parks().is_some() || matches!(self.guard, Guard::Contiguous(_))
     }
 
-    /// Whether later records of a key are held while one of it waits in a tier, and what becomes of them when that one dies.
+    /// If records are parked behind a retry, returns what happens to them when it is dead-lettered.
     pub const fn parks(&self) -> Option<OnExhausted> {
         match self.retrying {
             WhileRetrying::Overtake => None,
@@ -221,7 +226,7 @@ impl OrderPolicy {
         }
     }
 
-    /// How long a version waits for those before it, where versions are counted.
+    /// Returns how long a version waits for its predecessors under `guard = "contiguous"`.
     pub const fn gap_timeout(&self) -> Option<Duration> {
         match &self.guard {
             Guard::Contiguous(rules) => Some(rules.gap_timeout),
@@ -229,12 +234,12 @@ impl OrderPolicy {
         }
     }
 
-    /// Whether what is known of keys is kept in the state topic, and must be known before a record is handled.
+    /// Returns whether per-key state is stored, and must be restored before records are handled.
     pub const fn keeps_state(&self) -> bool {
         self.is_guarded() || self.holds()
     }
 
-    /// Where records go that are stale, beside being dropped.
+    /// Returns the topic that receives stale records, if any.
     pub const fn stale_output(&self) -> Option<&TopicName> {
         match &self.guard {
             Guard::Latest(Latest { stale_output, .. })
@@ -243,7 +248,7 @@ impl OrderPolicy {
         }
     }
 
-    /// The key of a record's order; `None` where it has none.
+    /// Returns a record's order key, if it has one.
     pub fn key_of<'a>(&self, envelope: &'a Envelope) -> Option<&'a [u8]> {
         match &self.key {
             OrderKey::Record => envelope.key.as_deref(),
@@ -252,7 +257,7 @@ impl OrderPolicy {
         }
     }
 
-    /// Where versions stand; nowhere without a guard.
+    /// Returns the locations of the version. Empty without a guard.
     pub fn versions(&self) -> &[Source] {
         match &self.guard {
             Guard::None => &[],
@@ -262,55 +267,55 @@ impl OrderPolicy {
     }
 }
 
-/// What the records of one order have in common.
+/// The key within which records are ordered.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum OrderKey {
     /// The key of the record.
     #[default]
     Record,
-    /// The partition: everything in it is one order.
+    /// The partition: all its records are ordered.
     Partition,
-    /// What stands in the value, which is JSON.
+    /// A field of the JSON value.
     Value(Pointer),
 }
 
-/// What keeps an older version from following a newer one.
+/// The version check that stops an older version from following a newer one.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Guard {
-    /// Nothing: versions are not looked at.
+    /// Versions are ignored.
     #[default]
     None,
     /// Only a version newer than the newest applied one is handled.
     Latest(Latest),
-    /// Only the version after the applied one is handled; later ones are held until it is theirs.
+    /// Only the version after the applied one is handled. Later ones are held until their turn.
     Contiguous(Contiguous),
 }
 
-/// How `guard = "contiguous"` judges.
+/// The settings of `guard = "contiguous"`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Contiguous {
-    /// Where the version stands; the first that exists counts. Never empty.
+    /// The locations of the version. The first one present is used. Never empty.
     pub version: Vec<Source>,
-    /// How long a version may wait for the one before it, in time in which its task processes.
+    /// How long a version may wait for its predecessor, measured on the task clock.
     pub gap_timeout: Duration,
-    /// With which version the count of a key starts.
+    /// The version at which a key's sequence starts.
     pub first: First,
-    /// Where records go that are stale, beside being dropped.
+    /// The topic that receives stale records, if any.
     pub stale_output: Option<TopicName>,
 }
 
-/// With which version the count of a key starts.
+/// The version at which a key's sequence starts.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum First {
-    /// With the first one that is admitted.
+    /// The first version that is admitted.
     #[default]
     Any,
-    /// With this one.
+    /// This version.
     At(Version),
 }
 
 impl First {
-    /// The first version of a count that this one is admitted to, or waits for.
+    /// Returns the configured first version, or else `version`.
     pub const fn or(self, version: Version) -> Version {
         match self {
             Self::Any => version,
@@ -319,41 +324,41 @@ impl First {
     }
 }
 
-/// What becomes of later records of a key of which one waits in a tier.
+/// What happens to later records of a key while one of its records waits in a tier.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum WhileRetrying {
     /// They are handled.
     #[default]
     Overtake,
-    /// They are held in the order in which they arrived.
+    /// They are held in arrival order.
     Park(OnExhausted),
 }
 
-/// What becomes of records that are held behind one that ends as a dead letter.
+/// What happens to held records when the record ahead of them is dead-lettered.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OnExhausted {
     /// They are handled.
     #[default]
     Continue,
-    /// They are dead letters too, `predecessor-dead`.
+    /// They are dead-lettered too, with the reason `predecessor-dead`.
     Follow,
 }
 
-/// How much is held behind keys.
+/// The limits on held records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldBounds {
-    /// The most records of one key, at least 1.
+    /// The maximum number of held records per key, at least 1.
     pub per_key: usize,
-    /// The most bytes of held records that a worker keeps in memory; the rest is read again when it is released.
+    /// The maximum bytes of held records in a worker's memory. The rest are re-read on release.
     pub bytes: usize,
-    /// The most records of all tasks of a worker: each takes memory in the index.
+    /// The maximum number of held records per worker. Each takes memory in the index.
     pub per_worker: usize,
 }
 
 impl HeldBounds {
-    /// With an index that grows with `bytes`, and is never smaller than by default.
+    /// Creates limits in which `per_worker` scales with `bytes` but is never below its default.
     pub fn new(per_key: usize, bytes: usize) -> Self {
-        /// About what the index takes for a record, its gap included.
+        /// The approximate index size per record, including its gap.
         const INDEXED: usize = 256;
         Self {
             per_key,
@@ -372,24 +377,24 @@ impl Default for HeldBounds {
     }
 }
 
-/// How `guard = "latest"` judges.
+/// The settings of `guard = "latest"`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Latest {
-    /// Where the version stands, as a decimal number or as an RFC 3339 time, which counts in milliseconds; the first that exists
-    /// counts. Never empty.
+    /// The locations of the version, a decimal integer or an RFC 3339 timestamp (as milliseconds).
+    /// The first one present is used. Never empty.
     pub version: Vec<Source>,
-    /// What becomes of another value under the version that is applied.
+    /// What happens to a record with the applied version but a different value.
     pub equal: Equal,
-    /// What a tombstone without a version counts as.
+    /// How a tombstone without a version is treated.
     pub tombstone: TombstoneVersion,
-    /// Where records that are stale go, beside being dropped.
+    /// The topic that receives stale records, if any.
     pub stale_output: Option<TopicName>,
 }
 
-/// What becomes of another value under the version that is applied.
+/// What happens to a record with the applied version but a different value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Equal {
-    /// It is a dead letter, `version-conflict`.
+    /// It is dead-lettered with the reason `version-conflict`.
     #[default]
     Conflict,
     /// It is handled.
@@ -398,47 +403,49 @@ pub enum Equal {
     Drop,
 }
 
-/// What a tombstone without a version counts as.
+/// How a tombstone without a version is treated.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TombstoneVersion {
-    /// A dead letter, `no-version`.
+    /// It is dead-lettered with the reason `no-version`.
     #[default]
     DeadLetter,
-    /// The version after the applied one.
+    /// It gets the version after the applied one.
     Next,
 }
 
-/// Who tells two living workers with one name apart.
+/// How two live workers with the same name are detected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DuplicateInstances {
-    /// They themselves, by the fences that they deal each other.
+    /// The workers detect it by fencing each other.
     Fences,
-    /// The group, which knows its members by name and turns the older of two away at once. One that is still fenced after a
-    /// session is fenced by somebody whom the group does not know by this name: then they themselves.
+    /// The group knows its members by name and immediately fences the older one. A worker that is
+    /// still being fenced after this session timeout has a duplicate unknown to the group, and
+    /// falls back to [`Self::Fences`].
     GroupWithin(Duration),
-    /// The group, which turns the newer of two away for as long as the older one lives.
+    /// The group rejects the newer worker while the older one is alive.
     Group,
 }
 
-/// The bounds of what is in flight.
+/// Limits and timeouts for in-flight work.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Flow {
-    /// Records of one task that are being handled or wait for their commit to begin, but see `batch`.
+    /// The maximum records per task that are being handled or waiting for a transaction. See also
+    /// `batch`.
     pub window: usize,
-    /// Settled records of a worker that are enough for a transaction. Until there are so many they may leave their room in the
-    /// windows to others; with 0 they never do.
+    /// The number of finished records per worker that triggers a transaction. Below it, finished
+    /// records may free their window slots. With 0 they never do.
     pub batch: usize,
-    /// The oldest settled record waits no longer than this for others to share its transaction.
+    /// The longest that a finished record waits for others to share its transaction.
     pub commit_interval: Duration,
-    /// How long running calls may take to end at a shutdown or a revocation.
+    /// How long running calls may take to finish on shutdown or revocation.
     pub drain: Duration,
     /// A third of the session timeout. A revocation waits at least this long for running calls.
     pub revoke: Duration,
-    /// The broker gives up a transaction that is older than this.
+    /// The broker aborts a transaction that is older than this.
     pub transaction_timeout: Duration,
     /// Offsets of idle lanes are committed again this often, so that the broker never expires them.
     pub recommit: Duration,
-    /// Who tells two living workers with one name apart.
+    /// How two live workers with the same name are detected.
     pub twins: DuplicateInstances,
 }
 

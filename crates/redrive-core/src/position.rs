@@ -1,4 +1,4 @@
-//! Where a record is: topic, partition, offset, lane; and who may speak for a task: epoch, sequence.
+//! Record positions (topic, partition, offset, lane) and the metadata of committed offsets.
 
 use std::fmt;
 use std::num::ParseIntError;
@@ -8,7 +8,7 @@ use std::sync::Arc;
 use crate::loss::Lost;
 use crate::recovery::RecoveryInfo;
 
-/// The number of a partition; also the number of the task that owns it in every lane.
+/// A partition number. It also identifies the task that owns this partition in every lane.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Partition(pub i32);
 
@@ -23,12 +23,12 @@ impl fmt::Display for Partition {
 pub struct Offset(pub i64);
 
 impl Offset {
-    /// How many offsets lie from `earlier` up to this one; none where it is not later.
+    /// Returns the number of offsets since `earlier`, saturating at zero.
     pub fn since(self, earlier: Self) -> u64 {
         u64::try_from(self.0.saturating_sub(earlier.0)).unwrap_or(0)
     }
 
-    /// The offset behind this one.
+    /// Returns the following offset.
     #[must_use]
     pub const fn next(self) -> Self {
         Self(self.0.saturating_add(1))
@@ -41,17 +41,17 @@ impl fmt::Display for Offset {
     }
 }
 
-/// The name of a Kafka topic, shared.
+/// A Kafka topic name. Cheap to clone.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicName(Arc<str>);
 
 impl TopicName {
-    /// A name as it is spelled in Kafka. The topology compiler checks names that users write.
+    /// Creates a name without validating it. The topology compiler validates user input.
     pub fn new(name: &str) -> Self {
         Self(Arc::from(name))
     }
 
-    /// The name as text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -63,33 +63,33 @@ impl fmt::Display for TopicName {
     }
 }
 
-/// Which tier of the ladder, from 0.
+/// The index of a tier in the retry schedule, from 0.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TierIndex(pub u16);
 
 impl TierIndex {
-    /// The tier at a place of the list. The topology bounds its length far below the largest index.
+    /// Converts a list index. The topology limits the number of tiers to far below `u16::MAX`.
     pub fn at(place: usize) -> Self {
         Self(u16::try_from(place).unwrap_or(u16::MAX))
     }
 
-    /// The place in the list of tiers.
+    /// Returns the list index.
     pub fn index(self) -> usize {
         usize::from(self.0)
     }
 }
 
-/// Where a task takes its records from, by its role.
+/// One of a task's inputs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Lane {
-    /// The topic that the users write.
+    /// The source topic.
     Source,
-    /// Requests of operators to the owner of the task.
+    /// Operator requests to the task's owner.
     Control,
-    /// Records that were held behind their key, released. No topic: its offsets count what a task has released since it
-    /// began, and mean nothing outside of it.
+    /// Held records that were released. This lane has no topic. Its offsets count releases since
+    /// the task started and are meaningless elsewhere.
     Held,
-    /// What operators put into the pipeline again.
+    /// Records that operators resubmit.
     Replay,
     /// One retry topic with one delay.
     Tier(TierIndex),
@@ -99,7 +99,8 @@ impl Lane {
     /// How many lanes come before the tiers.
     const BEFORE_TIERS: usize = 4;
 
-    /// The place of this lane in a task: the source, the control lane, what was held, replays, then the tiers in the ladder's order.
+    /// Returns the lane's index in a task: source, control, held, replay, then the tiers in
+    /// schedule order.
     pub fn index(self) -> usize {
         match self {
             Self::Source => 0,
@@ -110,7 +111,7 @@ impl Lane {
         }
     }
 
-    /// The lane at a place of [`Lane::index`].
+    /// The inverse of [`Lane::index`].
     pub fn at(index: usize) -> Self {
         match index.checked_sub(Self::BEFORE_TIERS) {
             None if index == 0 => Self::Source,
@@ -122,7 +123,8 @@ impl Lane {
     }
 }
 
-/// The source record that everything about it leads back to. Text form: `topic/partition/offset`.
+/// The position of a record in the source topic. Retries, dead letters and replays all keep it.
+/// Text form: `topic/partition/offset`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Origin {
     /// The source topic.
@@ -134,7 +136,7 @@ pub struct Origin {
 }
 
 impl Origin {
-    /// Reads the text form.
+    /// Parses `topic/partition/offset`. Returns `None` if `text` is malformed.
     pub fn read(text: &str) -> Option<Self> {
         let (rest, offset) = text.rsplit_once('/')?;
         let (topic, partition) = rest
@@ -149,7 +151,7 @@ impl Origin {
         (partition >= 0 && offset >= 0).then(origin)
     }
 
-    /// Lends the parts of the text form.
+    /// Passes the parts of the text form to `take`, without allocating.
     pub(crate) fn spelled<T>(&self, take: impl FnOnce([&str; 5]) -> T) -> T {
         let (mut partition, mut offset) = (itoa::Buffer::new(), itoa::Buffer::new());
         take([
@@ -168,7 +170,8 @@ impl fmt::Display for Origin {
     }
 }
 
-/// redrive's own number for one assignment of a task, never reused within a worker. Kafka's is the generation.
+/// Numbers the assignments of a task. Never reused within a worker, and unrelated to Kafka's group
+/// generation.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Epoch(pub u64);
 
@@ -180,8 +183,8 @@ impl Epoch {
     }
 }
 
-/// Counts the transactions of a task; travels in the metadata of the source partition's committed offset and tells,
-/// after a commit without an answer, whether it took place.
+/// Numbers a task's transactions. It is stored in the source offset's metadata and shows whether a
+/// commit with an unknown result succeeded.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Sequence(pub u64);
 
@@ -193,12 +196,14 @@ impl Sequence {
     }
 }
 
-/// Says which worker, of all that ever lived, wrote a commit: drawn at random when the worker starts.
+/// Identifies the worker that wrote a commit. Chosen at random when the worker starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct WriterId(pub u64);
 
-/// How many partitions the source had when the pipeline first started. Every mark of the group hands it on, so that a
-/// partition without an offset is either part of that start, where `start` counts, or has appeared later and is new as a whole.
+/// The source's partition count when the pipeline first started.
+///
+/// Every commit mark carries it forward. If a partition has no committed offset, `start` applies
+/// only if it is one of the initial ones. A partition added later is read from the beginning.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct InitialPartitionCount(pub u32);
 
@@ -209,7 +214,7 @@ impl InitialPartitionCount {
     }
 }
 
-/// The broker's own id of a topic: another one each time a topic of that name is made. Text form: hexadecimal.
+/// The broker's topic id, which changes when the topic is recreated. Text form: hexadecimal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TopicId(pub [u8; 16]);
 
@@ -227,38 +232,40 @@ impl FromStr for TopicId {
     }
 }
 
-/// What the metadata of a task's committed source offset says. Text form: `1 seq=17 by=00000000000000ab of=6`.
+/// The metadata of a task's committed source offset. Text form:
+/// `1 seq=17 by=00000000000000ab of=6`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct CommitMark {
     /// The number of the transaction that wrote it.
     pub sequence: Sequence,
     /// The worker that wrote it.
     pub writer: WriterId,
-    /// What the group was founded on.
+    /// The source's partition count at first start.
     pub founding: InitialPartitionCount,
-    /// The id of the source topic that the offset is of, where the broker told one.
+    /// The source's topic id, if the broker reported one.
     pub topic: Option<TopicId>,
-    /// Whether the task goes on from there.
+    /// Whether the task may resume from this offset.
     pub going: ResumeState,
-    /// Whether an operator has paused it; the state topic says who.
+    /// Whether the task is paused. The details are in the state topic.
     pub paused: bool,
-    /// Whether its tiers may have records to pass over; the state topic says which.
+    /// Whether the tiers may have records to skip. The state topic lists them.
     pub withdraws: bool,
-    /// What its owner may have called the handler for.
+    /// The calls that the owner may have made, for crash recovery.
     pub custody: RecoveryInfo,
-    /// What it has lost that nobody has acknowledged.
+    /// Unacknowledged data loss.
     pub lost: Option<Lost>,
 }
 
-/// Whether a task goes on from its committed offset.
+/// Whether a task may resume from its committed offset.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ResumeState {
-    /// It does.
+    /// It may resume.
     #[default]
     On,
-    /// Records may be held behind its keys, and so many are: it goes on only once its state is read, whatever its order is by then.
+    /// The task holds records, currently this many. It must restore its state first, even if the
+    /// ordering settings have changed.
     Holding(usize),
-    /// Its positions may be old: it goes on only when a person has accepted what may be repeated.
+    /// The offsets may be out of date. An operator must first accept that records may be repeated.
     Stale,
 }
 
@@ -290,7 +297,7 @@ impl fmt::Display for CommitMark {
     }
 }
 
-/// What the metadata of a committed offset says of a lane other than the source: the id of its topic. Text form: `1 id=…`.
+/// The offset metadata of a lane other than the source: its topic id. Text form: `1 id=…`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct LaneMark(pub TopicId);
 
@@ -303,7 +310,7 @@ impl fmt::Display for LaneMark {
 impl FromStr for LaneMark {
     type Err = BadCommitMark;
 
-    /// Reads the text form; further words are passed over.
+    /// Parses the text form, ignoring unknown fields.
     fn from_str(text: &str) -> Result<Self, BadCommitMark> {
         let mut words = text.split(' ');
         let known = words.next() == Some("1");
@@ -316,7 +323,7 @@ impl FromStr for LaneMark {
     }
 }
 
-/// Offsets of one partition, from the first up to the last, which is not among them. Text form: `topic/partition/from-to`.
+/// A half-open range of offsets in one partition. Text form: `topic/partition/from-to`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OffsetRange {
     /// The topic.
@@ -325,7 +332,7 @@ pub struct OffsetRange {
     pub partition: Partition,
     /// The first offset.
     pub from: Offset,
-    /// Behind the last.
+    /// The end offset, exclusive.
     pub to: Offset,
 }
 
@@ -341,11 +348,11 @@ impl fmt::Display for OffsetRange {
     }
 }
 
-/// Text that names no range of offsets.
+/// The error for a malformed offset range.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no range `topic/partition/from-to`")]
+#[error("`{text}` is not an offset range of the form `topic/partition/from-to`")]
 pub struct BadOffsetRange {
-    /// The text as found.
+    /// The rejected text.
     pub text: String,
 }
 
@@ -377,16 +384,16 @@ impl FromStr for OffsetRange {
 
 /// Commit metadata that is not redrive's, or of a format that this version does not know.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("commit metadata `{text}` is not a mark of redrive")]
+#[error("commit metadata `{text}` is not in redrive's format")]
 pub struct BadCommitMark {
-    /// The metadata as found.
+    /// The rejected metadata.
     pub text: String,
 }
 
 impl FromStr for CommitMark {
     type Err = BadCommitMark;
 
-    /// Reads the text form; further words, which later versions may add, are passed over.
+    /// Parses the text form, ignoring unknown fields that later versions may add.
     fn from_str(text: &str) -> Result<Self, BadCommitMark> {
         let bad = || BadCommitMark {
             text: text.to_owned(),

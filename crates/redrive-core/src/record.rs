@@ -1,4 +1,4 @@
-//! One Kafka record, owned, with its bytes as they came.
+//! An owned Kafka record and its headers.
 
 use std::fmt;
 use std::hash::{Hash, Hasher};
@@ -10,7 +10,8 @@ use crate::decoded::Decoding;
 use crate::position::Offset;
 use crate::time::Timestamp;
 
-/// The name of a header: always UTF-8, since the client can carry no other.
+/// A header name. Always UTF-8, because the Kafka client supports nothing else. Comparison is
+/// case-sensitive.
 #[derive(Clone)]
 pub struct HeaderName(Name);
 
@@ -21,17 +22,17 @@ enum Name {
 }
 
 impl HeaderName {
-    /// A name that is known when the program is built; costs nothing to clone.
+    /// Creates a name from a string literal, without allocating.
     pub const fn from_static(name: &'static str) -> Self {
         Self(Name::Static(name))
     }
 
-    /// A name that came from outside.
+    /// Creates a name by copying `name`.
     pub fn new(name: &str) -> Self {
         Self(Name::Shared(Arc::from(name)))
     }
 
-    /// The name as text.
+    /// Returns the name as a string.
     pub fn as_str(&self) -> &str {
         match &self.0 {
             Name::Static(name) => name,
@@ -40,7 +41,7 @@ impl HeaderName {
     }
 }
 
-// Equal by text: how a name is kept says nothing about it.
+// Compare by text, whether the name is static or shared.
 impl PartialEq for HeaderName {
     fn eq(&self, other: &Self) -> bool {
         self.as_str() == other.as_str()
@@ -61,31 +62,31 @@ impl fmt::Debug for HeaderName {
     }
 }
 
-/// One header: names may repeat, a value may be null, which is not the same as empty.
+/// A Kafka record header. A record may have several headers with the same name.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Header {
-    /// The name.
+    /// The header name.
     pub name: HeaderName,
-    /// The value; `None` is Kafka's null.
+    /// The header value. `None` is null, which differs from an empty value.
     pub value: Option<Bytes>,
 }
 
-/// A record read from a lane. Which lane and partition is said by whoever hands it over.
+/// A record read from a lane. The lane and partition are passed separately.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Record {
-    /// Its offset in the lane's partition.
+    /// The offset in the lane's partition.
     pub offset: Offset,
-    /// The time it carries.
+    /// The record timestamp.
     pub timestamp: Timestamp,
-    /// The key; `None` is Kafka's null.
+    /// The key. `None` is a null key.
     pub key: Option<Bytes>,
     /// The value; `None` is a tombstone.
     pub value: Option<Bytes>,
-    /// The headers that can be carried, in order.
+    /// The headers with UTF-8 names, in order.
     pub headers: Vec<Header>,
-    /// How many headers had names that are not UTF-8 and are missing from `headers`.
+    /// The number of headers left out of `headers` because their names are not UTF-8.
     pub unnamed_headers: usize,
-    /// What was read out of the value.
+    /// The fields that the codec extracted from the value.
     pub decoded: Decoding,
 }
 
@@ -94,7 +95,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn header_names_are_equal_however_they_are_kept() {
+    fn static_and_shared_header_names_are_equal() {
         assert_eq!(HeaderName::from_static("trace"), HeaderName::new("trace"));
         assert_ne!(HeaderName::from_static("trace"), HeaderName::new("Trace"));
     }

@@ -1,37 +1,41 @@
-//! What the owner of a task commits before it calls the handler, for whoever takes over after a crash.
+//! The in-flight markers that a task's owner commits before calling the handler, for recovery after
+//! a crash.
 
 use std::fmt;
 
 use crate::position::Offset;
 use crate::time::Monotonic;
 
-/// The part of a commit mark that tells of calls whose results may never be committed. Records are named by their offset in the
-/// source. Text form, each word only where it says something: ` starts=6 doubt=512 doubt-held=90 suspect=17 accused=17`.
+/// The part of a commit mark that describes calls whose results may never be committed.
+///
+/// Records are identified by source offset. The text form omits default fields:
+/// ` starts=6 doubt=512 doubt-held=90 suspect=17 accused=17`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RecoveryInfo {
-    /// How many owners in a row have called the handler and made no progress.
+    /// The number of consecutive owners that called the handler without making progress.
     pub starts: u32,
-    /// So many records behind the committed offset of each lane may have been executed. Only where that can be verified.
+    /// How many records past each lane's committed offset may have been handled. Only set with
+    /// verification.
     pub doubt: usize,
-    /// And so may the held records before this one.
+    /// Held records before this offset may also have been handled.
     pub doubt_held: Option<Offset>,
-    /// This record is handled, and nothing else in the whole process.
+    /// The record being handled in isolation, with no other call in the process.
     pub suspect: Option<Offset>,
-    /// An earlier owner has died with a suspect.
+    /// Evidence from an earlier owner that crashed with a suspect.
     pub charge: Option<CrashEvidence>,
 }
 
-/// What stands against a record.
+/// Evidence that a record crashes the process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CrashEvidence {
-    /// A process has died with it alone. So does one that is killed from outside while suspects are handled.
+    /// One process died while handling only this record. It may also have been killed externally.
     Accused(Offset),
-    /// A second one has.
+    /// A second process died while handling only this record.
     Lethal(Offset),
 }
 
 impl CrashEvidence {
-    /// Whom it stands against.
+    /// Returns the record's source offset.
     pub const fn record(self) -> Offset {
         let (Self::Accused(record) | Self::Lethal(record)) = self;
         record
@@ -39,7 +43,7 @@ impl CrashEvidence {
 }
 
 impl RecoveryInfo {
-    /// What stands against whom, now that the owner who wrote this is gone.
+    /// Returns the evidence, given that the owner who wrote this mark has died.
     pub fn charge_after(&self) -> Option<CrashEvidence> {
         match (self.suspect, self.charge) {
             (None, charge) => charge,
@@ -50,7 +54,7 @@ impl RecoveryInfo {
         }
     }
 
-    /// Takes in one word of a mark; `None` where it is none of these.
+    /// Parses one field of a commit mark. Returns `None` if it is not a recovery field.
     pub(crate) fn read(&mut self, word: &str) -> Option<()> {
         let (name, value) = word.split_once('=')?;
         let offset = value.parse().ok().map(Offset);
@@ -89,40 +93,40 @@ impl fmt::Display for RecoveryInfo {
     }
 }
 
-/// What the owner of a task knows of its custody.
+/// The crash-recovery state of a task's owner.
 #[derive(Debug, Default)]
 pub struct RecoveryState {
-    /// As the owner before left it, with the charge that follows from that.
+    /// The previous owner's info, with the evidence that follows from it.
     pub inherited: RecoveryInfo,
     pub committed: RecoveryInfo,
     pub claim: Claim,
-    /// When the last transaction was formed that the group has taken from this owner.
+    /// When this owner built the last transaction that the group accepted.
     pub confirmed: Monotonic,
-    /// The owner before has died with a lethal record once more, so of its verification.
+    /// The previous owner crashed again on a lethal record, so verifying it crashes too.
     pub asking_kills: bool,
     pub standing: Standing,
-    /// The record that is to be handled alone, or is.
+    /// The record that is, or will be, handled in isolation.
     pub suspect: Option<Offset>,
 }
 
-/// Whether the mark says that this owner calls the handler.
+/// Whether the commit mark records that this owner calls the handler.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Claim {
-    /// No record has waited for that: a task that is killed while it rests is under no suspicion.
+    /// No record has needed the marker yet. A task that is killed while idle is not suspected.
     #[default]
     None,
     Wanted,
     Made,
 }
 
-/// Whether a record of a task may be what ended its last owner.
+/// Whether one of the task's records may have crashed its previous owner.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Standing {
-    /// No: every lane has made progress, or has nothing to make it with.
+    /// No: every lane has made progress or is empty.
     #[default]
     Clear,
     /// Not known yet.
     Unproven,
-    /// `crash-limit` is reached: its records are handled one at a time.
+    /// `crash-limit` is reached, so records are handled one at a time.
     OnTrial,
 }

@@ -1,7 +1,7 @@
-//! Where the state of keys goes when the source has more partitions.
+//! Moves per-key state between partitions after the source topic has grown.
 //!
-//! Owns what is written for each key. That depends only on the entries that are there, so a growth that was cut short between
-//! two keys is finished by deciding again.
+//! The writes for a key depend only on the existing entries. A run that was interrupted between two
+//! keys is therefore finished by running it again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::num::NonZeroU32;
@@ -23,14 +23,14 @@ use crate::state::{
     applied_key, blockers_key, held_key, position_key,
 };
 
-/// What keys are placed by.
+/// How keys map to partitions.
 #[derive(Clone, Copy, Debug)]
 pub struct Layout {
-    /// That of the producers.
+    /// The partitioner that the source's producers use.
     pub partitioner: Partitioner,
-    /// Among so many partitions.
+    /// The target partition count.
     pub partitions: NonZeroU32,
-    /// Those of the source: more where it has grown again.
+    /// The source's current partition count. It is higher if the topic has grown again.
     pub source: NonZeroU32,
 }
 
@@ -40,12 +40,13 @@ impl Layout {
         (0..self.partitions.get().cast_signed()).map(Partition)
     }
 
-    /// Whether an unread record was placed before the growth, and its key's state would leave it behind.
+    /// Returns whether an unread record on partition `on` was produced before the topic grew, and
+    /// would be separated from its key's state.
     pub fn strands(self, key: &[u8], on: Partition) -> bool {
         !self.explains(key, on, self.partitions.get())
     }
 
-    /// Whether the key belongs there with any number of partitions from `least` on.
+    /// Returns whether the key maps to `on` for some partition count of at least `least`.
     fn explains(self, key: &[u8], on: Partition, least: u32) -> bool {
         let mut counts = (least..=self.source.get())
             .rev()
@@ -61,43 +62,43 @@ impl Layout {
 /// One record for the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Put {
-    /// Where.
+    /// The destination partition.
     pub partition: Partition,
     /// The key of the entry.
     pub key: Bytes,
-    /// `None` deletes it.
+    /// The value. `None` deletes the entry.
     pub value: Option<Bytes>,
-    /// Those of a held record.
+    /// The headers, for a held record.
     pub headers: Vec<Header>,
 }
 
-/// What becomes of one order key.
+/// The plan for one order key.
 #[derive(Debug, Default)]
 pub struct Move<'a> {
     /// The order key.
     pub key: &'a [u8],
-    /// To be written in one transaction; none where the key stays.
+    /// The records to write in one transaction. Empty if the key stays.
     pub puts: Vec<Put>,
-    /// So many held records move.
+    /// The number of held records that move.
     pub held: usize,
-    /// Several partitions know a version of it: the highest counts.
+    /// Several partitions have a version of the key. The highest wins.
     pub is_merged: bool,
-    /// Its place is not known, so every partition gets its version.
+    /// The key's partition is unknown, so its version is copied to all partitions.
     pub is_copied: bool,
-    /// The partitioner cannot have put it where it is.
+    /// The partitioner cannot have put the key on its current partition.
     pub is_unexplained: bool,
-    /// To merge it would lose a held record, or the order of some. It has no puts.
+    /// Merging would lose or reorder held records. `puts` is empty.
     pub is_in_conflict: bool,
 }
 
 /// The live entries of all partitions of a state topic.
 #[derive(Debug, Default)]
 pub struct StateSnapshot {
-    /// The partitions in which a growth is under way.
+    /// The partitions where repartitioning is in progress.
     pub stages: BTreeMap<Partition, Stage>,
-    /// Those to which one has given their keys.
+    /// The partitions that have received their keys.
     pub placed: BTreeSet<Partition>,
-    /// Where lanes were noted last.
+    /// The last recorded lane positions.
     pub positions: BTreeMap<(TopicName, Partition), LanePosition>,
     /// The keys of entries that cannot be read.
     pub unreadable: BTreeSet<(Partition, Vec<u8>)>,
@@ -121,15 +122,15 @@ struct Stored {
 
 /// The entries of one key.
 #[derive(Default)]
-struct OfKey<'a> {
+struct KeyEntries<'a> {
     applied: Vec<(Partition, Applied<'a>)>,
-    /// By place.
+    /// Sorted by place.
     held: Vec<(Partition, i64, Held<'a>, &'a [Header])>,
     blockers: Vec<(Partition, &'a [u8])>,
 }
 
 impl StateSnapshot {
-    /// Takes in a record of the state topic.
+    /// Applies one record of the state topic.
     pub fn take(
         &mut self,
         on: Partition,
@@ -188,7 +189,7 @@ impl StateSnapshot {
         };
     }
 
-    /// What a growth that was cut short has begun to place keys by.
+    /// Returns the partitioner and partition count of an interrupted run.
     pub fn unfinished(&self) -> Option<(Partitioner, NonZeroU32)> {
         self.stages.values().find_map(|stage| match *stage {
             Stage::Closed => None,
@@ -196,8 +197,10 @@ impl StateSnapshot {
         })
     }
 
-    /// Notes for the partitions that have appeared since the pipeline first started: they are read from their beginning, also where
-    /// the group's offsets are gone by then and `start` would count. Those of a paused pipeline are paused.
+    /// Returns start positions for the partitions added since the pipeline first started.
+    ///
+    /// These partitions are then read from the beginning, even if the group's offsets are lost and
+    /// `start` would apply. If the pipeline is paused, they are paused too.
     pub fn beginnings(&self, policy: &Policy, layout: Layout) -> Vec<Put> {
         let Some(old) = self
             .positions
@@ -234,7 +237,7 @@ impl StateSnapshot {
         layout.all().filter(is_new).flat_map(puts).collect()
     }
 
-    /// What becomes of each key.
+    /// Plans the move of each key.
     pub fn moves<'a>(
         &'a self,
         order: &'a OrderPolicy,
@@ -243,7 +246,7 @@ impl StateSnapshot {
         let mut entries = self.entries.iter().peekable();
         std::iter::from_fn(move || {
             let ((key, ..), _) = *entries.peek()?;
-            let mut of = OfKey::default();
+            let mut of = KeyEntries::default();
             while let Some(((_, kind, on), Stored { value, headers })) =
                 entries.next_if(|(id, _)| id.0 == *key)
             {
@@ -264,11 +267,11 @@ impl StateSnapshot {
     fn decide<'a>(
         &self,
         key: &'a [u8],
-        of: &OfKey<'_>,
+        of: &KeyEntries<'_>,
         order: &OrderPolicy,
         layout: Layout,
     ) -> Move<'a> {
-        let mut made = Move {
+        let mut plan = Move {
             key,
             ..Move::default()
         };
@@ -286,7 +289,7 @@ impl StateSnapshot {
                 .map(|(on, _, held, _)| (*on, held.record_key)),
         );
         let seen = match order.key {
-            OrderKey::Partition => return made,
+            OrderKey::Partition => return plan,
             OrderKey::Record => seen
                 .next()
                 .map(|seen| seen.0)
@@ -294,7 +297,7 @@ impl StateSnapshot {
                 .zip(Some(key)),
             OrderKey::Value(_) => seen.find_map(|(on, key)| Some((on, key?))),
         };
-        made.is_unexplained = seen.is_some_and(|(on, key)| !layout.explains(key, on, 1));
+        plan.is_unexplained = seen.is_some_and(|(on, key)| !layout.explains(key, on, 1));
         let put = |partition, key, value| Put {
             partition,
             key,
@@ -307,16 +310,17 @@ impl StateSnapshot {
         };
         let Some(to) = seen.and_then(|(_, key)| layout.partitioner.place(key, layout.partitions))
         else {
-            made.puts.extend(layout.all().filter_map(version_for));
-            made.is_copied = !made.puts.is_empty();
-            return made;
+            plan.puts.extend(layout.all().filter_map(version_for));
+            plan.is_copied = !plan.puts.is_empty();
+            return plan;
         };
         let counts = matches!(order.guard, Guard::Contiguous(_));
         let mut neighbours = of.held.iter().zip(of.held.iter().skip(1));
-        // The places of parked records are counted by each task for itself.
+        // Each task numbers its parked records independently.
         let collides = neighbours
             .any(|((on, place, ..), (other, next, ..))| on != other && (!counts || place == next));
-        // It would be stale, though it was never applied. One within the count is a duplicate.
+        // A held version before the start of the sequence would be dropped as stale without ever
+        // being applied. One within the sequence is a duplicate.
         let is_passed = newest.is_some_and(|(at, applied)| {
             counts
                 && of.held.iter().any(|(on, place, ..)| {
@@ -331,12 +335,12 @@ impl StateSnapshot {
         if collides || is_passed || is_overtaken {
             return Move {
                 is_in_conflict: true,
-                ..made
+                ..plan
             };
         }
-        made.is_merged = of.applied.len() > 1;
-        made.puts.extend(version_for(to));
-        made.puts.extend(
+        plan.is_merged = of.applied.len() > 1;
+        plan.puts.extend(version_for(to));
+        plan.puts.extend(
             of.applied
                 .iter()
                 .filter(|(on, _)| *on != to)
@@ -344,7 +348,7 @@ impl StateSnapshot {
         );
         let clock = |of| self.clocks.get(&of).copied().unwrap_or_default();
         for (on, place, held, headers) in of.held.iter().filter(|(on, ..)| *on != to) {
-            // A parked record has no gap, and is known by that.
+            // A parked record is recognized by having no gap deadline, so zero must stay zero.
             let left = held
                 .due
                 .saturating_sub(clock(*on))
@@ -355,14 +359,15 @@ impl StateSnapshot {
                 clock(to).saturating_add(left)
             };
             let value = Some(Held { due, ..*held }.to_bytes());
-            made.puts.push(Put {
+            plan.puts.push(Put {
                 headers: headers.to_vec(),
                 ..put(to, held_key(key, *place), value)
             });
-            made.puts.push(put(*on, held_key(key, *place), None));
-            made.held = made.held.saturating_add(1);
+            plan.puts.push(put(*on, held_key(key, *place), None));
+            plan.held = plan.held.saturating_add(1);
         }
-        // Nothing waits in the tiers that the key leaves: there blockers matter only to the records that are held beside them.
+        // The tiers that the key leaves are empty. Blockers there only matter to the records held
+        // in the same partition.
         let beside = of.held.first().map(|(on, ..)| *on);
         let kept = of
             .blockers
@@ -370,16 +375,16 @@ impl StateSnapshot {
             .find(|(on, _)| beside.is_none_or(|beside| beside == *on));
         let kept = retrying.or(kept);
         let moved = kept.filter(|(on, _)| *on != to);
-        made.puts.extend(
+        plan.puts.extend(
             moved.map(|(_, value)| put(to, blockers_key(key), Some(Bytes::copy_from_slice(value)))),
         );
         let ended = of
             .blockers
             .iter()
             .filter(|(on, _)| *on != to || kept.is_none());
-        made.puts
+        plan.puts
             .extend(ended.map(|(on, _)| put(*on, blockers_key(key), None)));
-        made
+        plan
     }
 }
 

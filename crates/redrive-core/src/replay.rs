@@ -1,4 +1,4 @@
-//! Records that an operator has put into a pipeline through its replay lane, and what may become of them.
+//! Records that an operator submits through the replay lane, and their results.
 
 use std::fmt;
 use std::str::FromStr;
@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use crate::class::UnknownWord;
 
-/// The name of one replay, resend or import: 1 to 64 letters, digits, `-` and `_`.
+/// The id of a replay, resend or import: 1 to 64 letters, digits, `-` and `_`.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ReplayId(Arc<str>);
 
 impl ReplayId {
-    /// The id as text.
+    /// Returns the id as a string.
     pub fn as_str(&self) -> &str {
         &self.0
     }
@@ -38,33 +38,33 @@ impl FromStr for ReplayId {
     }
 }
 
-/// That a record is in the pipeline since an operator has put it there. Travels with it until its end.
+/// Marks a record that an operator submitted. The record keeps it until it is finished.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Replay {
-    /// Which replay.
+    /// The replay id.
     pub id: ReplayId,
-    /// How often the record was replayed, this time included.
+    /// How many times the record was replayed, including this time.
     pub count: u32,
-    /// The number of the case that it is from; `None` where it is sent again from the source.
+    /// The record's case number, or `None` if it was resent from the source.
     pub case: Option<u32>,
-    /// Whether it goes to the handler though its version, or a newer one, is applied.
+    /// Whether to call the handler even if this version or a newer one is applied.
     pub is_forced: bool,
-    /// What its copy on the replay lane asks for; `None` once it was read from anywhere else.
+    /// The operation requested on the replay lane. `None` if the record was read from another lane.
     pub errand: Option<ReplayKind>,
 }
 
-/// What a record of the replay lane asks of the owner of its task. Text form: `redrive-errand`.
+/// The operation that a record on the replay lane requests. Stored in `redrive-errand`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum ReplayKind {
-    /// To handle it anew.
+    /// Handle the record again.
     Replay,
-    /// The same, and its value is a corrected one.
+    /// Handle the record again with an edited value.
     Edit,
-    /// To make it a dead letter as it is, with a case.
+    /// Dead-letter the record unchanged and open a case.
     Import,
-    /// To handle it now: it has waited in a tier.
+    /// Handle a record from a tier now.
     Expedite,
-    /// To end it as a dead letter `cancelled`, with these words: it has waited in a tier.
+    /// Dead-letter a record from a tier with the reason `cancelled` and this message.
     Cancel(String),
 }
 
@@ -91,34 +91,34 @@ impl FromStr for ReplayKind {
             ("expedite", _) => Ok(Self::Expedite),
             (_, Some(words)) => Ok(Self::Cancel(words.to_owned())),
             (_, None) => Err(UnknownWord {
-                kind: "errand",
+                kind: "replay kind",
                 word: format!("{text:.64}"),
             }),
         }
     }
 }
 
-/// What has become of a record that a replay has sent.
+/// The result of a replayed record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ReplayResult {
     /// It was handled.
     Recovered,
-    /// It is a dead letter again.
+    /// It was dead-lettered again.
     Failed,
     /// Its version was applied already.
     Duplicate,
     /// A newer version was applied.
     Stale,
-    /// The owner of its task did not take it: its case was not open any more, or is there already.
+    /// The task's owner rejected it because its case is no longer open or already exists.
     Dropped,
-    /// It is a dead letter of this pipeline now.
+    /// It was imported as a dead letter of this pipeline.
     Imported,
-    /// It is in a tier, or held behind its key: another result follows.
+    /// It is in a tier or held behind its key. Another result follows.
     Waiting,
 }
 
 impl ReplayResult {
-    /// All of them.
+    /// All results.
     pub const ALL: [Self; 7] = [
         Self::Recovered,
         Self::Failed,
@@ -129,7 +129,7 @@ impl ReplayResult {
         Self::Waiting,
     ];
 
-    /// Its word in receipts, reports and metrics.
+    /// Returns the name used in receipts, reports and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Recovered => "recovered",

@@ -1,4 +1,4 @@
-//! What follows a failed execution, and where a waiting record goes: the ladder, the deadline, hops.
+//! Retry routing: in-place retries, tier selection, the deadline and hops.
 
 use std::time::Duration;
 
@@ -8,12 +8,12 @@ use crate::policy::{InPlace, Policy, RetrySchedule, UnknownOutcome};
 use crate::position::TierIndex;
 use crate::time::Timestamp;
 
-/// What follows a failed execution.
+/// What follows a failed handler call.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Next {
-    /// Once more within the same delivery, after a wait uniform in `[0, at_most]`; the caller draws it and asks
-    /// [`fits_in_place`] before it waits.
+    /// Retry within the same delivery after a back-off uniform in `[0, at_most]`. The caller picks
+    /// the back-off and checks [`fits_in_place`] before waiting.
     InPlace {
         /// The longest wait.
         at_most: Duration,
@@ -22,14 +22,14 @@ pub enum Next {
     Over,
 }
 
-/// Whether a failed execution may be followed by another within the same delivery.
+/// Decides whether a failed call is retried within the same delivery.
 pub fn after_execution(policy: &Policy, class: Class, executions: u32) -> Next {
-    let heals_soon = match class {
+    let is_retryable = match class {
         Class::Transient => true,
         Class::Unknown => policy.unknown != UnknownOutcome::DeadLetter,
         Class::Permanent | Class::Throttled | Class::Poison => false,
     };
-    if heals_soon && executions < policy.in_place.executions {
+    if is_retryable && executions < policy.in_place.executions {
         Next::InPlace {
             at_most: longest_wait(&policy.in_place, executions),
         }
@@ -60,15 +60,15 @@ pub fn fits_in_place(
     within_budget && deadline_at.is_none_or(|deadline| now.plus(wait) <= deadline)
 }
 
-/// Where a record goes whose delivery failed.
+/// Where a record goes after a failed delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Step {
-    /// Into a tier, to be handled not before `wait` from now. `wait` may exceed the tier's delay.
+    /// To a tier, due after `wait`. `wait` may exceed the tier's delay.
     Tier {
         /// Which tier.
         tier: TierIndex,
-        /// How long the record waits in all.
+        /// The total wait.
         wait: Duration,
     },
     /// Into the dead letter topic, with the class of the failure and this reason.
@@ -92,22 +92,27 @@ pub fn after_attempt(
     if !worth_repeating {
         return Step::DeadLetter(verdict.reason.clone());
     }
-    schedule(policy, rung(policy, failure, attempt), now, deadline_at)
+    schedule(
+        policy,
+        next_tier(policy, failure, attempt),
+        now,
+        deadline_at,
+    )
 }
 
-/// Where a record goes whose endpoint has not decided yet: to the first tier, until the deadline.
+/// Routes a record whose verification is pending to the first tier, until the deadline.
 pub fn after_pending(policy: &Policy, now: Timestamp, deadline_at: Option<Timestamp>) -> Step {
     schedule(policy, policy.ladder.tiers().next(), now, deadline_at)
 }
 
-/// The most attempts of a record that goes on failing like this.
+/// Returns the maximum number of attempts for a record that keeps failing this way.
 pub fn most_attempts(policy: &Policy, failure: &Classified) -> u32 {
     policy
         .ladder
         .attempts_with(tiers_for(policy, failure).count())
 }
 
-/// The ladder of the rule that matched.
+/// The tiers that the matching rule allows.
 fn tiers_for<'a>(
     policy: &'a Policy,
     failure: &Classified,
@@ -123,11 +128,11 @@ fn tiers_for<'a>(
 
 fn schedule(
     policy: &Policy,
-    rung: Option<(TierIndex, Duration)>,
+    next_tier: Option<(TierIndex, Duration)>,
     now: Timestamp,
     deadline_at: Option<Timestamp>,
 ) -> Step {
-    let Some((tier, wait)) = rung else {
+    let Some((tier, wait)) = next_tier else {
         return Step::DeadLetter(Reason::Exhausted);
     };
     let latest_end = now.plus(wait).plus(policy.handler_timeout);
@@ -137,8 +142,9 @@ fn schedule(
     Step::Tier { tier, wait }
 }
 
-/// The tier after failed attempt `attempt`, with the whole wait; `None` when the ladder has no further step.
-fn rung(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierIndex, Duration)> {
+/// Returns the tier and total wait after failed attempt `attempt`, or `None` if retries are
+/// exhausted.
+fn next_tier(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierIndex, Duration)> {
     if attempt >= most_attempts(policy, failure) {
         return None;
     }
@@ -152,8 +158,8 @@ fn rung(policy: &Policy, failure: &Classified, attempt: u32) -> Option<(TierInde
         .last()
 }
 
-/// The tier that a record hops to which must still wait for `remaining`: the longest whose delay fits, else the
-/// shortest. `None` where there are no tiers.
+/// Selects the tier for a record that must still wait for `remaining`: the longest whose delay
+/// fits, or else the shortest. Returns `None` if there are no tiers.
 pub fn hop(ladder: &RetrySchedule, remaining: Duration) -> Option<TierIndex> {
     let fitting = ladder.tiers().rev().find(|(_, delay)| *delay <= remaining);
     fitting

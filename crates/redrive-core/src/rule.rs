@@ -1,4 +1,4 @@
-//! The failure rules of a topology, and the parts of a failure that they match.
+//! Failure rules and how they match.
 
 use std::ops::RangeInclusive;
 
@@ -9,13 +9,13 @@ use crate::position::TierIndex;
 /// One `[[pipeline.X.failure]]`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Rule {
-    /// Which failures it is for.
+    /// The failures that the rule matches.
     pub when: Condition,
-    /// Their class.
+    /// The class to assign.
     pub class: Class,
-    /// Their reason; `None`: that of the built-in table.
+    /// The reason to assign. `None` keeps the built-in reason.
     pub reason: Option<ReasonName>,
-    /// Their ladder, rising; `None`: all tiers of the pipeline.
+    /// The tiers to use, ascending. `None` uses all tiers of the pipeline.
     pub tiers: Option<Vec<TierIndex>>,
 }
 
@@ -24,28 +24,29 @@ pub struct Rule {
 pub struct Condition {
     /// The status is within one of these.
     pub status: Vec<RangeInclusive<u16>>,
-    /// The business code is one of these. Of a handler that names its failures, the reason counts as the code.
+    /// The business code is one of these. If the handler classified the failure, its reason is the
+    /// code.
     pub code: Vec<String>,
     /// Where it failed.
     pub stage: Option<Stage>,
     /// Whether a side effect is possible.
     pub sent: Option<bool>,
-    /// The answer has each of these headers, its name in any case, with exactly this value.
+    /// The response has each of these headers with exactly this value. Names are case-insensitive.
     pub headers: Vec<(String, String)>,
 }
 
 /// Where a delivery failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// The value is not of its format.
+    /// The value could not be decoded.
     Decode,
-    /// There was no connection to send on.
+    /// No connection could be made.
     Connect,
-    /// The request went out, and no whole answer came.
+    /// The request was sent, but no complete response arrived.
     Send,
-    /// A whole answer came.
+    /// A complete response arrived.
     Response,
-    /// The question whether the work was done got no answer that tells.
+    /// A verify call was inconclusive.
     Verify,
 }
 
@@ -59,7 +60,7 @@ impl Stage {
         Self::Verify,
     ];
 
-    /// Its word in the topology.
+    /// Returns the name used in the topology.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Decode => "decode",
@@ -87,7 +88,8 @@ impl Stage {
 }
 
 impl Condition {
-    /// Whether it can make a failure of a 2xx answer: only by what that answer says, never by stage or `sent` alone.
+    /// Returns whether the condition can turn a 2xx response into a failure. That requires a
+    /// status, code or header; `stage` or `sent` alone is not enough.
     pub fn may_match_success(&self) -> bool {
         if self.status.is_empty() {
             return !(self.code.is_empty() && self.headers.is_empty());
@@ -97,7 +99,7 @@ impl Condition {
             .any(|range| *range.start() < 300 && *range.end() >= 200)
     }
 
-    /// Whether it holds of a failure. One of decoding has no cause.
+    /// Returns whether the condition matches a failure. A decoding failure has no `cause`.
     pub fn matches(&self, stage: Stage, cause: Option<&Cause>) -> bool {
         let (status, code, headers) = match cause {
             Some(Cause::Status {
@@ -111,7 +113,7 @@ impl Condition {
                 headers,
                 ..
             }) => (Some(status), code.as_deref(), headers.as_slice()),
-            // A handler that knows the class is overruled by name only.
+            // A class chosen by the handler is only overridden by a rule that names its reason.
             Some(Cause::Named { .. }) if self.code.is_empty() => return false,
             Some(Cause::Named { reason, .. }) => (None, Some(reason.as_str()), [].as_slice()),
             Some(
@@ -129,7 +131,8 @@ impl Condition {
                 .iter()
                 .any(|(found, with)| found.eq_ignore_ascii_case(name) && with == value)
         };
-        // A rule that names no stage speaks of executions: what a 500 means there, it does not mean of a verification.
+        // A rule without a stage applies only to handler calls. A 500 means something else for a
+        // verify call.
         self.stage
             .map_or(!matches!(stage, Stage::Decode | Stage::Verify), |wanted| {
                 wanted == stage

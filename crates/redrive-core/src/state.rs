@@ -1,8 +1,8 @@
-//! The entries of the state topic, from bytes and to bytes.
+//! Encodes and decodes the entries of the state topic.
 //!
-//! Owns the format. A key is a list of parts, each with its length before it, since parts are binary: the kind first, then
-//! what the kind needs. A value begins with the number of its format. Kinds that this version does not know are passed
-//! over; what is written once stays readable for ever, which the fixtures in the tests hold to.
+//! A key is a list of length-prefixed binary parts, starting with the entry kind. A value starts
+//! with a format byte. Unknown kinds are skipped. Every released format must stay readable, which
+//! the test fixtures enforce.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -31,127 +31,127 @@ const POSITION: &[u8] = b"p";
 /// The only format of a position so far.
 const POSITION_FORMAT: u8 = 1;
 
-/// One record of the state topic, read.
+/// A decoded record of the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StateEntry<'a> {
-    /// Where a lane stood.
+    /// A lane's recorded position.
     Position {
-        /// The word of the lane: `source`, `control`, `retry.5s`.
+        /// The lane name: `source`, `control`, `retry.5s`.
         lane: String,
-        /// Its position; `None` where the entry was deleted.
+        /// The position, or `None` for a tombstone.
         position: Option<LanePosition>,
     },
-    /// What of a key is applied.
+    /// A key's applied version.
     Applied {
         /// The order key.
         key: &'a [u8],
-        /// What of it is applied; `None` where the entry was deleted.
+        /// The applied version, or `None` for a tombstone.
         applied: Option<Applied<'a>>,
     },
     /// A record that is held behind its key.
     Held {
         /// The order key.
         key: &'a [u8],
-        /// Its place among those held behind the key.
+        /// The record's position among the key's held records.
         place: i64,
-        /// The record; `None` where the entry was deleted.
+        /// The record, or `None` if the entry was deleted.
         held: Option<Held<'a>>,
     },
-    /// What holds the records of a key up.
+    /// The records that block a key.
     Blockers {
         /// The order key.
         key: &'a [u8],
-        /// What holds it up; `None` where the entry was deleted.
+        /// The blockers, or `None` for a tombstone.
         blockers: Option<Blockers>,
     },
     /// The clock of the task.
     Clock(Option<TaskClock>),
-    /// That an operator has paused the task; `None` once it is resumed.
+    /// The task's pause, or `None` once it is resumed.
     Pause(Option<Pause>),
     /// Of a kind that this version does not know.
     Unknown,
 }
 
-/// Where a lane stood when it was noted.
+/// A lane's position when it was recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LanePosition {
     /// The offset of the next record.
     pub offset: Offset,
-    /// Whether the lane may have gone on since.
+    /// Whether the lane may have advanced since.
     pub standing: Standing,
     /// The time of writing.
     pub at: Timestamp,
-    /// What the group was founded on.
+    /// The source's partition count at first start.
     pub founding: InitialPartitionCount,
     /// The topic of the lane.
     pub topic: TopicName,
-    /// Its id, where the broker told one: it differs where the topic was made anew.
+    /// The topic id, if the broker reported one. It changes when the topic is recreated.
     pub id: Option<TopicId>,
 }
 
-/// What a noted position says of the lane.
+/// How exact a recorded position is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Standing {
-    /// It stands exactly there: whatever moves the lane notes it in the same transaction.
+    /// The position is exact. Any transaction that advances the lane also updates the entry.
     Exact,
-    /// It stands there or, without another note, further on.
+    /// The position is a lower bound. The lane may have advanced without updating the entry.
     AtLeast,
 }
 
-/// Bytes of the state topic that no version of redrive writes, or of a format that this version does not know.
+/// The error for a state entry that is corrupt or in an unknown format.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadStateEntry {
-    /// The key.
-    #[error("the key is no list of parts")]
+    /// The key is malformed.
+    #[error("the key is not a list of length-prefixed parts")]
     Key,
-    /// The value of a position.
+    /// A lane position is unreadable.
     #[error("the position of lane `{lane}` cannot be read: format `{format}`, `{length}` bytes")]
     Position {
-        /// The word of the lane.
+        /// The lane name.
         lane: String,
-        /// The number of its format.
+        /// The format version.
         format: u8,
         /// The length of the value.
         length: usize,
     },
-    /// The value of what is applied of a key.
+    /// A key's applied version is unreadable.
     #[error(
-        "what is applied of the key `{}` cannot be read: format `{format}`, `{length}` bytes", key.escape_ascii()
+        "the applied version of the key `{}` cannot be read: format `{format}`, `{length}` bytes", key.escape_ascii()
     )]
     Applied {
         /// The order key.
         key: Vec<u8>,
-        /// The number of its format.
+        /// The format version.
         format: u8,
         /// The length of the value.
         length: usize,
     },
-    /// The value, or a header, of a held record.
+    /// The value or a header of a held record is unreadable.
     #[error("the record held at `{place}` behind the key `{}` cannot be read: {problem}", key.escape_ascii())]
     Held {
         /// The order key.
         key: Vec<u8>,
-        /// Its place among those held behind the key.
+        /// The record's position among the key's held records.
         place: i64,
         /// What is wrong with it.
         problem: String,
     },
-    /// The value of what holds a key up.
+    /// A key's blockers are unreadable.
     #[error(
-        "what holds the key `{}` up cannot be read: format `{format}`, `{length}` bytes", key.escape_ascii()
+        "the blockers of the key `{}` cannot be read: format `{format}`, `{length}` bytes", key.escape_ascii()
     )]
     Blockers {
         /// The order key.
         key: Vec<u8>,
-        /// The number of its format.
+        /// The format version.
         format: u8,
         /// The length of the value.
         length: usize,
     },
-    /// The value of the clock.
+    /// The task clock is unreadable.
     #[error("the clock of the task cannot be read: format `{format}`, `{length}` bytes")]
     Clock {
-        /// The number of its format.
+        /// The format version.
         format: u8,
         /// The length of the value.
         length: usize,
@@ -176,7 +176,7 @@ impl<'a> StateEntry<'a> {
                     format,
                     length,
                 };
-                let position = present(value, LanePosition::read, bad)?;
+                let position = read_value(value, LanePosition::read, bad)?;
                 Ok(Self::Position { lane, position })
             }
             APPLIED => {
@@ -189,7 +189,7 @@ impl<'a> StateEntry<'a> {
                     format,
                     length,
                 };
-                let applied = present(value, Applied::read, bad)?;
+                let applied = read_value(value, Applied::read, bad)?;
                 Ok(Self::Applied { key, applied })
             }
             HELD => {
@@ -207,7 +207,7 @@ impl<'a> StateEntry<'a> {
                         problem,
                     }
                 };
-                let held = present(value, Held::read, bad)?;
+                let held = read_value(value, Held::read, bad)?;
                 Ok(Self::Held { key, place, held })
             }
             BLOCKERS => {
@@ -220,12 +220,12 @@ impl<'a> StateEntry<'a> {
                     format,
                     length,
                 };
-                let blockers = present(value, Blockers::read, bad)?;
+                let blockers = read_value(value, Blockers::read, bad)?;
                 Ok(Self::Blockers { key, blockers })
             }
             CLOCK if rest.0.is_empty() => {
                 let bad = |format, length| BadStateEntry::Clock { format, length };
-                Ok(Self::Clock(present(value, TaskClock::read, bad)?))
+                Ok(Self::Clock(read_value(value, TaskClock::read, bad)?))
             }
             CLOCK => Err(BadStateEntry::Key),
             _ if key == Some(PAUSE_KEY) => Ok(Self::Pause(value.map(Pause::read))),
@@ -234,8 +234,9 @@ impl<'a> StateEntry<'a> {
     }
 }
 
-/// What a value holds; `None` where the entry was deleted. What cannot be read is told by its format and its length.
-fn present<'a, T>(
+/// Parses a value, or returns `None` for a tombstone. An error reports the format byte and the
+/// length.
+fn read_value<'a, T>(
     value: Option<&'a [u8]>,
     read: impl FnOnce(&'a [u8]) -> Option<T>,
     bad: impl FnOnce(u8, usize) -> BadStateEntry,
@@ -253,7 +254,7 @@ pub fn position_key(lane: &str) -> Bytes {
 }
 
 impl LanePosition {
-    /// The value of its entry.
+    /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut value = BytesMut::new();
         value.put_u8(POSITION_FORMAT);
@@ -298,7 +299,7 @@ impl LanePosition {
     }
 }
 
-/// A key of these parts.
+/// Encodes a key from length-prefixed parts.
 pub(crate) fn key_of(parts: &[&[u8]]) -> Bytes {
     let mut key =
         BytesMut::with_capacity(parts.iter().map(|part| part.len().saturating_add(4)).sum());
@@ -307,12 +308,12 @@ pub(crate) fn key_of(parts: &[&[u8]]) -> Bytes {
 }
 
 pub(crate) fn put_part(to: &mut BytesMut, part: &[u8]) {
-    // The client carries no record that long.
+    // The client cannot send a record long enough to overflow this.
     to.put_u32(u32::try_from(part.len()).unwrap_or(u32::MAX));
     to.extend_from_slice(part);
 }
 
-/// What is not read yet.
+/// A cursor over the bytes not parsed yet.
 pub(crate) struct Rest<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Rest<'a> {

@@ -1,4 +1,4 @@
-//! How a worker, its tasks and their lanes are at one moment.
+//! Status snapshots of a worker, its tasks and their lanes.
 
 use crate::breaker::BreakerState;
 use crate::case::Tally;
@@ -7,63 +7,63 @@ use crate::position::{Lane, Offset};
 use crate::state::Pause;
 use crate::time::Timestamp;
 
-/// How a task is.
+/// The status of a task.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct TaskStatus {
-    /// Whether it is still being taken over.
+    /// Whether the task is still being restored.
     pub restoring: bool,
-    /// Who has paused it.
+    /// Who paused the task, if it is paused.
     pub pause: Option<Pause>,
-    /// Whether its records are handled one at a time, to find a lethal one.
+    /// Whether records are handled one at a time to find one that crashes the process.
     pub on_trial: bool,
-    /// The committed offset of its source, and how many records of that it has committed since it was taken over.
+    /// The committed source offset, and the number of source records committed since assignment.
     pub source: Option<(Offset, usize)>,
-    /// Records whose success it has committed since then; failures, hops and drops are none.
+    /// Successes committed since assignment. Failures, hops and drops do not count.
     pub completed: u64,
-    /// Dead letters, likewise.
+    /// Dead letters committed since assignment.
     pub dead_letters: u64,
-    /// Of each lane of which it has read a record that is not committed.
+    /// The first uncommitted record of each lane that has one.
     pub heads: Vec<(Lane, Head)>,
-    /// Where it keeps anything of keys.
+    /// Per-key statistics, if the task keeps per-key state.
     pub keys: Option<KeyStatus>,
-    /// Its cases, once they are read.
+    /// Case counts, once the cases are loaded.
     pub cases: Option<Tally>,
 }
 
 /// The first record of a lane whose fate is not committed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Head {
-    /// Where it stands.
+    /// The record's offset.
     pub offset: Offset,
-    /// Its timestamp there.
+    /// The record's timestamp in this lane.
     pub stamp: Timestamp,
-    /// When its lane hands it on, or did.
+    /// When the record is or was due.
     pub due: Timestamp,
-    /// Whether it waits for the turn of its key, or for limits to let it through.
+    /// Whether it is waiting for an earlier record of its key or for the limiter.
     pub queued: bool,
 }
 
-/// What a task keeps of keys.
+/// The size of a task's per-key state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyStatus {
     /// Keys with a version.
     pub versions: usize,
     /// Records that are held behind their keys.
     pub held: usize,
-    /// The source timestamp of the oldest of them, at most 50 ms early.
+    /// The source timestamp of the oldest held record, up to 50 ms early.
     pub oldest_held: Option<Timestamp>,
 }
 
-/// How a worker is.
+/// The status of a worker.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct WorkerStatus {
-    /// Its breaker.
+    /// The circuit breaker's state.
     pub breaker: BreakerState,
-    /// When that came into its state; `None` where it has always been closed.
+    /// When the breaker entered that state. `None` if it has always been closed.
     pub since: Option<Timestamp>,
-    /// Its part of the rate, in calls per second; `None` without a limit.
+    /// The worker's share of the rate limit, in calls per second. `None` without a limit.
     pub rate: Option<f64>,
-    /// The calls that it could begin at once within that rate.
+    /// The number of calls that the rate limit allows immediately.
     pub tokens: f64,
     /// Its calls since it started.
     pub calls: ByShare<u64>,

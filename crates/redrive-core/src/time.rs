@@ -1,11 +1,12 @@
-//! Wall time, monotonic time, and the pair of both that enters the core with every event.
+//! Wall-clock and monotonic time.
 
 use std::fmt;
 use std::time::Duration;
 
 mod rfc3339;
 
-/// Milliseconds since the Unix epoch, as Kafka stamps records. May be negative or far away: it comes from outside.
+/// Milliseconds since the Unix epoch, as in Kafka record timestamps. Producers set these, so any
+/// value can occur, including negative ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Timestamp(i64);
 
@@ -15,13 +16,16 @@ impl Timestamp {
         Self(millis)
     }
 
-    /// The time that an RFC 3339 text spells, such as `2024-05-01T00:00:00.25+02:00`; `None` where it is no such text.
-    /// What is finer than a millisecond is cut off, towards the past. A leap second counts as the second behind it.
+    /// Parses an RFC 3339 timestamp such as `2024-05-01T00:00:00.25+02:00`. Returns `None` if it is
+    /// malformed.
+    ///
+    /// Fractions are rounded down to milliseconds. A leap second counts as the following second.
     pub fn from_rfc3339(text: &[u8]) -> Option<Self> {
         rfc3339::parse(text)
     }
 
-    /// As RFC 3339 text in UTC, with milliseconds; outside of the years 0 to 9999, which that cannot spell, in milliseconds.
+    /// Formats as RFC 3339 in UTC with milliseconds. Outside the years 0 to 9999, formats as a
+    /// number of milliseconds.
     pub fn to_rfc3339(self) -> String {
         rfc3339::write(self)
     }
@@ -31,7 +35,7 @@ impl Timestamp {
         self.0
     }
 
-    /// This time plus `wait`, at the end of time where that is too far.
+    /// Adds `wait`, saturating on overflow.
     #[must_use]
     pub fn plus(self, wait: Duration) -> Self {
         Self(
@@ -40,7 +44,7 @@ impl Timestamp {
         )
     }
 
-    /// This time less `span`, at the beginning of time where that is too far.
+    /// Subtracts `span`, saturating on overflow.
     #[must_use]
     pub fn minus(self, span: Duration) -> Self {
         Self(
@@ -49,7 +53,7 @@ impl Timestamp {
         )
     }
 
-    /// How long after `earlier` this is; zero where it is not later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         let millis = self.0.saturating_sub(earlier.0);
         Duration::from_millis(u64::try_from(millis).unwrap_or(0))
@@ -62,12 +66,12 @@ impl fmt::Display for Timestamp {
     }
 }
 
-/// Time that only goes forward, counted from an arbitrary start of this process.
+/// Monotonic time, measured from an arbitrary point in this process.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Monotonic(Duration);
 
 impl Monotonic {
-    /// The moment `elapsed` after the process's own start of time.
+    /// Returns the instant `elapsed` after that point.
     pub const fn from_start(elapsed: Duration) -> Self {
         Self(elapsed)
     }
@@ -78,23 +82,26 @@ impl Monotonic {
         Self(self.0.saturating_add(wait))
     }
 
-    /// How long after `earlier` this is; zero where it is not later.
+    /// Returns the time elapsed since `earlier`, or zero if `earlier` is later.
     pub fn since(self, earlier: Self) -> Duration {
         self.0.saturating_sub(earlier.0)
     }
 }
 
-/// Both clocks, read together. Wall time decides what outlives the process, monotonic time every wait inside it, so
-/// a jump of the wall clock neither releases a waiting record early nor stalls it.
+/// Both clocks, read together and passed to the engine with every event.
+///
+/// Wall-clock time is used for anything that outlives the process, and monotonic time for waits
+/// within it. A clock jump therefore neither releases a waiting record early nor stalls it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Now {
-    /// What the calendar says.
+    /// The wall-clock time.
     pub wall: Timestamp,
-    /// What the stopwatch says.
+    /// The monotonic time.
     pub mono: Monotonic,
 }
 
-/// A duration in the largest unit that holds it whole: `250ms`, `5s`, `1m`, `2h`, `14d`. Lanes are named by it.
+/// Formats a duration in the largest unit that divides it: `250ms`, `5s`, `1m`, `2h`, `14d`. Lane
+/// names use this format.
 pub fn in_words(duration: Duration) -> String {
     let millis = duration.as_millis();
     let units = [
@@ -112,7 +119,7 @@ pub fn in_words(duration: Duration) -> String {
     }
 }
 
-/// A duration in its two largest units, rounded up to seconds: `3d 4h`, `9m 30s`, `1s`.
+/// Formats a duration in its two largest units, rounded up to seconds: `3d 4h`, `9m 30s`, `1s`.
 pub fn lasting(duration: Duration) -> String {
     let seconds = duration
         .as_secs()

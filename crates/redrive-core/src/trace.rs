@@ -1,7 +1,8 @@
-//! The trace context of a record: its headers `traceparent` and `tracestate` (<https://www.w3.org/TR/trace-context/>).
+//! W3C trace context in the `traceparent` and `tracestate` headers
+//! (<https://www.w3.org/TR/trace-context/>).
 //!
-//! Both are a producer's to choose, so whatever is malformed counts as absent. OpenTelemetry's own reader allocates for every
-//! record and takes ids of the wrong length.
+//! Producers control both headers, so a malformed one is treated as absent. OpenTelemetry's parser
+//! is not used because it allocates per record and accepts ids of the wrong length.
 
 use std::fmt;
 
@@ -10,35 +11,39 @@ use bytes::Bytes;
 use crate::outcome::Outcome;
 use crate::record::{Header, HeaderName};
 
-/// The header that names trace and span, in Kafka and in HTTP.
+/// The Kafka and HTTP header with the trace id and span id.
 pub const TRACEPARENT: &str = "traceparent";
-/// The header with what vendors add.
+/// The header with vendor-specific trace data.
 pub const TRACESTATE: &str = "tracestate";
 
-/// What everybody should pass on (section 3.3.1.5). A longer one might make a server refuse the call.
+/// The length that all participants should propagate (section 3.3.1.5). A longer value might make a
+/// server reject the call.
 const LONGEST_STATE: usize = 512;
 
-/// `sampled` and `random`; any other must be sent on as 0 (section 3.2.2.5).
+/// `sampled` and `random`. All other flags must be propagated as 0 (section 3.2.2.5).
 const KNOWN_FLAGS: u128 = 0b11;
 
-/// A place in a trace. Shown, it is the value of `traceparent`.
+/// A W3C trace context. `Display` formats it as a `traceparent` value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TraceContext {
-    /// The trace.
+    /// The trace id.
     pub trace_id: u128,
-    /// The span that further work belongs under.
+    /// The id of the parent span for further work.
     pub span_id: u64,
-    /// Among them [`Self::SAMPLED`].
+    /// The trace flags, such as [`Self::SAMPLED`].
     pub flags: u8,
     /// The value of `tracestate`.
     pub state: Option<Bytes>,
 }
 
 impl TraceContext {
-    /// The flag of a trace that is recorded.
+    /// The flag that marks a sampled trace.
     pub const SAMPLED: u8 = 1;
 
-    /// The one in these headers. Of several of one name the last counts, as Kafka's own clients read them.
+    /// Parses the context from record headers. Returns `None` if `traceparent` is missing or
+    /// malformed.
+    ///
+    /// If a header is repeated, the last one wins, as in Kafka's own clients.
     pub fn of(headers: &[Header]) -> Option<Self> {
         let last = |name| {
             headers
@@ -73,7 +78,7 @@ impl TraceContext {
         })
     }
 
-    /// Makes this the only context in these headers.
+    /// Writes this context to `headers`, replacing any `traceparent` and `tracestate`.
     pub fn put(&self, headers: &mut Vec<Header>) {
         let header = |name, value| Header {
             name: HeaderName::from_static(name),
@@ -84,12 +89,12 @@ impl TraceContext {
         headers.extend(self.state.clone().map(|state| header(TRACESTATE, state)));
     }
 
-    /// The value of `traceparent`, in one allocation.
+    /// Formats the `traceparent` value with a single allocation.
     pub fn traceparent(&self) -> Bytes {
         /// The four parts and their dashes.
         const LENGTH: usize = 55;
         let mut text = String::with_capacity(LENGTH);
-        // A string takes whatever is written.
+        // Writing to a `String` cannot fail.
         let _ = fmt::write(&mut text, format_args!("{self}"));
         text.into()
     }
@@ -105,7 +110,7 @@ impl fmt::Display for TraceContext {
     }
 }
 
-/// Gives the context in `headers` to every output that has no `traceparent`.
+/// Copies the trace context in `headers` to every output that has no `traceparent`.
 pub fn pass_on(headers: &[Header], outcome: &mut Outcome) {
     let Outcome::Done(outputs) = outcome else {
         return;
@@ -122,7 +127,7 @@ pub fn pass_on(headers: &[Header], outcome: &mut Outcome) {
     }
 }
 
-/// Lower case only, and no sign.
+/// Parses unsigned lower-case hexadecimal.
 fn hex(digits: &[u8]) -> Option<u128> {
     digits.iter().try_fold(0, |number: u128, digit| {
         let value = char::from(*digit)
@@ -164,8 +169,8 @@ mod tests {
     }
 
     #[test]
-    fn what_is_malformed_is_absent() {
-        let spoilt = [
+    fn a_malformed_traceparent_is_ignored() {
+        let malformed = [
             GOOD.to_uppercase(),
             format!("{GOOD}-"),
             format!("{GOOD}0"),
@@ -176,7 +181,7 @@ mod tests {
             GOOD.replace(&GOOD[3..35], &"0".repeat(32)),
             GOOD.replace(&GOOD[36..52], &"0".repeat(16)),
         ];
-        for text in spoilt
+        for text in malformed
             .iter()
             .map(String::as_str)
             .chain((0..GOOD.len()).map(|end| &GOOD[..end]))
@@ -190,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn of_several_the_last_counts() {
+    fn the_last_traceparent_wins() {
         assert!(read(&[(TRACEPARENT, "bad"), (TRACEPARENT, GOOD)]).is_some());
         assert!(read(&[(TRACEPARENT, GOOD), (TRACEPARENT, "bad")]).is_none());
     }
 
     #[test]
-    fn a_state_that_could_spoil_a_call_is_left_out() {
+    fn an_invalid_or_oversized_tracestate_is_dropped() {
         let state = |text: &str| {
             read(&[(TRACEPARENT, GOOD), (TRACESTATE, text)])
                 .unwrap()

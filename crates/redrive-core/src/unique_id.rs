@@ -1,7 +1,8 @@
 //! Default event ids that differ between pipelines, clusters and incarnations of a source topic.
 //!
-//! An id depends on the source record alone, not on the broker's topic id. So every worker and operator command derives the
-//! same one, and a record that takes over an offset after log truncation gets another.
+//! An id depends on the source record alone, not on the broker's topic id. So every worker and
+//! operator command derives the same one, and a record that takes over an offset after log
+//! truncation gets another.
 
 use bytes::Bytes;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -10,7 +11,8 @@ use crate::envelope::Envelope;
 use crate::options::DefaultId;
 
 impl DefaultId {
-    /// The id for a record that is as it was in the source. `None` if it has an event id, or if its origin serves as one.
+    /// Returns the default id of an unmodified source record. Returns `None` if it has an event id
+    /// or its origin serves as one.
     pub fn of(&self, envelope: &Envelope) -> Option<Bytes> {
         let Self::Unique { scope } = self else {
             return None;
@@ -29,7 +31,8 @@ pub fn origin_in(id: &str) -> Option<crate::position::Origin> {
     read(id).or_else(|| read(id.rsplit_once('-')?.0))
 }
 
-/// Whether an operator means this id. An origin such as `orders/3/17` also names the unique id of that record.
+/// Returns whether `typed`, an operator's input, refers to `id`. An origin such as `orders/3/17`
+/// also matches that record's unique id.
 pub fn is_named_by(id: &str, typed: &str) -> bool {
     let is_hash =
         |hash: &str| hash.len() == 16 && hash.bytes().all(|byte| byte.is_ascii_hexdigit());

@@ -1,25 +1,25 @@
-//! What an operator may do to a case.
+//! The changes that an operator may make to a case.
 
 use std::time::Duration;
 
 use super::{Case, Holder, State};
 use crate::time::Timestamp;
 
-/// What an operator asks of a case.
+/// A change to a case that an operator requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Change {
-    /// To have it for so long, or for so long again.
+    /// Claim the case, or renew the claim, for this long.
     Claim(Duration),
-    /// That nobody has it, whoever did.
+    /// Release the claim, regardless of who holds it.
     Release,
-    /// That it has ended in this state, which is [a closed one](State::is_closed), and why.
+    /// Close the case with this [closed state](State::is_closed) and note.
     Close(State, String),
-    /// That it is open again.
+    /// Reopen the case.
     Reopen,
 }
 
 impl Change {
-    /// Its word in requests, audits and histories.
+    /// Returns the name used in requests, audit records and case histories.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Claim(_) => "claim",
@@ -29,10 +29,12 @@ impl Change {
         }
     }
 
-    /// The case once `by` has done this. A replay that has not ended after `overdue` is taken to be lost.
+    /// Returns the case after operator `by` makes this change. A replay that has not finished after
+    /// `overdue` is considered lost.
     ///
     /// # Errors
-    /// Why it cannot be done, as the rest of a sentence that begins with the case.
+    ///
+    /// Returns why the change is not allowed, phrased to follow the case id in a sentence.
     pub fn of(
         &self,
         case: &Case,
@@ -53,7 +55,7 @@ impl Change {
             ),
             Self::Release if state == State::Claimed => (State::Open, None),
             Self::Close(closed, _) if is_free && closed.is_closed() => (*closed, None),
-            // The dead letter that followed it is the one to go on with.
+            // The replay produced a new dead letter, and work continues on that case.
             Self::Reopen if state == State::Failed && case.replay().is_some() => {
                 return Err(format!(
                     "is {}: its record is the next case of that origin",

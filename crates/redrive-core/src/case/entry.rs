@@ -1,7 +1,8 @@
-//! The entries of the topic of cases, beside the answers: the steps of cases, and the receipts of replays.
+//! Entries of the cases topic: case changes and replay receipts.
 //!
-//! Keys are lists of parts as in the state topic. Each step of a case is a record of its own, under the claim-version that it
-//! leads to: so its history is never read to be written again, and the last step says all that its owner needs.
+//! Keys are length-prefixed parts, as in the state topic. Each change is a separate record, keyed
+//! by the resulting claim version. The history therefore never needs rewriting, and the last change
+//! has everything that the task's owner needs.
 
 use std::time::Duration;
 
@@ -16,38 +17,39 @@ use crate::time::Timestamp;
 const STEP: &[u8] = b"c";
 const RECEIPT: &[u8] = b"r";
 
-/// The only format of either so far.
+/// The format version of both entry kinds.
 const FORMAT: u8 = 1;
 
-/// Who has a case whose last step cannot be read: nobody is to act on a guess.
+/// The placeholder holder of a case whose last change is unreadable. It stops anyone from acting on
+/// a guess.
 const UNREADABLE: &str = "of a newer redrive";
 
 /// One change of a case.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Step {
-    /// Which case.
+    /// The case id.
     pub id: CaseId,
-    /// As it is after the change.
+    /// The case after the change.
     pub case: Case,
-    /// What was done, as JSON; see [`Self::story`].
+    /// The change description as JSON. See [`Self::story`].
     story: Bytes,
 }
 
-/// What was done to a case.
+/// Describes a change to a case.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaseChangeInfo {
-    /// `dead-letter`, `import`, `replay`, or the word of an operator's [change](super::Change).
+    /// `dead-letter`, `import`, `replay`, or the name of an operator's [change](super::Change).
     pub what: String,
-    /// The person.
+    /// The operator.
     pub by: Option<String>,
     /// The ticket.
     pub ticket: Option<String>,
-    /// Why, or what came of it.
+    /// The reason for the change, or its result.
     pub note: Option<String>,
 }
 
 impl Step {
-    /// A step that leads to `case`.
+    /// Creates the change that results in `case`.
     pub fn new(
         id: CaseId,
         case: Case,
@@ -75,7 +77,7 @@ impl Step {
         }
     }
 
-    /// What was done; empty where that cannot be read.
+    /// Returns the change description. It is empty if it cannot be parsed.
     pub fn story(&self) -> CaseChangeInfo {
         let story: Value = serde_json::from_slice(&self.story).unwrap_or_default();
         let text = |name| Some(story.get(name)?.as_str()?.to_owned());
@@ -87,7 +89,7 @@ impl Step {
         }
     }
 
-    /// The key of its record.
+    /// Encodes the record key.
     pub fn key(&self) -> Bytes {
         key_of(&[
             STEP,
@@ -96,7 +98,8 @@ impl Step {
         ])
     }
 
-    /// The value of its record: format, state, whether by reference, three times, lease and holder, then the story.
+    /// Encodes the record value: format, state, by-reference flag, three timestamps, lease, holder
+    /// and description.
     pub fn to_bytes(&self) -> Bytes {
         let Case {
             state,
@@ -125,7 +128,8 @@ impl Step {
         to.freeze()
     }
 
-    /// Reads one record of the cases; `None` where it is no step. A case whose step cannot be read counts as being replayed.
+    /// Parses a record of the cases topic. Returns `None` if it is not a case change. An unreadable
+    /// value yields a case in the `Replaying` state.
     pub fn read(key: &[u8], value: Option<&Bytes>) -> Option<Self> {
         let mut rest = Rest(key);
         rest.part().filter(|kind| *kind == STEP)?;
@@ -183,23 +187,24 @@ fn case_in(value: &[u8], version: u32) -> Option<(Case, &[u8])> {
     ))
 }
 
-/// What has become of one record that a replay has sent. Each has one receipt that ends it, and one before that where it waits.
+/// The result of one replayed record. Each record gets one final receipt, preceded by another if it
+/// has to wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Receipt {
     /// The replay.
     pub replay: ReplayId,
-    /// Its case, or its origin where it has none.
+    /// The case id, or the origin if the record has no case.
     pub subject: String,
-    /// What has become of it.
+    /// The result.
     pub result: ReplayResult,
-    /// Whether it is the first that is told of this record.
+    /// Whether this is the first receipt for the record.
     pub is_first: bool,
-    /// Why it has failed or was dropped.
+    /// Why the record failed or was dropped.
     pub words: String,
 }
 
 impl Receipt {
-    /// The key of its record.
+    /// Encodes the record key.
     pub fn key(&self) -> Bytes {
         key_of(&[
             RECEIPT,
@@ -209,14 +214,14 @@ impl Receipt {
         ])
     }
 
-    /// The value of its record: format, whether it is the first, then the words.
+    /// Encodes the record value: format, first-receipt flag and message.
     pub fn to_bytes(&self) -> Bytes {
         [&[FORMAT, u8::from(self.is_first)], self.words.as_bytes()]
             .concat()
             .into()
     }
 
-    /// Reads one record of the cases; `None` where it is no receipt of this replay.
+    /// Parses a record of the cases topic. Returns `None` if it is not a receipt of `replay`.
     pub fn read(replay: &ReplayId, key: &[u8], value: Option<&[u8]>) -> Option<Self> {
         let mut rest = Rest(key);
         rest.part().filter(|kind| *kind == RECEIPT)?;

@@ -1,4 +1,5 @@
-//! The cases of one task, each in 40 bytes: times in seconds, names once.
+//! In-memory index of a task's cases. Second precision and interned names keep each case at 40
+//! bytes.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -7,31 +8,33 @@ use super::{Case, CaseId, Holder, State};
 use crate::position::{Offset, Origin, Partition, TopicName};
 use crate::time::Timestamp;
 
-/// The last change of every case of one partition of the topic of cases.
+/// The latest state of every case in one partition of the cases topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CaseIndex {
     slots: BTreeMap<Key, Slot>,
     places: Vec<(TopicName, Partition)>,
     holders: Vec<Holder>,
-    /// How many cases there are of each kind, and when the first was opened: counting does not go over all.
+    /// The count and earliest opening time per kind, so that a tally need not scan all cases.
     kinds: BTreeMap<Kind, (u64, Seconds)>,
 }
 
-/// How many cases there are, and how old.
+/// Case counts and ages.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Tally {
-    /// Of each state that has any.
+    /// The count for each state that has cases.
     pub states: BTreeMap<State, Count>,
-    /// How many unfinished cases only refer to their source record: by its timestamp, up to a minute early, and their state.
+    /// The number of unfinished by-reference cases, by source timestamp (rounded down to the
+    /// minute) and state.
     pub references: BTreeMap<(Timestamp, State), u64>,
 }
 
 /// The cases of one state.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Count {
-    /// How many.
+    /// The number of cases.
     pub cases: u64,
-    /// When the oldest was opened, up to a minute early; of finished ones that is not followed.
+    /// When the oldest case was opened, up to a minute early. Not kept up to date for finished
+    /// cases.
     pub oldest: Timestamp,
 }
 
@@ -50,15 +53,15 @@ struct Slot {
     opened: Seconds,
     changed: Seconds,
     born: Seconds,
-    /// Its place among the holders; beyond them where there is none.
+    /// Index into `holders`. Out of range if there is no holder.
     holder: u32,
 }
 
-/// Since 1970, until 2106.
+/// Seconds since the Unix epoch. Sufficient until 2106.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Seconds(u32);
 
-/// What cases have in common that are counted together.
+/// The key by which cases are grouped for counting.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct Kind {
     state: State,
@@ -68,7 +71,7 @@ struct Kind {
 }
 
 impl CaseIndex {
-    /// A case, with its times cut to seconds.
+    /// Returns a case, with its timestamps truncated to seconds.
     pub fn case(&self, id: &CaseId) -> Option<Case> {
         let key = Key {
             place: self.place(&id.origin)?,
@@ -78,7 +81,7 @@ impl CaseIndex {
         self.slots.get(&key).map(|slot| self.unpack(slot))
     }
 
-    /// The highest number of the cases of an origin; 0 where it has none.
+    /// Returns the highest case number of an origin, or 0 if it has no case.
     pub fn highest(&self, origin: &Origin) -> u32 {
         let last = self
             .keys_of(origin, 0)
@@ -86,14 +89,15 @@ impl CaseIndex {
         last.map_or(0, |(key, _)| key.number)
     }
 
-    /// Whether this case or a later one of its origin is that of a source record of this time.
+    /// Returns whether this case, or a later one of the same origin, has the source timestamp
+    /// `born`.
     pub fn has_record(&self, id: &CaseId, born: Timestamp) -> bool {
         let is_it = |(_, slot): (&Key, &Slot)| slot.born == Seconds::of(born);
         self.keys_of(&id.origin, id.number)
             .is_some_and(|keys| self.slots.range(keys).any(is_it))
     }
 
-    /// All cases, by their ids.
+    /// Iterates over all cases with their ids.
     pub fn cases(&self) -> impl Iterator<Item = (CaseId, Case)> + '_ {
         self.slots.iter().filter_map(|(key, slot)| {
             let (topic, partition) = self.places.get(usize::try_from(key.place).ok()?)?.clone();
@@ -112,7 +116,7 @@ impl CaseIndex {
         })
     }
 
-    /// Notes a change of a case.
+    /// Inserts or updates a case.
     pub fn set(&mut self, id: &CaseId, case: &Case) {
         let place = interned(
             &mut self.places,
@@ -147,7 +151,7 @@ impl CaseIndex {
         (*count, *first) = (count.saturating_add(1), slot.opened.min(*first));
     }
 
-    /// Forgets the cases that were last changed before a time, as their topic does.
+    /// Removes the cases last changed before `before`, mirroring the topic's retention.
     pub fn forget(&mut self, before: Timestamp) {
         let gone: Vec<_> = self
             .slots
@@ -156,7 +160,7 @@ impl CaseIndex {
         gone.iter().for_each(|(_, slot)| self.uncount(slot));
     }
 
-    /// Counts the cases as they are `now`; dead letters from before `kept_since` are taken to be deleted.
+    /// Counts the cases as of `now`. Dead letters older than `kept_since` are assumed deleted.
     pub fn tally(&self, kept_since: Timestamp, now: Timestamp) -> Tally {
         let mut tally = Tally::default();
         for (kind, (cases, first)) in &self.kinds {
@@ -253,7 +257,8 @@ impl Seconds {
     }
 }
 
-/// The place of a value in a short list, of which the last is mostly meant.
+/// Returns the index of `value`, appending it if needed. Searches from the end, where most hits
+/// are.
 fn interned<T: Clone + PartialEq>(list: &mut Vec<T>, value: &T) -> u32 {
     let place = list
         .iter()

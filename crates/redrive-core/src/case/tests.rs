@@ -1,4 +1,4 @@
-//! The life of a case, its entries byte for byte and of any bytes, and what an owner keeps of them.
+//! Tests of case transitions, the stored format and the index.
 
 use bytes::Bytes;
 
@@ -7,9 +7,9 @@ use crate::replay::{ReplayId, ReplayResult};
 
 const MINUTE: Duration = Duration::from_secs(60);
 
-/// The key of the second step of `orders/3/17#1`. Written once; never to be changed.
+/// The key of the second change of `orders/3/17#1`. Released: never change these bytes.
 const KEY: &[u8] = b"\0\0\0\x01c\0\0\0\x0dorders/3/17#1\0\0\0\x04\0\0\0\x02";
-/// Format 1 of a step. Written once; never to be changed.
+/// Format 1 of a case change. Released: never change these bytes.
 const STEP: &[u8] =
     b"\x01\x01\x01\0\0\0\0\0\0\x07\xd0\0\0\0\0\0\0\x0b\xb8\0\0\0\0\0\0\x03\xe8\0\0\0\0\0\0\0\x3c\
                       \0\0\0\x03ada{\"by\":\"ada\",\"what\":\"claim\"}";
@@ -22,7 +22,7 @@ fn id(text: &str) -> CaseId {
     text.parse().unwrap()
 }
 
-/// Born at 1, opened at 2, and changed at 3 to this.
+/// A case produced at second 1, opened at 2, and changed to `state` at 3.
 fn case(state: State, holder: Option<&str>) -> Case {
     let holder = holder.map(|name| Holder {
         name: name.into(),
@@ -48,7 +48,7 @@ fn step() -> Step {
     )
 }
 
-/// The words of the changes that Ada may make at this time.
+/// The names of the changes that Ada may make at this time.
 fn allowed(case: &Case, seconds: i64) -> Vec<&'static str> {
     let close = Change::Close(State::WontFix, String::new());
     let changes = [
@@ -108,7 +108,7 @@ fn a_claim_ends_with_its_lease_and_a_replay_is_lost_once_it_is_overdue() {
 }
 
 #[test]
-fn a_change_counts_the_claim_version_up_and_keeps_what_is_known_of_the_record() {
+fn a_change_increments_the_claim_version_and_keeps_the_other_fields() {
     let claimed = Change::Claim(MINUTE)
         .of(&case(State::Open, None), "ada", MINUTE, at(9))
         .unwrap();
@@ -133,7 +133,7 @@ fn nobody_can_close_a_case_as_recovered() {
 }
 
 #[test]
-fn an_id_is_read_back_and_nothing_else_is_taken_for_one() {
+fn an_id_round_trips_and_invalid_ids_are_rejected() {
     assert_eq!(id("a#b/c/3/17#2").to_string(), "a#b/c/3/17#2");
     for bad in [
         "",
@@ -151,14 +151,14 @@ fn an_id_is_read_back_and_nothing_else_is_taken_for_one() {
 }
 
 #[test]
-fn a_step_is_written_as_it_always_was_and_read_back() {
+fn a_step_round_trips_in_the_released_format() {
     assert_eq!((&step().key()[..], &step().to_bytes()[..]), (KEY, STEP));
     let read = Step::read(KEY, Some(&Bytes::from_static(STEP))).unwrap();
     assert_eq!((read.story().by.as_deref(), &read), (Some("ada"), &step()));
 }
 
 #[test]
-fn each_state_keeps_its_number_and_its_word() {
+fn each_state_keeps_its_number_and_name() {
     let words =
         "open claimed replaying recovered failed compensated duplicate stale wont-fix cancelled";
     for (number, word) in (0..).zip(words.split(' ')) {
@@ -173,14 +173,14 @@ fn each_state_keeps_its_number_and_its_word() {
 }
 
 #[test]
-fn nobody_can_act_on_a_case_whose_step_is_cut_or_of_a_newer_format() {
+fn nobody_can_act_on_a_case_whose_step_is_truncated_or_of_a_newer_format() {
     let cut = (0..42).map(|length| STEP[..length].to_vec());
     for value in cut.chain([[&[2], &STEP[1..]].concat(), [&[1, 99], &STEP[2..]].concat()]) {
         let Step { id, case, .. } = Step::read(KEY, Some(&value.into())).unwrap();
-        let mut docket = CaseIndex::default();
-        docket.set(&id, &case);
-        docket.forget(at(4_000_000_000));
-        let kept = docket.case(&id).unwrap();
+        let mut index = CaseIndex::default();
+        index.set(&id, &case);
+        index.forget(at(4_000_000_000));
+        let kept = index.case(&id).unwrap();
         assert_eq!(
             (kept.state, kept.version, allowed(&kept, 4_000_000_000)),
             (State::Replaying, 2, vec![])
@@ -189,7 +189,7 @@ fn nobody_can_act_on_a_case_whose_step_is_cut_or_of_a_newer_format() {
 }
 
 #[test]
-fn a_key_that_is_cut_and_an_entry_that_is_deleted_are_no_steps() {
+fn truncated_keys_and_tombstones_are_not_steps() {
     let value = Bytes::from_static(STEP);
     (0..KEY.len()).for_each(|length| assert_eq!(Step::read(&KEY[..length], Some(&value)), None));
     assert_eq!(Step::read(KEY, None), None);
@@ -222,25 +222,25 @@ fn a_receipt_is_read_by_its_own_replay_only() {
 }
 
 #[test]
-fn a_docket_keeps_origins_apart_and_gives_back_the_last_change() {
-    let mut docket = CaseIndex::default();
+fn the_index_separates_origins_and_returns_the_last_change() {
+    let mut index = CaseIndex::default();
     for name in ["a/0/5#1", "a/0/5#3", "a/0/6#7", "a/1/5#8", "b/0/5#9"] {
-        docket.set(&id(name), &case(State::Open, None));
+        index.set(&id(name), &case(State::Open, None));
     }
-    docket.set(&id("a/0/5#1"), &case(State::Claimed, Some("ada")));
+    index.set(&id("a/0/5#1"), &case(State::Claimed, Some("ada")));
     assert_eq!(
-        docket.case(&id("a/0/5#1")),
+        index.case(&id("a/0/5#1")),
         Some(case(State::Claimed, Some("ada")))
     );
     assert_eq!(
-        (docket.case(&id("a/0/5#2")), docket.cases().count()),
+        (index.case(&id("a/0/5#2")), index.cases().count()),
         (None, 5)
     );
     assert_eq!(
-        ["a/0/5#1", "a/0/4#1", "c/0/5#1"].map(|name| docket.highest(&id(name).origin)),
+        ["a/0/5#1", "a/0/4#1", "c/0/5#1"].map(|name| index.highest(&id(name).origin)),
         [3, 0, 0]
     );
-    let has = |(name, born)| docket.has_record(&id(name), at(born));
+    let has = |(name, born)| index.has_record(&id(name), at(born));
     assert_eq!(
         [("a/0/5#2", 1), ("a/0/5#2", 2), ("a/0/5#4", 1)].map(has),
         [true, false, false]
@@ -248,20 +248,19 @@ fn a_docket_keeps_origins_apart_and_gives_back_the_last_change() {
 }
 
 #[test]
-fn a_tally_follows_changes_leases_retention_and_what_is_forgotten() {
-    let mut docket = CaseIndex::default();
-    (1..=3)
-        .for_each(|number| docket.set(&id(&format!("a/0/5#{number}")), &case(State::Open, None)));
-    docket.set(&id("a/0/5#1"), &case(State::Claimed, Some("ada")));
-    docket.set(
+fn a_tally_follows_changes_leases_retention_and_removals() {
+    let mut index = CaseIndex::default();
+    (1..=3).for_each(|number| index.set(&id(&format!("a/0/5#{number}")), &case(State::Open, None)));
+    index.set(&id("a/0/5#1"), &case(State::Claimed, Some("ada")));
+    index.set(
         &id("a/0/5#2"),
         &Case {
             changed: at(9),
             ..case(State::Recovered, Some("fix"))
         },
     );
-    let counts = |docket: &CaseIndex, kept_since, now| {
-        let Tally { states, references } = docket.tally(at(kept_since), at(now));
+    let counts = |index: &CaseIndex, kept_since, now| {
+        let Tally { states, references } = index.tally(at(kept_since), at(now));
         let states: Vec<_> = states
             .iter()
             .map(|(state, count)| format!("{} {state}", count.cases))
@@ -272,23 +271,23 @@ fn a_tally_follows_changes_leases_retention_and_what_is_forgotten() {
         )
     };
     assert_eq!(
-        counts(&docket, 2, 62),
+        counts(&index, 2, 62),
         (
             "1 open, 1 claimed, 1 recovered".to_owned(),
             vec![((at(0), State::Open), 1), ((at(0), State::Claimed), 1)]
         )
     );
     assert_eq!(
-        counts(&docket, 2, 63),
+        counts(&index, 2, 63),
         (
             "2 open, 1 recovered".to_owned(),
             vec![((at(0), State::Open), 2)]
         )
     );
     assert_eq!(
-        counts(&docket, 3, 62),
+        counts(&index, 3, 62),
         ("1 recovered, 2 evidence-lost".to_owned(), vec![])
     );
-    docket.forget(at(9));
-    assert_eq!(counts(&docket, 2, 62), ("1 recovered".to_owned(), vec![]));
+    index.forget(at(9));
+    assert_eq!(counts(&index, 2, 62), ("1 recovered".to_owned(), vec![]));
 }

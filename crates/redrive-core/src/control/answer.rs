@@ -1,6 +1,7 @@
-//! The answer: one record among the cases of the task, which whoever asked finds by the request's id.
+//! The response to a control request: a record in the cases topic, keyed by request id.
 //!
-//! The key is a list of parts, each with its length before it: `a` and the id. The value is the number of its format, then JSON.
+//! The key has two length-prefixed parts: `a` and the id. The value is a format byte followed by
+//! JSON.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Value, json};
@@ -10,24 +11,24 @@ use crate::position::WriterId;
 use crate::state::key_of;
 use crate::time::Timestamp;
 
-/// The kind of an answer among the cases.
+/// The first key part of a response.
 const KIND: &[u8] = b"a";
-/// The only format so far.
+/// The format version.
 const FORMAT: u8 = 1;
-/// The longest words of an answer.
+/// The maximum length of a response message, in bytes.
 const LONGEST_WORDS: usize = 2 << 10;
 
-/// Whether a request was carried out.
+/// Whether a request was applied.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RequestStatus {
-    /// It was.
+    /// The request was applied.
     Obeyed,
-    /// It was not, and nothing was changed.
+    /// The request was rejected, and nothing changed.
     Refused,
 }
 
 impl RequestStatus {
-    /// The word in answers, audits and logs.
+    /// Returns the name used in responses, audit records and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Obeyed => "obeyed",
@@ -36,33 +37,33 @@ impl RequestStatus {
     }
 }
 
-/// What became of a request.
+/// The response to a control request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Answer {
-    /// Whether it was carried out.
+    /// Whether the request was applied.
     pub compliance: RequestStatus,
-    /// What was done, or why it was not.
+    /// What was done, or why the request was rejected.
     pub words: String,
-    /// When that was decided.
+    /// When the request was processed.
     pub at: Timestamp,
-    /// The worker that decided it.
+    /// The worker that processed it.
     pub writer: WriterId,
 }
 
-/// An answer that this version cannot read.
+/// The error for a response that this version cannot parse.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "the answer to `{id}` is of format `{format}`, or cut: whoever asks is older than the worker"
+    "the response to `{id}` is truncated or has unsupported format {format}: this client may be older than the worker"
 )]
 pub struct BadAnswer {
-    /// The request.
+    /// The request id.
     pub id: RequestId,
-    /// The number of its format.
+    /// The format version.
     pub format: u8,
 }
 
 impl Answer {
-    /// The answer to a request that was carried out, with what was done, or refused.
+    /// Creates a response from a success message or a refusal.
     pub fn new(result: Result<String, Refusal>, at: Timestamp, writer: WriterId) -> Self {
         let (compliance, words) = match result {
             Ok(words) => (RequestStatus::Obeyed, words),
@@ -76,12 +77,12 @@ impl Answer {
         }
     }
 
-    /// The key of the answer to a request.
+    /// Encodes the record key of the response to request `id`.
     pub fn key(id: &RequestId) -> Bytes {
         key_of(&[KIND, id.as_str().as_bytes()])
     }
 
-    /// The value of its record.
+    /// Encodes the record value.
     pub fn to_bytes(&self) -> Bytes {
         let value = json!({
             "result": self.compliance.as_str(),
@@ -96,7 +97,7 @@ impl Answer {
         bytes.freeze()
     }
 
-    /// Reads one record of the cases; `None` where it is no answer, or one that was deleted.
+    /// Parses a record of the cases topic. Returns `None` for a tombstone or another kind of entry.
     pub fn read(key: &[u8], value: Option<&[u8]>) -> Option<(RequestId, Result<Self, BadAnswer>)> {
         let rest = part(key).filter(|(kind, _)| *kind == KIND)?.1;
         let id: RequestId = str::from_utf8(part(rest).filter(|(_, rest)| rest.is_empty())?.0)
@@ -129,7 +130,7 @@ impl Answer {
     }
 }
 
-/// The first part of a key, and the rest.
+/// Splits off the first length-prefixed part of a key.
 fn part(key: &[u8]) -> Option<(&[u8], &[u8])> {
     let (length, rest) = key.split_first_chunk()?;
     rest.split_at_checked(usize::try_from(u32::from_be_bytes(*length)).ok()?)

@@ -1,4 +1,4 @@
-//! What can be asked of the owner of a task, and its arguments in JSON.
+//! Control commands and their JSON arguments.
 
 use std::fmt;
 use std::time::Duration;
@@ -15,56 +15,56 @@ use crate::guard::Version;
 use crate::position::{Offset, OffsetRange};
 use crate::time::{Timestamp, in_words};
 
-/// So much of a note is kept, in bytes.
+/// Notes are truncated to this many bytes.
 const LONGEST_NOTE: usize = 512;
 
-/// What an operator can ask of the owner of a task.
+/// A command from an operator to a task's owner.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Command {
-    /// To call the handler no more until it is resumed.
+    /// Stop calling the handler until the task is resumed.
     Pause,
-    /// To go on after a pause, and to close the breaker of its worker.
+    /// Resume the task and close its worker's circuit breaker.
     Resume,
-    /// To show no more what it has lost until then.
+    /// Stop reporting the data loss that occurred up to this time.
     AcknowledgeLoss(Timestamp),
-    /// To go on though these records may be handled once more.
+    /// Resume even though these records may be handled again.
     AcceptRepeats(Vec<OffsetRange>),
-    /// That the versions of a key up to this one count as applied.
+    /// Treat a key's versions up to `to` as applied.
     SkipVersions {
         /// The order key.
         key: Bytes,
         /// The last version that is skipped.
         to: Version,
     },
-    /// To change a case.
+    /// Change a case.
     Case {
-        /// Which.
+        /// The case id.
         id: CaseId,
-        /// The claim-version that whoever asks has seen.
+        /// The claim version that the operator last saw.
         seen: u32,
-        /// When its dead letter was written, for a case of which nothing is.
+        /// When the dead letter was written. Used if the case has no stored entry.
         opened: Timestamp,
-        /// How.
+        /// The change to make.
         change: Change,
     },
-    /// To handle a waiting record now.
+    /// Handle a waiting record now.
     Expedite {
-        /// The word of its tier.
+        /// The name of the record's tier.
         lane: String,
-        /// Its offset there.
+        /// The record's offset in that tier.
         offset: Offset,
     },
-    /// To end a waiting record as a dead letter with a closed case.
+    /// Dead-letter a waiting record and close its case.
     Cancel {
-        /// The word of its tier.
+        /// The name of the record's tier.
         lane: String,
-        /// Its offset there.
+        /// The record's offset in that tier.
         offset: Offset,
     },
 }
 
 impl Command {
-    /// Its word in requests, answers and audits.
+    /// Returns the name used in requests, responses and audit records.
     pub const fn word(&self) -> &'static str {
         match self {
             Self::Pause => "pause",
@@ -117,14 +117,14 @@ impl Command {
             arguments
                 .get(name)
                 .and_then(Value::as_str)
-                .ok_or_else(|| bad(format!("it names no `{name}`")))
+                .ok_or_else(|| bad(format!("missing string `{name}`")))
         };
         let number = |name: &str| {
             let number = arguments
                 .get(name)
                 .and_then(Value::as_i64)
                 .filter(|number| *number >= 0);
-            number.ok_or_else(|| bad(format!("it says no number `{name}`")))
+            number.ok_or_else(|| bad(format!("missing non-negative integer `{name}`")))
         };
         let of_case = |change| {
             let id = text("case")?
@@ -148,7 +148,7 @@ impl Command {
                     .parse()
                     .ok()
                     .filter(|state: &State| state.is_closed());
-                let closed = closed.ok_or_else(|| bad("`as` is no closed state".to_owned()))?;
+                let closed = closed.ok_or_else(|| bad("`as` is not a closed state".to_owned()))?;
                 of_case(Change::Close(closed, shown(text("note")?, LONGEST_NOTE)))
             }
             "reopen" => of_case(Change::Reopen),
@@ -169,16 +169,16 @@ impl Command {
                     .map(Timestamp::from_millis);
                 until
                     .map(Self::AcknowledgeLoss)
-                    .ok_or_else(|| bad("it says no time `until`".to_owned()))
+                    .ok_or_else(|| bad("missing timestamp `until`".to_owned()))
             }
             "accept-repeats" => {
                 let ranges = arguments.get("ranges").and_then(Value::as_array);
                 let ranges = ranges.filter(|ranges| !ranges.is_empty());
-                let ranges = ranges.ok_or_else(|| bad("it names no `ranges`".to_owned()))?;
+                let ranges = ranges.ok_or_else(|| bad("missing or empty `ranges`".to_owned()))?;
                 let range = |range: &Value| {
                     let text = range
                         .as_str()
-                        .ok_or_else(|| bad("a range is no text".to_owned()))?;
+                        .ok_or_else(|| bad("a range is not a string".to_owned()))?;
                     text.parse::<OffsetRange>()
                         .map_err(|error| bad(shown(&error.to_string(), LONGEST_NAME)))
                 };
@@ -189,9 +189,9 @@ impl Command {
             "skip-versions" => {
                 let key = arguments.get("key").and_then(Value::as_str);
                 let key = key.and_then(|key| STANDARD.decode(key).ok());
-                let key = key.ok_or_else(|| bad("it names no `key` in base64".to_owned()))?;
+                let key = key.ok_or_else(|| bad("missing base64 `key`".to_owned()))?;
                 let to = arguments.get("to").and_then(Value::as_i64);
-                let to = to.ok_or_else(|| bad("it says no version `to`".to_owned()))?;
+                let to = to.ok_or_else(|| bad("missing version `to`".to_owned()))?;
                 Ok(Self::SkipVersions {
                     key: Bytes::from(key),
                     to: Version(to),

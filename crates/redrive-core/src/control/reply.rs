@@ -1,4 +1,4 @@
-//! The fate of a request: its answer and its record in the audit, which one transaction writes.
+//! The result of a control request: its response and audit record, written in one transaction.
 
 use bytes::Bytes;
 use serde_json::json;
@@ -10,38 +10,38 @@ use crate::record::Record;
 use crate::state::Pause;
 use crate::time::Timestamp;
 
-/// What became of one record of the control lane.
+/// The result of one record of the control lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Reply {
-    /// Who asked what.
+    /// The request's metadata.
     pub head: Head,
-    /// Where it was asked.
+    /// The request's position in the control topic.
     pub place: Origin,
-    /// The answer; written where the request has an id.
+    /// The response. It is written only if the request has an id.
     pub answer: Answer,
-    /// What is written beside the answer.
+    /// What is written along with the response.
     pub trace: Trace,
 }
 
-/// What a request leaves behind beside its answer.
+/// What a request writes besides its response. Every variant includes an audit record.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Trace {
-    /// Its line in the audit.
+    /// Only the audit record.
     Audit,
-    /// That line, and whether its task is paused from now on.
+    /// The task's new pause state.
     Pause(Option<Pause>),
-    /// That line, and that what its task has lost until then is shown no more.
+    /// An acknowledgement of data loss up to this time.
     Acknowledged(Timestamp),
-    /// That line, and this change of a case.
+    /// A case change.
     Case(Step),
-    /// That line, and that a record has left its tier.
+    /// The removal of a record from its tier.
     Withdrawn(Withdrawal),
 }
 
-/// A record that is taken out of its tier.
+/// A record that is removed from its tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Withdrawal {
-    /// The key of what the state topic notes of it.
+    /// The key of the state entry that records the removal.
     pub note: Bytes,
     /// Its source record.
     pub origin: Origin,
@@ -50,7 +50,7 @@ pub struct Withdrawal {
 }
 
 impl Reply {
-    /// Its line in the audit: JSON.
+    /// Encodes the audit record as JSON.
     pub fn audit(&self, pipeline: &str) -> Bytes {
         let Self {
             head,
@@ -76,7 +76,7 @@ impl Reply {
         Bytes::from(line.to_string())
     }
 
-    /// About how many bytes it writes.
+    /// Estimates the number of bytes written.
     pub fn weight(&self) -> usize {
         let copy = if let Trace::Withdrawn(Withdrawal { copy, .. }) = &self.trace {
             copy.value.as_ref()

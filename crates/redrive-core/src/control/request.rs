@@ -1,4 +1,4 @@
-//! The request: one record of the control lane, whose key is its id and whose value is JSON.
+//! A control request: a record on the control lane with its id as the key and JSON as the value.
 //!
 //! `{"version": 1, "by": "ada", "at": 1700000000000, "ticket": "OPS-1", "command": "accept-repeats", "arguments": {…}}`
 
@@ -14,28 +14,29 @@ use crate::position::Partition;
 use crate::record::Record;
 use crate::time::Timestamp;
 
-/// The newest form of a request that this version reads, and the one that it writes.
+/// The request version that is written, and the newest that can be read.
 const VERSION: u64 = 1;
-/// The longest id: a few numbers in words of hexadecimal.
+/// The maximum id length. It fits a few hexadecimal numbers.
 const LONGEST_ID: usize = 64;
-/// The longest value: a thousand ranges of topics with long names.
+/// The maximum value size. It fits a thousand offset ranges with long topic names.
 const LONGEST_VALUE: usize = 256 << 10;
-/// The longest name of a person or a ticket, in bytes; of a longer one the beginning is kept.
+/// The maximum length of an operator name or ticket, in bytes. Longer ones are truncated.
 pub const LONGEST_NAME: usize = 256;
-/// So much of a command is told in answer and audit.
+/// Commands are truncated to this many bytes in responses and audit records.
 const LONGEST_COMMAND: usize = 1024;
 
-/// Whether a text is fit to name a person or a ticket in the audit.
+/// Returns whether `text` is a valid operator name or ticket.
 pub fn is_name(text: &str) -> bool {
     (1..=LONGEST_NAME).contains(&text.len()) && !text.chars().any(char::is_control)
 }
 
-/// The id of a request: 1 to 64 lower-case letters, digits and hyphens. Whoever asks draws it, and never twice.
+/// A request id: 1 to 64 lower-case letters, digits and hyphens. The client generates it and never
+/// reuses it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct RequestId(Arc<str>);
 
 impl RequestId {
-    /// An id that says which task was asked, and when: `<partition>-<ms since 1970>-<a random number>`, the last two in
+    /// Creates an id of the form `<partition>-<Unix ms>-<random>`, with the last two in
     /// hexadecimal.
     pub fn draw(partition: Partition, at: Timestamp, random: u64) -> Self {
         let at = at.as_millis().max(0);
@@ -45,7 +46,7 @@ impl RequestId {
         )))
     }
 
-    /// Which task was asked, and when, where the id says it.
+    /// Returns the partition and time encoded in the id, if any.
     pub fn asked(&self) -> Option<(Partition, Timestamp)> {
         let (partition, rest) = self.0.split_once('-')?;
         let (at, _) = rest.split_once('-')?;
@@ -68,11 +69,11 @@ impl fmt::Display for RequestId {
     }
 }
 
-/// Text that is no id of a request.
+/// The error for an invalid request id.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("`{text}` is no id of a request: 1 to {LONGEST_ID} lower-case letters, digits and hyphens")]
+#[error("`{text}` is not a request id (1 to {LONGEST_ID} lower-case letters, digits and hyphens)")]
 pub struct BadRequestId {
-    /// The text, cut.
+    /// The rejected text, truncated.
     pub text: String,
 }
 
@@ -91,28 +92,28 @@ impl FromStr for RequestId {
     }
 }
 
-/// One request, whole.
+/// A control request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Request {
     /// Its id.
     pub id: RequestId,
-    /// Who asks.
+    /// The operator's name.
     pub by: String,
-    /// When it was asked, by the clock of whoever asks.
+    /// When the request was made, by the client's clock.
     pub at: Timestamp,
-    /// The ticket that it is done for.
+    /// The related ticket.
     pub ticket: Option<String>,
-    /// What is asked.
+    /// The command.
     pub command: Command,
 }
 
 impl Request {
-    /// The key of its record.
+    /// Encodes the record key.
     pub fn key(&self) -> Bytes {
         Bytes::copy_from_slice(self.id.as_str().as_bytes())
     }
 
-    /// The value of its record.
+    /// Encodes the record value.
     pub fn value(&self) -> Bytes {
         let value = json!({
             "version": VERSION,
@@ -126,63 +127,63 @@ impl Request {
     }
 }
 
-/// Who asked what, as far as it can be read: also where the request is refused for what cannot.
+/// The metadata of a request, as far as it can be parsed. Also available for malformed requests.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Head {
-    /// Its id; `None` where the record has none, and so nobody waits for an answer.
+    /// The request id. Without one, no client is waiting for a response.
     pub id: Option<RequestId>,
-    /// Who asked.
+    /// The operator's name.
     pub by: Option<String>,
-    /// When, by the clock of whoever asked.
+    /// When the request was made, by the client's clock.
     pub at: Option<Timestamp>,
     /// The ticket.
     pub ticket: Option<String>,
-    /// What was asked, in words.
+    /// The command, formatted for display.
     pub command: Option<String>,
 }
 
-/// Why a request is not carried out.
+/// Why a request was rejected.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Refusal {
-    /// A record on the control lane that is none.
+    /// The record is not a valid request.
     #[error("not a request: {why}")]
     NotARequest {
         /// What is missing or wrong.
         why: String,
     },
-    /// It is of a form that this version does not know.
+    /// The request format is newer than this worker.
     #[error(
-        "the request is of version `{version}` and this worker reads up to `{VERSION}`: the worker is older than whoever asks"
+        "the request is of version `{version}` and this worker reads up to `{VERSION}`: the worker is older than the client"
     )]
     Newer {
         /// Its version.
         version: u64,
     },
-    /// It asks for what this version does not know.
+    /// The command is unknown to this worker.
     #[error(
-        "this worker does not know the command `{command}`: the worker is older than whoever asks, or the word is misspelled"
+        "this worker does not know the command `{command}`: the worker is older than the client, or the command is misspelled"
     )]
     UnknownCommand {
-        /// The word of the command.
+        /// The command name.
         command: String,
     },
-    /// Its arguments cannot be read.
+    /// The command's arguments are invalid.
     #[error("`{command}` cannot be read: {why}")]
     BadArguments {
-        /// The word of the command.
+        /// The command name.
         command: String,
         /// What is missing or wrong.
         why: String,
     },
-    /// It could be read, and cannot be done.
+    /// The request is valid but cannot be applied.
     #[error("{why}")]
     Declined {
-        /// Why.
+        /// The reason.
         why: String,
     },
 }
 
-/// Reads a record of the control lane. Any bytes may stand there.
+/// Parses a record of the control lane. Accepts arbitrary bytes.
 pub fn read(record: &Record) -> (Head, Result<Command, Refusal>) {
     let mut head = Head {
         id: id_of(record),
@@ -231,10 +232,10 @@ fn command_of(head: &Head, object: &Map<String, Value>) -> Result<Command, Refus
         Some(_) => {}
     }
     if head.id.is_none() {
-        return not("its key is no id");
+        return not("its key is not a request id");
     }
     if head.by.is_none() {
-        return not("it does not say `by` whom");
+        return not("it has no operator name in `by`");
     }
     let Some(word) = object.get("command").and_then(Value::as_str) else {
         return not("it has no `command`");
@@ -256,6 +257,6 @@ fn object_of(record: &Record) -> Result<Map<String, Value>, &'static str> {
         Ok(
             Value::Null | Value::Bool(_) | Value::Number(_) | Value::String(_) | Value::Array(_),
         )
-        | Err(_) => Err("its value is no JSON object"),
+        | Err(_) => Err("its value is not a JSON object"),
     }
 }

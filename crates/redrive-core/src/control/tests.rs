@@ -1,4 +1,4 @@
-//! The formats, byte for byte where others read them, and requests of any bytes.
+//! Tests of the stored formats and of malformed requests.
 
 use std::time::Duration;
 
@@ -11,15 +11,15 @@ use crate::position::{Offset, OffsetRange, Origin, Partition, TopicName, WriterI
 use crate::record::Record;
 use crate::time::Timestamp;
 
-/// Format 1 of an answer. Written once; never to be changed.
+/// Format 1 of a response. Released: never change these bytes.
 const ANSWER: &[u8] =
     b"\x01{\"at\":1700000000000,\"result\":\"refused\",\"words\":\"no\",\"writer\":\"00000000000000ab\"}";
-/// The key of the answer to `0-18bcfe56800-7`.
+/// The key of the response to `0-18bcfe56800-7`.
 const ANSWER_KEY: &[u8] = b"\0\0\0\x01a\0\0\0\x0f0-18bcfe56800-7";
-/// Version 1 of a request. Written once; never to be changed.
+/// Version 1 of a request. Released: never change these bytes.
 const REQUEST: &str = r#"{"arguments":{"ranges":["orders/0/10-20","shop.orders.retry.5s/0/3-4"]},"at":1700000000000,"by":"ada","command":"accept-repeats","ticket":"OPS-1","version":1}"#;
 
-/// The same, of a skip.
+/// Version 1 of a `skip-versions` request.
 const SKIP: &str = r#"{"arguments":{"key":"YQD/","to":-7},"at":1700000000000,"by":"ada","command":"skip-versions","ticket":null,"version":1}"#;
 
 fn range(topic: &str, from: i64, to: i64) -> OffsetRange {
@@ -56,14 +56,14 @@ fn record(key: Option<&[u8]>, value: Option<&[u8]>) -> Record {
     }
 }
 
-/// The head of a request with this value, and the words of its refusal.
+/// Parses a request that must be rejected, and returns its metadata and error message.
 fn refused(value: &str) -> (Head, String) {
     let (head, command) = read(&record(Some(b"id-1"), Some(value.as_bytes())));
     (head, command.expect_err(value).to_string())
 }
 
 #[test]
-fn a_request_is_written_as_it_always_was_and_read_back() {
+fn a_request_round_trips_in_the_released_format() {
     let request = request();
     assert_eq!(request.value(), REQUEST);
     let (head, command) = read(&record(Some(&request.key()), Some(REQUEST.as_bytes())));
@@ -134,7 +134,7 @@ fn a_skip_carries_keys_of_any_bytes() {
 }
 
 #[test]
-fn an_answer_is_written_as_it_always_was_and_read_back() {
+fn an_answer_round_trips_in_the_released_format() {
     let refusal = Refusal::Declined {
         why: "no".to_owned(),
     };
@@ -167,7 +167,7 @@ fn an_answer_is_written_as_it_always_was_and_read_back() {
 }
 
 #[test]
-fn what_is_no_answer_among_the_cases_is_passed_over() {
+fn other_entries_of_the_cases_topic_are_skipped() {
     for key in [
         &b""[..],
         b"a",
@@ -181,7 +181,7 @@ fn what_is_no_answer_among_the_cases_is_passed_over() {
 }
 
 #[test]
-fn a_command_of_a_newer_version_is_refused_as_such_and_its_asker_is_known() {
+fn a_command_of_a_newer_version_is_rejected_and_keeps_its_operator() {
     let (head, words) = refused(r#"{"version":2,"by":"ada","command":"claim","what":{}}"#);
     assert!(
         words.contains("version `2`") && words.contains("older"),
@@ -199,7 +199,7 @@ fn a_command_of_a_newer_version_is_refused_as_such_and_its_asker_is_known() {
 }
 
 #[test]
-fn a_request_that_lacks_something_is_refused_and_says_what() {
+fn an_incomplete_request_is_rejected_naming_the_missing_field() {
     for (value, lacks) in [
         ("", "JSON"),
         ("[]", "JSON"),
@@ -244,12 +244,12 @@ fn a_request_that_lacks_something_is_refused_and_says_what() {
     ] {
         let (head, words) = refused(value);
         assert!(words.contains(lacks), "{value}: {words}");
-        assert!(head.id.is_some(), "{value}: whoever asked gets an answer");
+        assert!(head.id.is_some(), "{value}: the client must get a response");
     }
 }
 
 #[test]
-fn junk_on_the_lane_is_no_request_and_is_told_in_few_bytes() {
+fn junk_is_rejected_with_a_small_audit_record() {
     let long = vec![b'['; 1 << 20];
     let deep = vec![b'['; 100_000];
     let mut junk = vec![

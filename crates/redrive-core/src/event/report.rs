@@ -1,4 +1,4 @@
-//! What people are to see of a worker: tasks that stop and go on, fates, its end.
+//! What the engine reports for logs, metrics and readiness.
 
 use crate::breaker::BreakerState;
 use crate::control::Reply;
@@ -8,151 +8,155 @@ use crate::recovery::CrashEvidence;
 use crate::replay::ReplayResult;
 use crate::state::Pause;
 
-/// A change that people must see.
+/// A change that operators need to see.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Report {
-    /// A part of tasks does not go on until `target` can be written again. Nothing of it is skipped, and the other part goes on.
+    /// A part of these tasks is blocked until `target` is writable again. Nothing is skipped, and
+    /// the other part continues.
     Blocked {
-        /// Which part.
+        /// The affected part.
         part: Part,
         /// The tasks.
         partitions: Vec<Partition>,
-        /// What cannot be written.
+        /// The unwritable topic.
         target: Target,
-        /// The client's words.
+        /// The error message of the Kafka client.
         detail: String,
     },
-    /// It goes on.
+    /// A blocked part resumed.
     Unblocked {
-        /// Which part.
+        /// The affected part.
         part: Part,
         /// The tasks.
         partitions: Vec<Partition>,
-        /// What can be written again.
+        /// The topic that is writable again.
         target: Target,
     },
-    /// The group's offsets are gone, and the task's last stop was not in order: nothing but its control lane is read until a
-    /// person accepts that these records may be handled once more.
+    /// The group's offsets are lost and the task did not shut down gracefully. Only its control
+    /// lane is read until an operator accepts that these records may be handled again.
     Stale {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// What may be repeated.
+        /// The offsets that may be handled again.
         ranges: Vec<OffsetRange>,
     },
-    /// It was accepted, and the task goes on.
+    /// An operator accepted the repeats, and the task resumed.
     RepeatsAccepted {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
     },
-    /// Records that their keys waited for are in no tier: those keys go on without them.
+    /// Retry copies that blocked their keys are no longer in any tier. Those keys continue without
+    /// them.
     CopiesGone {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// Their source records.
+        /// The origins of the missing copies.
         origins: Vec<Origin>,
     },
-    /// Records that were held are not in the state topic any more.
+    /// Held records are missing from the state topic.
     HeldLost {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// How many.
+        /// The number of records.
         count: usize,
     },
-    /// As much is parked as may be: the source of a task is read no further until some of it is released.
+    /// The held-record limit is reached. The task's source partition is paused until records are
+    /// released.
     Full {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
     },
-    /// There is room again.
+    /// The task is below the held-record limit again.
     Room {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
     },
-    /// Keys were forgotten, committed.
+    /// The deletion of expired keys was committed.
     Forgotten {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// How many.
+        /// The number of keys.
         keys: usize,
     },
-    /// The breaker of the worker is in another state.
+    /// The worker's circuit breaker changed state.
     Breaker(BreakerState),
-    /// A task is paused, or resumed.
+    /// A task was paused or resumed.
     Pause {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// By whom; `None` where it is resumed.
+        /// Who paused the task, or `None` if it was resumed.
         pause: Option<Pause>,
     },
-    /// A task has reached `crash-limit`: its records are handled one at a time.
+    /// A task reached `crash-limit` and now handles its records one at a time.
     Trial {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// How often it was started without progress.
+        /// The number of starts without progress.
         starts: u32,
-        /// What stands against one of them.
+        /// The evidence against a record, if any.
         charge: Option<CrashEvidence>,
     },
-    /// They are handled side by side again.
+    /// Crash isolation ended, and records are handled concurrently again.
     TrialOver {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
     },
-    /// A request got its answer, committed.
+    /// The response to a control request was committed.
     Answered {
-        /// The task.
+        /// The task's partition.
         partition: Partition,
-        /// What became of it.
+        /// The request's result.
         reply: Box<Reply>,
     },
-    /// So many records of replays have come to this result, committed.
+    /// This many replayed records were committed with this result.
     Replayed(ReplayResult, u64),
-    /// Records got their fate, committed.
+    /// The fates of records were committed.
     Settled(Vec<Fate>),
-    /// An invariant does not hold: a defect of redrive itself.
+    /// An invariant was violated. This is a bug in redrive.
     Broken(crate::invariant::Breach),
 }
 
-/// The committed fate of records that share lane, kind and reason; counted, not listed.
+/// A count of committed records with the same lane, fate and reason.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Fate {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
     /// The lane that they were read from.
     pub lane: Lane,
-    /// What became of them.
+    /// Their fate.
     pub kind: FateKind,
-    /// How many.
+    /// The number of records.
     pub count: u64,
 }
 
-/// What became of a consumed record.
+/// What happened to a consumed record.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum FateKind {
-    /// Handled; its output, if any, is written.
+    /// Handled successfully. Any output is written.
     Emit,
-    /// Waits in a tier after a failed attempt.
+    /// Sent to a tier after a failed attempt.
     Retry(crate::outcome::Verdict),
-    /// Was copied to another tier without an attempt.
+    /// Copied to another tier without an attempt.
     Hop,
-    /// Is held behind its key.
+    /// Held behind its key.
     Hold,
-    /// Is a dead letter.
+    /// Dead-lettered.
     DeadLetter(crate::outcome::Verdict),
-    /// Had no effect.
+    /// Dropped without effect.
     Drop(Dropped),
-    /// Was an operator's request, carried out or refused.
+    /// A control request that was applied or rejected.
     Obeyed,
 }
 
 /// Why a record was dropped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Dropped {
-    /// The same version with the same value is applied.
+    /// The same version is already applied with the same value.
     Duplicate,
-    /// A newer version is applied.
+    /// A newer version is already applied.
     Stale,
-    /// An operator has taken it out of its tier, or it is a copy whose case is not to be replayed any more.
+    /// An operator removed it from its tier, or it is a replay copy whose case is no longer being
+    /// replayed.
     Withdrawn,
 }
 
@@ -160,7 +164,7 @@ impl Dropped {
     /// Every reason.
     pub const ALL: [Self; 3] = [Self::Duplicate, Self::Stale, Self::Withdrawn];
 
-    /// The word in logs and metrics.
+    /// Returns the name used in logs and metrics.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Duplicate => "duplicate",
@@ -170,19 +174,20 @@ impl Dropped {
     }
 }
 
-/// Why a worker ends.
+/// Why a worker stopped.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum StopReason {
-    /// It was told to, and everything settled is committed.
+    /// It shut down gracefully and committed all finished records.
     Drained,
-    /// It was told to, and what is settled could not be committed in time. Whoever gets its tasks does that again.
+    /// It shut down but could not commit all finished records in time. The next owner handles them
+    /// again.
     CutOff {
-        /// How many records.
+        /// The number of uncommitted records.
         records: usize,
     },
     /// Another process uses this worker's transactional id.
     TwinProcess {
-        /// How often it was fenced.
+        /// How many times the producer was fenced.
         times: usize,
     },
 }

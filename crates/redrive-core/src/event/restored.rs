@@ -1,51 +1,56 @@
-//! What a worker finds of a task that it takes over.
+//! The offsets and state that a worker restores for an assigned task.
 
 use crate::position::{CommitMark, InitialPartitionCount, Offset, TopicId};
 use crate::state::{Keys, Pause, Withdrawn};
 
-/// What Kafka knows of a task when it is taken over.
+/// A task's offsets and state, as read from Kafka on assignment.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Restored {
     /// The mark at the source partition's committed offset.
     pub mark: Option<CommitMark>,
-    /// What the group was founded on; handed on with every commit.
+    /// The source's partition count at first start. Every commit carries it forward.
     pub founding: InitialPartitionCount,
-    /// Where each lane that is read goes on, in the order of [`crate::policy::Policy::lanes`].
+    /// The start of each lane, in the order of [`crate::policy::Policy::lanes`].
     pub lanes: Vec<LaneStart>,
-    /// The id of each lane's topic, in the same order, where the broker told one.
+    /// The topic id of each lane, in the same order, if the broker reported one.
     pub topics: Vec<Option<TopicId>>,
-    /// What is known of its keys, where the pipeline has a guard or parks.
+    /// The per-key state, if the pipeline has a guard or parks records.
     pub keys: Option<Box<Keys>>,
-    /// Where each lane ends now for a reader of what is committed, in the order of `lanes`.
+    /// The `read_committed` end offset of each lane, in the same order.
     pub ends: Vec<Offset>,
-    /// Who has paused it, by the state topic.
+    /// The pause recorded in the state topic.
     pub pause: Option<Pause>,
-    /// What its tiers are to pass over, by the state topic.
+    /// The tier records to skip, as recorded in the state topic.
     pub withdrawn: Withdrawn,
-    /// The task has run before, and the group has no mark of it any more.
+    /// Whether the task has run before but the group no longer has its commit mark.
     pub mark_is_gone: bool,
-    /// So many offsets were deleted unread before where its lanes go on; 0 where nobody knows how many.
+    /// The number of offsets deleted unread before the lanes' start offsets. `Some(0)` means that
+    /// the number is unknown.
     pub deleted: Option<u64>,
 }
 
-/// Where a lane goes on after a take-over.
+/// Where a lane resumes after an assignment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LaneStart {
     /// At the group's committed offset.
     Committed(Offset),
-    /// The group has none: at this offset, resolved by the shell from `start` (source), the log start (tiers) or the state
-    /// topic, which says that the lane stood exactly there. Or it has one before the log start, which this is. It is
-    /// committed before anything is read.
+    /// At an offset that the runtime resolved, which is committed before anything is read.
+    ///
+    /// Without a committed offset, it comes from `start` (source), the log start (tiers) or an
+    /// exact position in the state topic. If the committed offset is before the log start, it is
+    /// the log start.
     Fresh(Offset),
-    /// The group has none, and the state topic says that the lane stood at `from` or further on: what lies before `to` may
-    /// have been handled already. Nothing of the task but its control lane is read until a person accepts that.
+    /// The group has no offset, and the state topic only has a lower bound. Records between `from`
+    /// and `to` may already have been handled. Only the control lane is read until an operator
+    /// accepts that.
     Stale {
-        /// Where it stood when it was last noted.
+        /// The last recorded position.
         from: Offset,
-        /// The end of the log now.
+        /// The current end offset.
         to: Offset,
     },
-    /// Its topic is gone, and the task goes on without it. The shell takes the task over anew when the topic is back.
+    /// The lane's topic was deleted, and the task continues without it. The runtime restores the
+    /// task again when the topic reappears.
     Absent,
 }
 

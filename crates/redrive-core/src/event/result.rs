@@ -1,97 +1,100 @@
-//! How a transaction ended, and what it could not write.
+//! Transaction results and abort causes.
 
 use std::time::Duration;
 
 use crate::position::{Partition, TierIndex};
 
-/// The number of a transaction of this worker.
+/// Numbers the transactions of a worker.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TransactionId(pub u64);
 
 /// How a transaction ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum TransactionResult {
-    /// The broker said committed.
+    /// The broker confirmed the commit.
     Committed,
-    /// The commit was never sent, or the broker said aborted. The producer is usable or has been made anew.
+    /// The commit was never sent, or the broker aborted it. The producer is usable or was
+    /// recreated.
     Aborted(AbortCause),
-    /// As `Aborted`, because another producer took over the transactional id, or the broker gave the transaction up.
-    /// The producer is made anew before the next transaction begins, and not if none does.
+    /// Aborted because another producer took over the transactional id or the broker expired the
+    /// transaction. The producer is recreated only when the next transaction begins.
     Fenced {
-        /// Which producer.
+        /// The fenced producer.
         slot: Slot,
-        /// From begin to the refusal.
+        /// The time from the start of the transaction to the error.
         after: Duration,
-        /// The group's when the transaction was formed.
+        /// The group generation when the transaction was built.
         generation: Generation,
     },
-    /// The commit was sent and no verdict came.
+    /// The commit was sent, but no result arrived.
     Unknown,
 }
 
-/// Counts the changes of a group as one member sees them (its epoch with KIP-848): it rises whenever a member comes or goes.
+/// The group generation (the member epoch with KIP-848). It increases whenever a member joins or
+/// leaves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Generation(pub i32);
 
-/// Which of a worker's two producers.
+/// One of a worker's two producers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Slot {
-    /// The one that begins.
+    /// The producer that is used first.
     First,
-    /// The other one.
+    /// The other producer.
     Second,
 }
 
 /// Why a transaction was aborted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AbortCause {
-    /// Nothing that names a record or a topic: group, coordinator, timeout, sequence, a task that was lost meanwhile.
+    /// A transient error not tied to a record or topic: group, coordinator, timeout, sequence, or a
+    /// lost task.
     Passing {
-        /// The client's words.
+        /// The error message of the Kafka client.
         detail: String,
     },
-    /// This destination cannot be written: it is missing, not authorised, or has no leader.
+    /// A topic is unwritable: it is missing, not authorized, or has no leader.
     Unwritable {
         /// The destination.
         target: Target,
-        /// The client's words.
+        /// The error message of the Kafka client.
         detail: String,
     },
-    /// The broker or the client refuses a record as it is.
+    /// The broker or the client rejected a record.
     Refused {
         /// Its destination.
         target: Target,
         /// The task that writes it.
         partition: Partition,
-        /// What is wrong with it.
+        /// Why the record was rejected.
         flaw: RecordDefect,
-        /// Which writes it can be.
+        /// The writes that may be at fault.
         suspects: Suspects,
-        /// The client's words.
+        /// The error message of the Kafka client.
         detail: String,
     },
 }
 
-/// What is wrong with a record that is refused as it is.
+/// Why a record was rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RecordDefect {
-    /// It, or the batch that it was sent in, is larger than the topic or the client takes.
+    /// The record or its batch exceeds the size limit of the topic or the client.
     TooLarge,
-    /// The broker says that it is invalid.
+    /// The broker considers the record invalid.
     Invalid,
 }
 
-/// The writes that an error names, by their places in [`super::Transaction::writes`].
+/// The writes that an error applies to, as indexes into [`super::Transaction::writes`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Suspects {
-    /// Each of these is refused.
+    /// Each of these was rejected.
     Each(Vec<usize>),
-    /// At least one of these is; the others were sent in the same batch and fell with it.
+    /// At least one of these was rejected. The others failed because they were in the same batch.
     OneOf(Vec<usize>),
 }
 
 impl AbortCause {
-    /// The client's words.
+    /// The error message of the Kafka client.
     pub fn detail(&self) -> &str {
         match self {
             Self::Passing { detail }
@@ -101,14 +104,14 @@ impl AbortCause {
     }
 }
 
-/// A topic that the core writes.
+/// A topic that the engine writes to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Target {
     /// The pipeline's output.
     Output,
-    /// One of its further outputs, by its place in [`crate::policy::Outputs::named`].
+    /// A named output, as an index into [`crate::policy::Outputs::named`].
     Named(u16),
-    /// Where records go that the guard dropped as stale.
+    /// The topic for records that the guard dropped as stale.
     StaleOutput,
     /// A retry topic.
     Tier(TierIndex),
@@ -116,10 +119,10 @@ pub enum Target {
     Replay,
     /// The dead letter topic.
     DeadLetter,
-    /// The state topic: written by the task's owner only.
+    /// The state topic. Only the task's owner writes to it.
     State,
-    /// What happened to dead letters, and the answers to operators.
+    /// The cases topic: case changes and responses to control requests.
     Cases,
-    /// What operators did, of all pipelines.
+    /// The audit topic, shared by all pipelines.
     Audit,
 }

@@ -1,4 +1,4 @@
-//! The version of a record, and the words where it has none, or no key.
+//! Extracts a record's version, and explains a missing version or key.
 
 use crate::decoded::{Decoded, Found};
 use crate::envelope::Envelope;
@@ -6,56 +6,57 @@ use crate::guard::Version;
 use crate::policy::{OrderKey, Source};
 use crate::record::Header;
 
-/// So much of a version that is none is shown, in characters.
+/// An invalid version is truncated to this many characters for display.
 const LONGEST_SHOWN: usize = 40;
 
-/// What stands where the version should.
-enum Stands<'a> {
+/// A version field before it is parsed.
+enum RawVersion<'a> {
     InHeader(&'a Header),
     InValue(&'a Found),
 }
 
-/// The version of a record: the first that exists counts, whether it can be used or not.
+/// Returns a record's version. The first source that is present decides, even if it is invalid.
 pub fn version_of(
     sources: &[Source],
     envelope: &Envelope,
     decoded: Option<&Decoded>,
 ) -> Option<Version> {
-    match standing(sources, envelope, decoded)? {
-        (_, Stands::InHeader(header)) => Version::from_header(header.value.as_ref()?),
-        (_, Stands::InValue(found)) => found.version(),
+    match find_version(sources, envelope, decoded)? {
+        (_, RawVersion::InHeader(header)) => Version::from_header(header.value.as_ref()?),
+        (_, RawVersion::InValue(found)) => found.version(),
     }
 }
 
-/// What the first of the sources that exists has; of several headers of one name the last, as Kafka's own clients read them.
-fn standing<'a>(
+/// Finds the first source that is present. If a header is repeated, the last one wins, as in
+/// Kafka's own clients.
+fn find_version<'a>(
     sources: &'a [Source],
     envelope: &'a Envelope,
     decoded: Option<&'a Decoded>,
-) -> Option<(&'a Source, Stands<'a>)> {
+) -> Option<(&'a Source, RawVersion<'a>)> {
     sources.iter().enumerate().find_map(|(place, source)| {
-        let stands = match source {
+        let raw = match source {
             Source::Header(name) => envelope
                 .foreign
                 .iter()
                 .rev()
                 .find(|header| header.name == *name)
-                .map(Stands::InHeader),
+                .map(RawVersion::InHeader),
             Source::Value(_) => {
                 let first = decoded
                     .and_then(|decoded| decoded.version.as_ref())
                     .filter(|(first, _)| *first == place);
-                first.map(|(_, found)| Stands::InValue(found))
+                first.map(|(_, found)| RawVersion::InValue(found))
             }
         };
-        stands.map(|stands| (source, stands))
+        raw.map(|raw| (source, raw))
     })
 }
 
-/// Why a record has no version, for people.
+/// Explains why a record has no version.
 pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Decoded>) -> String {
     let wanted = "a whole number of 64 bits or a time (RFC 3339)";
-    match standing(sources, envelope, decoded) {
+    match find_version(sources, envelope, decoded) {
         None => {
             let places = sources
                 .iter()
@@ -64,12 +65,12 @@ pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Deco
                 .join(" or ");
             format!("the record has no {places}, where `order.version` says {wanted} stands")
         }
-        Some((source, Stands::InHeader(Header { value: None, .. }))) => {
+        Some((source, RawVersion::InHeader(Header { value: None, .. }))) => {
             format!("{source} is null, not {wanted}")
         }
         Some((
             source,
-            Stands::InHeader(Header {
+            RawVersion::InHeader(Header {
                 value: Some(value), ..
             }),
         )) => {
@@ -79,11 +80,11 @@ pub fn no_version(sources: &[Source], envelope: &Envelope, decoded: Option<&Deco
                 .collect();
             format!("{source} is `{}`, not {wanted}", shown.escape_debug())
         }
-        Some((source, Stands::InValue(found))) => format!("{source} is {found}, not {wanted}"),
+        Some((source, RawVersion::InValue(found))) => format!("{source} is {found}, not {wanted}"),
     }
 }
 
-/// Why a record has no key of its order, for people.
+/// Explains why a record has no order key.
 pub fn no_key(key: &OrderKey, envelope: &Envelope, decoded: Option<&Decoded>) -> String {
     match key {
         OrderKey::Record | OrderKey::Partition => {

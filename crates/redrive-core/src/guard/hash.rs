@@ -1,4 +1,4 @@
-//! Hashes of keys, for memory, and of values, for the state topic.
+//! Key hashes for the in-memory tables, and value fingerprints for the state topic.
 
 use std::fmt;
 use std::num::NonZero;
@@ -6,12 +6,12 @@ use std::num::NonZero;
 use siphasher::sip128::SipHasher24;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_128_with_seed};
 
-/// 128 bits that stand for an order key in memory. Means nothing outside of its process.
+/// The 128-bit hash of an order key. Only meaningful within one process.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct KeyHash(NonZero<u128>);
 
 impl KeyHash {
-    /// None is less.
+    /// The smallest hash.
     pub const MIN: Self = Self(NonZero::<u128>::MIN);
 
     /// The first `count` bits, as a number.
@@ -24,38 +24,39 @@ impl KeyHash {
         usize::try_from(bits).unwrap_or(usize::MAX)
     }
 
-    /// The 32 bits behind the first `count`.
+    /// The 32 bits after the first `count`.
     pub(super) fn bits_behind(self, count: u32) -> u32 {
         let bits = self.0.get().checked_shl(count).unwrap_or(0) >> (u128::BITS - u32::BITS);
         u32::try_from(bits).unwrap_or(u32::MAX)
     }
 }
 
-/// Hashes order keys, by a seed that every process draws for itself.
+/// Hashes order keys with a random per-process seed.
 ///
-/// Two keys with one hash would share a version, and a good record of one could be dropped as stale: that must not happen by
-/// chance, nor at the will of somebody who chooses keys. SipHash-2-4 with 128 bits is made for that: to whoever does not
-/// know the seed its output cannot be told from random bits. So of `n` keys any two collide with a probability below
-/// n² / 2¹²⁹: of 10,000,000, 1.5 × 10⁻²⁵.
+/// Two colliding keys would share a version, and a valid record could be dropped as stale. That
+/// must not happen by chance or through crafted keys. Without the seed, the output of 128-bit
+/// SipHash-2-4 is indistinguishable from random. The probability of a collision among `n` keys is
+/// below n² / 2¹²⁹, or 1.5 × 10⁻²⁵ for 10,000,000 keys.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub struct KeyHasher {
     seed: u64,
 }
 
 impl KeyHasher {
-    /// Hashes by `seed`: a random number in a process, a fixed one where a run is to be repeated.
+    /// Creates a hasher. Use a random `seed` in production and a fixed one for reproducible runs.
     pub const fn new(seed: u64) -> Self {
         Self { seed }
     }
 
-    /// A quicker hash, where nothing is kept of keys: two that collide only wait for each other's turn.
+    /// A faster hash for pipelines without per-key state, where colliding keys only wait for each
+    /// other.
     pub fn hash_for_turns(&self, key: &[u8]) -> KeyHash {
         KeyHash(NonZero::new(xxh3_128_with_seed(key, self.seed)).unwrap_or(NonZero::<u128>::MIN))
     }
 
-    /// The hash of a key's bytes.
+    /// Hashes a key.
     pub fn hash(&self, key: &[u8]) -> KeyHash {
-        /// Any constant; the seed is what nobody knows.
+        /// An arbitrary constant. Only the seed is secret.
         const SECOND: u64 = u64::from_be_bytes(*b"redrive!");
         let hash = u128::from(SipHasher24::new_with_keys(self.seed, SECOND).hash(key));
         KeyHash(NonZero::new(hash).unwrap_or(NonZero::<u128>::MIN))
@@ -68,9 +69,11 @@ impl fmt::Debug for KeyHasher {
     }
 }
 
-/// What tells a value from another under the same version: XXH3-64 with seed 0, as xxHash 0.8 specifies it
-/// (<https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md>), and 0 for the value of a tombstone. It stands in the
-/// state topic, so it never changes.
+/// Returns the fingerprint that distinguishes values with the same version, or 0 for a tombstone.
+///
+/// This is XXH3-64 with seed 0, as specified by xxHash 0.8
+/// (<https://github.com/Cyan4973/xxHash/blob/dev/doc/xxhash_spec.md>). It is stored in the state
+/// topic and must never change.
 pub fn fingerprint(value: Option<&[u8]>) -> u64 {
     value.map_or(0, xxh3_64)
 }
@@ -117,9 +120,10 @@ mod tests {
         assert_eq!(format!("{:?}", KeyHasher::new(424_242)), "KeyHasher { .. }");
     }
 
-    /// Written once; never to be changed. Of every way in which XXH3 takes an input by its length.
+    /// Covers each of XXH3's input length ranges. Fingerprints are stored: never change these
+    /// values.
     #[test]
-    fn fingerprints_are_those_of_the_specification() {
+    fn fingerprints_match_the_reference_implementation() {
         assert_eq!(fingerprint(None), 0);
         let bytes: Vec<u8> = (0..2_000u32)
             .map(|place| u8::try_from(place * 31 % 251).unwrap())
@@ -129,7 +133,7 @@ mod tests {
         }
     }
 
-    /// By the reference implementation in C, xxHash 0.8.4.
+    /// Computed with the C reference implementation, xxHash 0.8.4.
     const FINGERPRINTS: [(usize, u64); 15] = [
         (0, 0x2d06_8005_38d3_94c2),
         (1, 0xc44b_dff4_074e_ecdb),

@@ -1,48 +1,50 @@
-//! The verdict of the guard on a version that arrives, beside the newest one that is applied.
+//! Compares an incoming version with the newest applied version of its key.
 
 use crate::guard::{Entry, Version, fingerprint};
 use crate::policy::{Equal, First, Latest, TombstoneVersion};
 
-/// What the guard says of a record.
+/// The decision of `guard = "latest"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Judgement {
-    /// It is newer than what is applied, or may follow it: the handler runs.
+    /// The record may follow the applied version, so the handler is called.
     Admitted {
-        /// Its version, or the one that it counts as.
+        /// The record's version, or the one assigned to it.
         version: Version,
     },
-    /// The same is applied already.
+    /// The same version is already applied.
     Duplicate,
-    /// Something newer is applied.
+    /// A newer version is already applied.
     Stale,
-    /// Another value has the version that is applied.
+    /// The same version is already applied with a different value.
     Conflict {
-        /// That version.
+        /// The conflicting version.
         version: Version,
     },
-    /// It has no version that can be used.
+    /// The record has no valid version.
     NoVersion,
 }
 
-/// What a guard that counts says of a record.
+/// The decision of `guard = "contiguous"`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[must_use]
 pub enum Counted {
-    /// It is the next one: the handler runs.
+    /// The version is the next one, so the handler is called.
     Admitted,
-    /// It was applied: none up to the applied one is missing.
+    /// The version is already applied.
     Duplicate,
-    /// The count began after it.
+    /// The version precedes the start of the key's sequence.
     Stale,
-    /// Some before it are missing.
+    /// Earlier versions are missing.
     Deferred,
-    /// It cannot begin a count: there is no version before it.
+    /// The version cannot start a sequence because it has no predecessor.
     NoVersion,
 }
 
-/// Judges a record of a key by `guard = "contiguous"`. `applied` is what is applied of the key, or will be before anything that
-/// follows from this verdict; its tag is the first version of the count.
+/// Checks a version under `guard = "contiguous"`.
+///
+/// `applied` is the key's entry that is committed, or will be before any effect of this decision.
+/// Its tag is the first version of the sequence.
 pub fn contiguous(first: First, applied: Option<Entry>, version: Version) -> Counted {
     let (first, next) = match applied {
         Some(applied) => (applied.first(), applied.version.next()),
@@ -57,13 +59,15 @@ pub fn contiguous(first: First, applied: Option<Entry>, version: Version) -> Cou
             (None, None) => Counted::NoVersion,
             (Some(_), _) | (None, Some(_)) => Counted::Admitted,
         },
-        // Nothing is behind the largest.
+        // The largest version has no successor.
         Some(_) | None => Counted::Duplicate,
     }
 }
 
-/// Judges a record of a key by `guard = "latest"`. `applied` is the newest version of the key whose effect is committed, or
-/// will be before anything that follows from this verdict.
+/// Checks a version under `guard = "latest"`.
+///
+/// `applied` is the key's newest version that is committed, or will be before any effect of this
+/// decision.
 pub fn latest(
     rules: &Latest,
     applied: Option<Entry>,
@@ -90,11 +94,11 @@ pub fn latest(
     }
 }
 
-/// A tombstone that counts as the version after the applied one.
+/// Assigns a tombstone the version after the applied one.
 fn next_after(applied: Option<Entry>) -> Judgement {
     let next = match applied {
         Some(applied) => applied.version.next(),
-        // What versions begin with, or below it.
+        // At or below the usual first version.
         None => Some(Version(0)),
     };
     next.map_or(Judgement::NoVersion, |version| Judgement::Admitted {

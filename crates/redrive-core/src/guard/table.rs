@@ -1,8 +1,9 @@
-//! What is applied of every key, in memory.
+//! The in-memory table of the applied version of every key.
 //!
-//! Owns how many bytes a key takes, since there are millions: it holds hashes, the keys are in Kafka. A single table that
-//! grows holds itself twice for a moment; this one is many [small ones](shard), of which one grows at a time, by a quarter.
-//! So a key takes at most 56 bytes, also while the table grows, from [`VersionTable::BOUND_FROM`] keys on.
+//! There can be millions of keys, so the table stores only hashes. A single table would briefly
+//! double its memory while growing. This one has many shards, which grow one at a time by
+//! a quarter. From [`VersionTable::BOUND_FROM`] keys on, a key takes at most 56 bytes, even during
+//! growth.
 
 use std::fmt;
 
@@ -12,17 +13,19 @@ use shard::Shard;
 
 mod shard;
 
-/// What is remembered of a key.
+/// The state of one key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Entry {
-    /// The newest version that is applied.
+    /// The newest applied version.
     pub version: Version,
-    /// By the guard's mode: the fingerprint of the applied value, or the version with which the count starts.
+    /// The fingerprint of the applied value (`latest`), or the first version of the sequence
+    /// (`contiguous`).
     pub tag: u64,
 }
 
 impl Entry {
-    /// Of a count of which nothing is applied yet; `None` where no version is before its first.
+    /// Returns the entry of a sequence with nothing applied yet, or `None` if `first` has no
+    /// predecessor.
     pub fn begun_with(first: Version) -> Option<Self> {
         Some(Self {
             version: first.before()?,
@@ -30,13 +33,13 @@ impl Entry {
         })
     }
 
-    /// The first version of the count, where the guard counts.
+    /// Returns the first version of the sequence. Only meaningful for `guard = "contiguous"`.
     pub const fn first(self) -> Version {
         Version::from_tag(self.tag)
     }
 }
 
-/// What is applied of every key of a task.
+/// The applied version of every key of a task.
 #[derive(Clone, PartialEq, Eq)]
 pub struct VersionTable {
     hasher: KeyHasher,
@@ -44,15 +47,16 @@ pub struct VersionTable {
     len: usize,
 }
 
-/// A shard is chosen by so many bits. With 1,024 shards the one that grows counts for a thousandth of the whole, and an
-/// empty table takes 24 KiB.
+/// The number of hash bits that select a shard. With 1,024 shards, a growing shard is a thousandth
+/// of the table, and an empty table takes 24 KiB.
 const SHARD_BITS: u32 = 10;
 
 impl VersionTable {
-    /// From so many keys on each takes at most 56 bytes; below, the shards themselves count.
+    /// From this many keys on, each key takes at most 56 bytes. Below it, the shard overhead
+    /// matters.
     pub const BOUND_FROM: usize = 100_000;
 
-    /// A table of nothing.
+    /// Creates an empty table.
     pub fn new(hasher: KeyHasher) -> Self {
         Self {
             hasher,
@@ -61,17 +65,17 @@ impl VersionTable {
         }
     }
 
-    /// The hash under which this table holds a key.
+    /// Hashes a key with this table's hasher.
     pub fn hash(&self, key: &[u8]) -> KeyHash {
         self.hasher.hash(key)
     }
 
-    /// What is remembered of a key.
+    /// Returns a key's entry.
     pub fn get(&self, key: KeyHash) -> Option<Entry> {
         self.shards.get(key.first_bits(SHARD_BITS))?.get(key)
     }
 
-    /// Remembers `entry` of a key; what was remembered of it before.
+    /// Sets a key's entry and returns the previous one.
     pub fn set(&mut self, key: KeyHash, entry: Entry) -> Option<Entry> {
         let before = self
             .shards
@@ -81,7 +85,7 @@ impl VersionTable {
         before
     }
 
-    /// Forgets a key; what was remembered of it.
+    /// Removes a key and returns its entry.
     pub fn remove(&mut self, key: KeyHash) -> Option<Entry> {
         let removed = self
             .shards
@@ -91,17 +95,17 @@ impl VersionTable {
         Some(removed)
     }
 
-    /// How many keys are remembered.
+    /// Returns the number of keys.
     pub fn len(&self) -> usize {
         self.len
     }
 
-    /// Whether nothing is remembered.
+    /// Returns whether the table has no keys.
     pub fn is_empty(&self) -> bool {
         self.len == 0
     }
 
-    /// How many bytes of the heap it takes.
+    /// Returns the heap usage in bytes.
     pub fn memory(&self) -> usize {
         let slots: usize = self.shards.iter().map(Shard::memory).sum();
         slots.saturating_add(size_of_val(&*self.shards))

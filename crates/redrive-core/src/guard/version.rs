@@ -1,16 +1,18 @@
-//! The version of a record: which state of its key it holds.
+//! Record versions.
 
 use std::fmt;
 
 use crate::time::Timestamp;
 
-/// Which of the states of a key a record holds: a later state has a greater version.
+/// The version of a record within its key. A newer record has a greater version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Version(pub i64);
 
 impl Version {
-    /// Reads the value of a header: a decimal number, with or without a sign, or an RFC 3339 time, which counts in
-    /// milliseconds since the epoch ([`Timestamp::from_rfc3339`]). `None` where it is neither, or the number has no place in 64 bits.
+    /// Parses a header value: a decimal integer with an optional sign, or an RFC 3339 timestamp,
+    /// which becomes Unix milliseconds ([`Timestamp::from_rfc3339`]).
+    ///
+    /// Returns `None` for anything else, including integers that overflow an `i64`.
     pub fn from_header(value: &[u8]) -> Option<Self> {
         let number = str::from_utf8(value).ok()?.parse().ok();
         number
@@ -18,23 +20,23 @@ impl Version {
             .map(Self)
     }
 
-    /// As the tag of an [entry](crate::guard::Entry): its bits.
+    /// Reinterprets the bits as the tag of an [entry](crate::guard::Entry).
     pub const fn as_tag(self) -> u64 {
         u64::from_ne_bytes(self.0.to_ne_bytes())
     }
 
-    /// The version that a tag holds.
+    /// The inverse of [`Self::as_tag`].
     pub(crate) const fn from_tag(tag: u64) -> Self {
         Self(i64::from_ne_bytes(tag.to_ne_bytes()))
     }
 
-    /// The version behind this one; `None` behind the largest.
+    /// Returns the next version, or `None` on overflow.
     #[must_use]
     pub fn next(self) -> Option<Self> {
         self.0.checked_add(1).map(Self)
     }
 
-    /// The version before this one; `None` before the smallest.
+    /// Returns the previous version, or `None` on overflow.
     #[must_use]
     pub fn before(self) -> Option<Self> {
         self.0.checked_sub(1).map(Self)
@@ -78,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn everything_else_is_none() {
+    fn other_values_are_rejected() {
         for value in [
             "",
             "-",
@@ -118,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn a_version_is_shown_as_it_is_read() {
+    fn a_version_round_trips_through_display() {
         for version in [i64::MIN, -1, 0, 12, i64::MAX].map(Version) {
             assert_eq!(
                 Version::from_header(version.to_string().as_bytes()),

@@ -1,4 +1,4 @@
-//! The control headers of the replay lane, and those that a replayed record keeps on its way.
+//! Control headers of the replay lane and of replayed records.
 
 use super::read::{
     Control, LONGEST_WAIT, Problem, decimal, id, last_failure, life, natural, origin, parsed,
@@ -16,22 +16,24 @@ use crate::time::Timestamp;
 /// A record of the replay lane.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Copied {
-    /// The record as it was at its origin, or as it was corrected.
+    /// The original record, or its edited version.
     pub envelope: Envelope,
-    /// What is asked for.
+    /// The requested operation.
     pub errand: ReplayKind,
-    /// `redrive-due`: it is to wait in a tier first.
+    /// `redrive-due`: if set, the record first waits in a tier.
     pub due: Option<Timestamp>,
-    /// Whose replay it is, where that is said.
+    /// The operator who started the replay, if known.
     pub operator: Option<String>,
-    /// Whether it has the operation id that is configured.
+    /// An error if the configured operation id is missing.
     pub named: Result<(), NoOperationId>,
 }
 
-/// Reads a record of the replay lane. An id that it does not name is looked for as in a record of the source.
+/// Parses a record of the replay lane. An id without a control header is looked up as for a source
+/// record.
 ///
 /// # Errors
-/// The first control header that cannot be believed.
+///
+/// Returns the first invalid control header.
 pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlHeader> {
     let control = Control {
         headers: &record.headers,
@@ -124,7 +126,7 @@ pub fn read_copy(record: &Record, policy: &Policy) -> Result<Copied, BadControlH
     })
 }
 
-/// The headers of a waiting record, for its copy on the replay lane.
+/// Sets `redrive-errand` in the headers of a waiting record, for its copy on the replay lane.
 pub fn with_errand(mut headers: Vec<Header>, errand: &ReplayKind) -> Vec<Header> {
     headers.retain(|header| header.name != name::ERRAND);
     headers.push(Header {

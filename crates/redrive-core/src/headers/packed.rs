@@ -1,6 +1,7 @@
-//! The headers of records that are to be written, one behind the other in memory that many records share.
+//! Headers of outgoing records, packed into buffers that many records share.
 //!
-//! A header is its name and its value, each behind its length. This form never leaves the process.
+//! Each header is a length-prefixed name and a length-prefixed value. This format never leaves the
+//! process.
 
 use std::fmt::{self, Write as _};
 
@@ -8,11 +9,11 @@ use bytes::{Bytes, BytesMut};
 
 use crate::record::{Header, HeaderName};
 
-/// In place of the length of a value that is Kafka's null.
+/// The length that marks a null value.
 const NULL: usize = usize::MAX;
 
-/// Memory is asked for in pieces of this many bytes: the headers of about a hundred results, or of twenty copies.
-const PIECE: usize = 16 << 10;
+/// The allocation size. It fits the headers of about a hundred outputs or twenty retry copies.
+const CHUNK_SIZE: usize = 16 << 10;
 
 /// The headers of one record, in order.
 #[derive(Clone, Default, PartialEq, Eq)]
@@ -22,17 +23,17 @@ pub struct Packed {
 }
 
 impl Packed {
-    /// How many there are.
+    /// Returns the number of headers.
     pub const fn len(&self) -> usize {
         self.count
     }
 
-    /// Whether there is none.
+    /// Returns whether there are no headers.
     pub const fn is_empty(&self) -> bool {
         self.count == 0
     }
 
-    /// Name and value of each; `None` is Kafka's null.
+    /// Iterates over names and values. `None` is a null value.
     pub fn iter(&self) -> impl Iterator<Item = (&str, Option<&[u8]>)> {
         let mut rest = &*self.bytes;
         let mut part = move || {
@@ -43,7 +44,7 @@ impl Packed {
         std::iter::from_fn(move || Some((str::from_utf8(part()?).ok()?, part())))
     }
 
-    /// As a record has them that is read.
+    /// Copies the headers into owned values.
     pub fn to_vec(&self) -> Vec<Header> {
         let header = |(name, value): (&str, Option<&[u8]>)| Header {
             name: HeaderName::new(name),
@@ -67,7 +68,7 @@ impl fmt::Debug for Packed {
     }
 }
 
-/// Makes the headers of one record after another, without an allocation for each.
+/// Builds the headers of successive records without allocating for each.
 #[derive(Debug, Default)]
 pub struct Packer {
     bytes: BytesMut,
@@ -76,10 +77,10 @@ pub struct Packer {
 }
 
 impl Packer {
-    /// Has room for the next record; one with many headers makes more.
+    /// Reserves space for the next record. The buffer still grows if that is not enough.
     pub(super) fn begin(&mut self) {
-        if self.bytes.capacity() < PIECE / 16 {
-            self.bytes = BytesMut::with_capacity(PIECE);
+        if self.bytes.capacity() < CHUNK_SIZE / 16 {
+            self.bytes = BytesMut::with_capacity(CHUNK_SIZE);
         }
     }
 
@@ -107,13 +108,13 @@ impl Packer {
 
     pub(super) fn text(&mut self, name: &HeaderName, value: impl fmt::Display) {
         self.text.clear();
-        // A string takes whatever is written.
+        // Writing to a `String` cannot fail.
         let _ = write!(self.text, "{value}");
         self.name(name, self.text.len());
         self.bytes.extend_from_slice(self.text.as_bytes());
     }
 
-    /// What was added since the last record.
+    /// Returns the headers added since the previous record.
     pub(super) fn finish(&mut self) -> Packed {
         Packed {
             bytes: self.bytes.split().freeze(),
@@ -121,7 +122,7 @@ impl Packer {
         }
     }
 
-    /// All of a header but the bytes of its value.
+    /// Writes a header's name and the length of its value.
     fn name(&mut self, name: &HeaderName, value_length: usize) {
         let name = name.as_str();
         self.count += 1;
@@ -139,7 +140,7 @@ mod tests {
     use super::*;
 
     fn header() -> impl Strategy<Value = Header> {
-        let large = (0..2 * PIECE).prop_map(|length| vec![0xff; length]);
+        let large = (0..2 * CHUNK_SIZE).prop_map(|length| vec![0xff; length]);
         let value = proptest::option::of(prop_oneof![9 => vec(any::<u8>(), 0..10), 1 => large]);
         (".{0,3}", value).prop_map(|(name, value)| Header {
             name: HeaderName::new(&name),

@@ -1,4 +1,4 @@
-//! Reading control headers back from redrive's own topics.
+//! Parses and validates the control headers on redrive's own topics.
 
 use std::str::FromStr;
 use std::time::Duration;
@@ -15,29 +15,31 @@ use crate::position::{Offset, Origin, Partition, TopicName};
 use crate::record::{Header, HeaderName, Record};
 use crate::time::Timestamp;
 
-/// No attempt number is believed above this.
+/// The highest valid attempt number.
 const MOST_ATTEMPTS: u32 = 1_000_000;
-/// The longest id believed, in bytes: an origin with the longest topic name that Kafka takes has about 280.
+/// The maximum id length in bytes. An origin with Kafka's longest topic name takes about 280.
 const LONGEST_ID: usize = 512;
-/// How far a due time may lie past timestamp and deadline: the hop of a longest tier on top.
+/// How far a due time may exceed timestamp plus deadline. Allows for one hop through the longest
+/// tier.
 const DUE_SLACK: Duration = Duration::from_secs(24 * 60 * 60);
-/// How far ahead of its origin, or of its copy where that is later, a record may be due that was never attempted.
+/// The maximum delay of a record that was never attempted, from its origin timestamp or, if later,
+/// its copy's.
 pub(super) const LONGEST_WAIT: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 
-/// A record that waited in a tier.
+/// A record read from a tier.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Waiting {
-    /// The record as it was at its origin, and what has happened to it since.
+    /// The original record and its retry state.
     pub envelope: Envelope,
-    /// `redrive-due`: it may not be handled before.
+    /// `redrive-due`: the earliest time at which it may be handled.
     pub due: Timestamp,
 }
 
-/// A control header that cannot be believed.
+/// The error for an invalid control header.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("control header `{}` {problem}", name.as_str())]
 pub struct BadControlHeader {
-    /// Which header.
+    /// The header name.
     pub name: HeaderName,
     /// What is wrong with it.
     pub problem: Problem,
@@ -46,25 +48,29 @@ pub struct BadControlHeader {
 /// What is wrong with a control header.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Problem {
-    /// It is required here.
+    /// A required header is absent.
     #[error("is missing")]
     Missing,
     /// It occurs more than once.
     #[error("is repeated")]
     Repeated,
-    /// It is null, not UTF-8, or not of its form.
+    /// The value is null, not UTF-8, or in the wrong format.
     #[error("is malformed")]
     Malformed,
-    /// It is beyond its bound.
+    /// The value is out of range.
     #[error("is out of bounds")]
     OutOfBounds,
 }
 
-/// Reads a record of a tier. `longest` bounds how far after it was written it may be due, up to a slack: the topology's
-/// deadline, or the tier's delay where that is longer. The name of `source` is shared by all records that are from there.
+/// Parses a record of a tier.
+///
+/// `longest` limits how long after its timestamp the record may be due, plus some slack. Pass the
+/// topology's deadline, or the tier's delay if that is longer. Records that originate from `source`
+/// share its allocation.
 ///
 /// # Errors
-/// The first control header that cannot be believed.
+///
+/// Returns the first invalid control header.
 pub fn read_waiting(
     record: &Record,
     source: &TopicName,
@@ -87,7 +93,7 @@ pub fn read_waiting(
             .max(record.timestamp)
             .plus(LONGEST_WAIT),
         _ => {
-            // The topology's deadline may have been shortened since the record got its own.
+            // The configured deadline may have been shortened since the record's was fixed.
             let own = envelope
                 .life
                 .deadline_at
@@ -107,10 +113,12 @@ pub fn read_waiting(
     Ok(Waiting { envelope, due })
 }
 
-/// When a source record asks to be first handled, by the last header of this name: milliseconds since 1970, or RFC 3339.
+/// Returns when a source record is first due, from the last header called `name`. The value is Unix
+/// milliseconds or RFC 3339.
 ///
 /// # Errors
-/// Where that is no time, or more than 366 days from `now`.
+///
+/// Fails if the value is not a timestamp or is more than 366 days after `now`.
 pub fn due_of(
     headers: &[Header],
     name: &HeaderName,
@@ -134,10 +142,11 @@ pub fn due_of(
     }
 }
 
-/// Reads a record that is held: as one of a tier, but for when it is due.
+/// Parses a held record. It has the headers of a tier record, except for the due time.
 ///
 /// # Errors
-/// The first control header that cannot be believed.
+///
+/// Returns the first invalid control header.
 pub fn read_held(record: &Record) -> Result<Envelope, BadControlHeader> {
     read(record, topic)
 }
@@ -209,7 +218,7 @@ pub(super) fn life(
         replay,
         ..RetryState::default()
     };
-    // A replay keeps how it began.
+    // A replayed record keeps its original first attempt and first failure.
     if executions == 0 && life.replay.is_some() {
         life.first_attempt_at = control.optional(&name::FIRST_ATTEMPT_AT, time)?;
         life.first_failure = control
@@ -260,8 +269,8 @@ pub(super) fn origin(
     })
 }
 
-/// What can be saved of a record whose control headers are broken: its identity and origin where they can be read,
-/// else `here`, the place where it was found.
+/// Salvages a record with invalid control headers. Keeps its identity and origin if they can be
+/// parsed. Otherwise the origin is `here`, the record's current position.
 pub fn lenient(record: Record, here: Origin) -> Envelope {
     let control = Control {
         headers: &record.headers,
@@ -271,7 +280,7 @@ pub fn lenient(record: Record, here: Origin) -> Envelope {
         operation_id: control.required(&name::OPERATION_ID, id).ok(),
     };
     let origin = origin(&control, topic).ok();
-    // Its replay is to hear of its end, and its case is known by its origin.
+    // Keep the replay so that it gets a receipt. That needs the origin, which identifies the case.
     let replay = origin
         .as_ref()
         .and_then(|_| replay(&control).ok()?)
@@ -311,7 +320,7 @@ pub fn lenient(record: Record, here: Origin) -> Envelope {
     }
 }
 
-/// The control headers among all headers of a record.
+/// Looks up control headers in a record's headers.
 pub(super) struct Control<'a> {
     pub(super) headers: &'a [Header],
 }
@@ -371,7 +380,7 @@ pub(super) fn parsed<T: FromStr>(value: &Bytes) -> Option<T> {
     std::str::from_utf8(value).ok()?.parse().ok()
 }
 
-/// Decimal ASCII, without the plus sign that Rust would take.
+/// Parses decimal ASCII, rejecting the leading `+` that `FromStr` accepts.
 pub(super) fn decimal<T: FromStr>(value: &Bytes) -> Option<T> {
     if value.first() == Some(&b'+') {
         None

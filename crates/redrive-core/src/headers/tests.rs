@@ -54,7 +54,7 @@ fn origin() -> Origin {
     }
 }
 
-/// An envelope as it is after one failed attempt of two executions.
+/// An envelope after one failed attempt with two calls.
 fn failed(record: Record) -> Envelope {
     let (mut envelope, found) = from_source(record, None, origin(), &IdentityPolicy::default());
     found.unwrap();
@@ -95,7 +95,7 @@ fn waiting(envelope: &Envelope) -> Record {
     }
 }
 
-/// The headers of one case of the vectors whose names can be carried.
+/// The headers of a test vector, without those whose names are not UTF-8.
 fn vector_headers(case: &Value) -> Vec<Header> {
     use base64::Engine as _;
     let bytes = |value: &Value| {
@@ -119,7 +119,7 @@ fn vector_headers(case: &Value) -> Vec<Header> {
 }
 
 #[test]
-fn foreign_headers_of_every_vector_survive_any_number_of_passes_byte_for_byte() {
+fn user_headers_of_every_vector_survive_any_number_of_passes_byte_for_byte() {
     let cases: Value = serde_json::from_str(CASES).unwrap();
     for case in cases["cases"].as_array().unwrap() {
         let given = vector_headers(case);
@@ -135,7 +135,7 @@ fn foreign_headers_of_every_vector_survive_any_number_of_passes_byte_for_byte() 
 }
 
 #[test]
-fn what_a_tier_carries_is_read_back_as_it_was() {
+fn a_tier_record_round_trips() {
     let envelope = failed(record(vec![header("trace", Some(b"x"))]));
     let read = read_back(&waiting(&envelope), DAY).unwrap();
     assert_eq!(read.due, Timestamp::from_millis(1_005_000));
@@ -158,7 +158,7 @@ fn control_headers_on_the_source_are_ignored_and_dropped() {
 }
 
 #[test]
-fn a_missing_repeated_or_malformed_control_header_is_never_guessed_at() {
+fn a_missing_repeated_or_malformed_control_header_is_an_error() {
     let good = waiting(&failed(record(Vec::new())));
     assert!(read_back(&good, DAY).is_ok());
     let required = good.headers.iter().map(|header| header.name.clone());
@@ -190,7 +190,7 @@ fn a_missing_repeated_or_malformed_control_header_is_never_guessed_at() {
 }
 
 #[test]
-fn values_that_are_not_of_their_form_or_out_of_bounds_are_poison() {
+fn values_that_are_malformed_or_out_of_bounds_are_poison() {
     let good = waiting(&failed(record(Vec::new())));
     let bad = [
         (name::ATTEMPT, &b"-1"[..], Problem::Malformed),
@@ -340,7 +340,7 @@ fn control_headers_stay_within_4_kib_however_many_failures_there_were() {
 }
 
 #[test]
-fn a_detail_is_cut_on_a_character_border() {
+fn a_detail_is_truncated_at_a_character_boundary() {
     let cut = cut_detail("é".repeat(1_000));
     assert_eq!(cut, "é".repeat(512));
 }

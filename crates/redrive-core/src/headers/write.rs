@@ -1,4 +1,4 @@
-//! Which headers each kind of record is written with: foreign ones first.
+//! The headers of each kind of outgoing record. User headers come first.
 
 use super::{LONGEST_DETAIL, Packed, Packer, Payload, is_foreign, name};
 use crate::class::{Class, Reason};
@@ -8,32 +8,33 @@ use crate::record::Header;
 use crate::time::Timestamp;
 
 impl Packer {
-    /// The headers of an output record: the handler's, then the identity.
+    /// Builds the headers of an output record: the handler's headers, then the ids.
     pub fn of_output(&mut self, given: &[Header], envelope: &Envelope) -> Packed {
         self.identity(given, envelope);
         self.finish()
     }
 
-    /// The headers of a record that is stale: its own, identity, origin, version, and what has happened to it.
+    /// Builds the headers of a stale record: user headers, ids, origin, version and failure
+    /// history.
     pub fn of_stale(&mut self, envelope: &Envelope) -> Packed {
-        self.story(envelope);
+        self.common(envelope);
         self.finish()
     }
 
-    /// The headers of a copy in a tier that is due at `due`.
+    /// Builds the headers of a tier record that is due at `due`.
     pub fn of_waiting(&mut self, envelope: &Envelope, due: Timestamp) -> Packed {
         self.unfinished(envelope);
         self.number(&name::DUE, due.as_millis());
         self.finish()
     }
 
-    /// The headers of a record that is held: as of a copy in a tier, but for when it is due.
+    /// Builds the headers of a held record: those of a tier record without the due time.
     pub fn of_held(&mut self, envelope: &Envelope) -> Packed {
         self.unfinished(envelope);
         self.finish()
     }
 
-    /// The headers of a dead letter that ends with `verdict`, and is the `case`-th of its origin.
+    /// Builds the headers of a dead letter. `case` is its case number.
     pub fn of_dead_letter(
         &mut self,
         envelope: &Envelope,
@@ -41,7 +42,7 @@ impl Packer {
         case: u32,
         payload: Payload,
     ) -> Packed {
-        self.story(envelope);
+        self.common(envelope);
         if envelope.life.executions > 0 {
             self.counts(&envelope.life);
         }
@@ -54,7 +55,7 @@ impl Packer {
         self.finish()
     }
 
-    /// What every record begins with.
+    /// Starts a record with the user headers, the ids and any replay headers.
     fn identity(&mut self, given: &[Header], envelope: &Envelope) {
         self.begin();
         given
@@ -83,8 +84,9 @@ impl Packer {
         }
     }
 
-    /// Foreign headers, identity, origin, first and last failure, as tiers and the dead letter topic share them.
-    fn story(&mut self, envelope: &Envelope) {
+    /// Adds the headers that tier records and dead letters share: user headers, ids, origin, and
+    /// first and last failure.
+    fn common(&mut self, envelope: &Envelope) {
         let Envelope { origin, life, .. } = envelope;
         self.identity(&envelope.foreign, envelope);
         self.add(&name::ORIGIN_TOPIC, origin.topic.as_str());
@@ -139,9 +141,9 @@ impl Packer {
         }
     }
 
-    /// Of a record that is to be delivered later.
+    /// Adds the headers of a record that will be delivered again.
     fn unfinished(&mut self, envelope: &Envelope) {
-        self.story(envelope);
+        self.common(envelope);
         self.counts(&envelope.life);
         if let Some(replay) = &envelope.life.replay {
             replay.case.into_iter().for_each(|case| {

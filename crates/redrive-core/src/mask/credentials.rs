@@ -18,7 +18,8 @@ const SCHEMES: [&str; 8] = [
 /// A shorter parameter, such as the `1` of `v=1`, would be masked all over a record.
 const SHORTEST_PARAMETER: usize = 6;
 
-/// The credentials of an `Authorization` value, the password of `Basic`, and the values of cookies and other parameters.
+/// The credentials of an `Authorization` value, the password of `Basic`, and the values of cookies
+/// and other parameters.
 pub(super) fn within(text: &str) -> Vec<String> {
     let mut parts = Vec::new();
     if let Some((scheme, credentials)) = text.trim().split_once(' ')

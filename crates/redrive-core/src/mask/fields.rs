@@ -1,7 +1,7 @@
 //! Finds the masked fields of a JSON value.
 //!
-//! Matching is generous, because a mask that matches nothing leaks: letter case, `_` and `-` are ignored, a name applies to
-//! every item of a list, and JSON inside a string is searched too.
+//! Matching is generous, because a mask that matches nothing leaks: letter case, `_` and `-` are
+//! ignored, a name applies to every item of a list, and JSON inside a string is searched too.
 
 use serde_json::Value;
 
@@ -10,7 +10,8 @@ use super::Mask;
 /// The step that matches every member or item.
 pub(super) const WILDCARD: &str = "*";
 
-/// JSON that is nested in more strings is masked whole. Writing it back would double its escapes at each level.
+/// JSON that is nested in more strings is masked whole. Writing it back would double its escapes at
+/// each level.
 const DEEPEST_STRING: usize = 3;
 
 /// Calls `found` with every masked field.

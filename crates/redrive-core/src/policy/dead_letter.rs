@@ -1,33 +1,33 @@
-//! What `[pipeline.X.dead-letter]` says.
+//! The settings of `[pipeline.X.dead-letter]`.
 
 use std::time::Duration;
 
 use crate::mask::Mask;
 
-/// How much longer than a dead letter itself it is known what happened to it.
-const CASES_OUTLIVE: u32 = 3;
+/// Cases are retained this many times as long as dead letters.
+const CASES_RETENTION_FACTOR: u32 = 3;
 
-/// Whose dead letters they are, and what may be done with them.
+/// The retention, ownership and replay settings of dead letters.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadLetterPolicy {
-    /// How long they are kept.
+    /// How long dead letters are kept.
     pub retention: Duration,
-    /// Who sees to them.
+    /// Who is responsible for them.
     pub owner: Option<String>,
-    /// Where it says how.
+    /// The runbook for handling them.
     pub runbook: Option<String>,
-    /// What is not shown of them.
+    /// The fields to redact.
     pub mask: Mask,
-    /// Whether one may be replayed with another value.
+    /// Whether a dead letter may be replayed with an edited value.
     pub allow_edit: bool,
-    /// How often one record may be replayed.
+    /// The maximum number of replays per record.
     pub max_replays: u32,
 }
 
 impl DeadLetterPolicy {
     /// How long a case is kept after its last change.
     pub const fn cases_retention(&self) -> Duration {
-        self.retention.saturating_mul(CASES_OUTLIVE)
+        self.retention.saturating_mul(CASES_RETENTION_FACTOR)
     }
 }
 

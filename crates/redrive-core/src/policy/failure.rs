@@ -1,45 +1,46 @@
-//! What a topology says of failures: rules, tries in place, the ladder, unknown outcomes.
+//! Failure settings: rules, in-place retries, the retry schedule and unknown outcomes.
 
 use std::time::Duration;
 
 use crate::position::TierIndex;
 use crate::rule::Rule;
 
-/// What counts as which failure.
+/// How failures are classified.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FailurePolicy {
-    /// The first that matches counts.
+    /// The failure rules. The first match wins.
     pub rules: Vec<Rule>,
-    /// A record that is older than this, by its origin's timestamp, is not executed.
+    /// A record whose origin timestamp is older than this is not handled.
     pub expires_after: Option<Duration>,
-    /// After so many starts of a task without progress its records are handled one at a time; `None`: never.
+    /// After this many starts without progress, a task handles its records one at a time. `None`
+    /// disables this.
     pub crash_limit: Option<u32>,
 }
 
-/// The tries inside one delivery.
+/// The retries within one delivery.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct InPlace {
-    /// How many executions one delivery may have, at least 1.
+    /// The maximum handler calls per delivery, at least 1.
     pub executions: u32,
     /// The wait after execution *k* is uniform in `[0, min(cap, base·2^k)]`.
     pub base: Duration,
     /// The longest wait between two executions.
     pub cap: Duration,
-    /// From the start of the delivery; no wait is started that would end after it.
+    /// The time budget from the start of the delivery. No back-off starts that would end later.
     pub budget: Duration,
 }
 
 /// The ordered tiers of a pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RetrySchedule {
-    /// The delay of each tier, rising. May be empty.
+    /// The delay of each tier, ascending. May be empty.
     pub delays: Vec<Duration>,
-    /// How often the last tier is used before a record is exhausted, at least 1.
+    /// How many times the last tier is used before retries are exhausted, at least 1.
     pub last_tier_repeats: u32,
 }
 
 impl RetrySchedule {
-    /// The delay of a tier of this ladder.
+    /// Returns a tier's delay, or `None` if it is not in the schedule.
     pub fn delay(&self, tier: TierIndex) -> Option<Duration> {
         self.delays.get(tier.index()).copied()
     }
@@ -52,12 +53,12 @@ impl RetrySchedule {
             .map(|(index, delay)| (TierIndex::at(index), *delay))
     }
 
-    /// The most attempts a record can have in one life.
+    /// Returns the maximum number of attempts. A replay starts the count again.
     pub fn most_attempts(&self) -> u32 {
         self.attempts_with(self.delays.len())
     }
 
-    /// The most attempts where only so many of the tiers are used.
+    /// Returns the maximum number of attempts if only `tiers` tiers are used.
     pub(crate) fn attempts_with(&self, tiers: usize) -> u32 {
         let tiers = u32::try_from(tiers).unwrap_or(u32::MAX);
         match tiers {
@@ -67,13 +68,14 @@ impl RetrySchedule {
     }
 }
 
-/// What follows when a request went out and no verdict came back.
+/// What happens when a request was sent and its outcome is unknown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnknownOutcome {
-    /// A person decides: money is never taken twice because a timeout was read as a failure.
+    /// Dead-letter the record for an operator to decide, so that a timeout never causes a duplicate
+    /// side effect such as a double charge.
     DeadLetter,
-    /// The handler is idempotent by operation id: it is treated as transient.
+    /// Treat it as transient. The handler must be idempotent by operation id.
     Retry,
-    /// The handler is asked whether the work was done before it is repeated.
+    /// Ask the handler whether the call took effect before repeating it.
     Verify,
 }

@@ -1,8 +1,8 @@
-//! A policy for the tests of the core.
+//! A policy for tests.
 
 use super::*;
 
-/// A policy with tiers of these many seconds, three executions in place, and generous bounds.
+/// Returns a policy with these tier delays in seconds, three in-place calls and generous limits.
 pub fn policy(tiers: &[u64]) -> Policy {
     let delays: Vec<Duration> = tiers
         .iter()
@@ -56,7 +56,7 @@ pub fn policy(tiers: &[u64]) -> Policy {
 }
 
 #[test]
-fn lanes_are_named_by_the_largest_unit_that_holds_their_delay() {
+fn lanes_are_named_by_the_largest_unit_that_divides_their_delay() {
     let mut policy = policy(&[5, 60, 90, 7200]);
     policy.draining = vec![Duration::from_secs(86_400)];
     let words: Vec<String> = policy.lanes().map(|lane| policy.word(lane)).collect();

@@ -1,27 +1,28 @@
-//! The entries of the state topic by which a growth keeps tasks from starting, and lets new ones start.
+//! The state entries that stop tasks from starting during repartitioning and let new ones start
+//! afterwards.
 
 use std::num::NonZeroU32;
 
 use super::Partitioner;
 
-/// The key `g/stage`: there while a growth is under way.
+/// The key `g/stage`. Present while repartitioning is in progress.
 pub const STAGE_KEY: &[u8] = b"\0\0\0\x01g\0\0\0\x05stage";
-/// The key `g/placed`: there once a growth has given the partition its keys.
+/// The key `g/placed`. Present once the partition has received its keys.
 pub const PLACED_KEY: &[u8] = b"\0\0\0\x01g\0\0\0\x06placed";
-/// Its value: only the number of its format.
+/// The value of `g/placed`: only a format byte.
 pub const PLACED: &[u8] = &[1];
 
-/// How far a growth has come.
+/// The progress of repartitioning.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// No task starts. Nothing has moved, so it can be called off.
+    /// Tasks cannot start. Nothing has moved yet, so the run can be cancelled.
     Closed,
-    /// Keys are moving to their places among so many partitions: it can only be finished.
+    /// Keys are being moved with this partitioner and partition count. The run must be finished.
     Moving(Partitioner, NonZeroU32),
 }
 
 impl Stage {
-    /// The value of its entry: format, stage with partitioner, partitions.
+    /// Encodes the value of the state entry: format, stage with partitioner, and partition count.
     pub fn to_bytes(self) -> Vec<u8> {
         let (kind, partitions) = match self {
             Self::Closed => (0, 0),
@@ -45,17 +46,17 @@ impl Stage {
     }
 }
 
-/// What growths have left in one partition.
+/// The repartitioning markers of one partition.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Barrier {
-    /// One is under way.
+    /// Repartitioning is in progress.
     pub is_closed: bool,
-    /// One has given the partition its keys.
+    /// The partition has received its keys.
     pub is_placed: bool,
 }
 
 impl Barrier {
-    /// Takes in a record of the state topic.
+    /// Applies one record of the state topic.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
         match key {
             Some(STAGE_KEY) => self.is_closed = value.is_some(),

@@ -1,4 +1,4 @@
-//! On which partition the producers of a source put a key.
+//! The partitioners that a source's producers may use.
 
 use std::num::NonZeroU32;
 

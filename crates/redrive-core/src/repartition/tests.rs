@@ -69,7 +69,7 @@ fn clock(on: i32, time: u64) -> Put {
     )
 }
 
-/// What is written for the one key; `None` where that is refused.
+/// The writes for the single key, or `None` on a conflict.
 fn moved(key: OrderKey, entries: &[Put]) -> Option<Vec<Put>> {
     moved_under(
         &OrderPolicy {
@@ -81,18 +81,18 @@ fn moved(key: OrderKey, entries: &[Put]) -> Option<Vec<Put>> {
 }
 
 fn moved_under(order: &OrderPolicy, entries: &[Put]) -> Option<Vec<Put>> {
-    let mut census = StateSnapshot::default();
+    let mut snapshot = StateSnapshot::default();
     for put in entries {
-        census.take(put.partition, &put.key, put.value.as_deref(), || {
+        snapshot.take(put.partition, &put.key, put.value.as_deref(), || {
             put.headers.clone()
         });
     }
-    let made = census.moves(order, LAYOUT).next().unwrap();
-    (!made.is_in_conflict).then_some(made.puts)
+    let plan = snapshot.moves(order, LAYOUT).next().unwrap();
+    (!plan.is_in_conflict).then_some(plan.puts)
 }
 
 #[test]
-fn of_two_versions_the_higher_counts_wherever_it_is() {
+fn the_higher_version_wins_on_either_partition() {
     let merged = |old, new| {
         moved(
             OrderKey::Record,
@@ -149,7 +149,7 @@ fn a_version_without_a_record_key_is_given_to_every_task() {
 }
 
 #[test]
-fn the_formats_of_a_growth_stay_readable() {
+fn the_repartition_formats_stay_readable() {
     const KEYED: &[u8] = b"\x02\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x03\
         \0\0\0\x01t\0\0\0\x04\0\0\0\0\0\0\0\x05\0\0\0\x02k\xff";
     let keyed = Applied {
@@ -216,12 +216,12 @@ fn versions_that_two_tasks_hold_are_merged_unless_one_would_be_lost() {
     );
     assert!(
         moved_under(&order, &[counted, held(2, 3, 9)]).is_some(),
-        "a duplicate is in nobody's way"
+        "a duplicate is not a conflict"
     );
 }
 
 #[test]
-fn what_waits_in_a_tier_where_the_key_goes_is_still_waited_for() {
+fn a_pending_retry_on_the_target_partition_still_blocks_the_key() {
     let waiting = vec![Blocker {
         origin: applied(1).origin(),
         version: None,
@@ -261,18 +261,18 @@ fn new_partitions_of_a_paused_pipeline_are_paused() {
         topic,
         id: None,
     };
-    let (mut census, pause) = (StateSnapshot::default(), Pause::default().to_bytes());
-    census.take(
+    let (mut snapshot, pause) = (StateSnapshot::default(), Pause::default().to_bytes());
+    snapshot.take(
         Partition(0),
         &position_key("source"),
         Some(&noted.to_bytes()),
         Vec::new,
     );
-    census.take(Partition(0), PAUSE_KEY, Some(&pause), Vec::new);
+    snapshot.take(Partition(0), PAUSE_KEY, Some(&pause), Vec::new);
     assert_eq!(
-        census.beginnings(&policy, LAYOUT)[0],
+        snapshot.beginnings(&policy, LAYOUT)[0],
         put(2, PAUSE_KEY.into(), Some(pause))
     );
-    census.take(Partition(0), PAUSE_KEY, None, Vec::new);
-    assert_eq!(census.beginnings(&policy, LAYOUT).len(), 1);
+    snapshot.take(Partition(0), PAUSE_KEY, None, Vec::new);
+    assert_eq!(snapshot.beginnings(&policy, LAYOUT).len(), 1);
 }

@@ -28,7 +28,7 @@ fn tier(index: u16, wait: Duration) -> Step {
 }
 
 #[test]
-fn the_ladder_of_the_documentation_has_six_attempts() {
+fn the_documented_retry_schedule_has_six_attempts() {
     let mut policy = policy(&[5, 60, 600]);
     policy.ladder.last_tier_repeats = 3;
     let step = |attempt| {
@@ -103,7 +103,7 @@ fn retry_after_takes_the_first_tier_that_waits_long_enough() {
     assert_eq!(
         step(secs(601)),
         tier(2, secs(601)),
-        "over the last tier: the last, and then on"
+        "longer than the last tier: use it, then hop"
     );
 }
 

@@ -1,4 +1,4 @@
-//! The entry of a key under a guard: what of it is applied.
+//! The state entry for a key's applied version.
 
 use bytes::{BufMut, Bytes, BytesMut};
 
@@ -7,36 +7,37 @@ use crate::guard::Version;
 use crate::position::{Offset, Origin, Partition, TopicName};
 use crate::time::Timestamp;
 
-/// The kind of what is applied of a key.
+/// The entry kind.
 pub(super) const APPLIED: &[u8] = b"v";
-/// Its format without a record key.
+/// The format without a record key.
 const APPLIED_FORMAT: u8 = 1;
-/// The same, followed by the record key.
+/// The format with a trailing record key.
 const KEYED_FORMAT: u8 = 2;
 
-/// What of a key is applied. Borrows from the entry: a restore reads millions and keeps little of each.
+/// A key's applied version. It borrows from the entry, because a restore reads millions and keeps
+/// little of each.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Applied<'a> {
-    /// The newest version whose effect is committed; where a count has started and nothing is applied, the one before
-    /// [`first`](Self::first).
+    /// The newest version whose effect is committed. If a sequence has started with nothing
+    /// applied, this is the version before [`first`](Self::first).
     pub version: Version,
-    /// With which version the count started; `None` where the guard does not count.
+    /// The first version of the sequence. `None` unless the guard is `contiguous`.
     pub first: Option<Version>,
     /// The [fingerprint](crate::guard::fingerprint) of the applied value.
     pub fingerprint: u64,
     /// When it was applied.
     pub at: Timestamp,
-    /// The topic of the record that was applied, whole.
+    /// The full topic name of the applied record.
     pub topic: &'a str,
     /// The partition of that record.
     pub partition: Partition,
     /// Its offset there.
     pub offset: Offset,
-    /// Its key, where that is not the order key: a growth places the entry by it.
+    /// The record key, if it differs from the order key. Repartitioning places the entry by it.
     pub record_key: Option<&'a [u8]>,
 }
 
-/// The key of the entry of an order key.
+/// Encodes the entry key for an order key.
 pub fn applied_key(order_key: &[u8]) -> Bytes {
     let parts = APPLIED.len().saturating_add(order_key.len());
     let mut key = BytesMut::with_capacity(parts.saturating_add(2 * size_of::<u32>()));
@@ -46,7 +47,7 @@ pub fn applied_key(order_key: &[u8]) -> Bytes {
 }
 
 impl<'a> Applied<'a> {
-    /// The record that was applied.
+    /// Returns the origin of the applied record.
     pub fn origin(&self) -> Origin {
         Origin {
             topic: TopicName::new(self.topic),
@@ -55,9 +56,9 @@ impl<'a> Applied<'a> {
         }
     }
 
-    /// The value of its entry.
+    /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
-        /// Everything but the name of the topic.
+        /// The size without the topic name.
         const FIXED: usize = 50;
         let mut value = BytesMut::with_capacity(self.topic.len().saturating_add(FIXED));
         value.put_u8(if self.record_key.is_some() {

@@ -1,4 +1,5 @@
-//! The entry of what holds the records of a key up: those of it that wait in tiers, and one that is dead.
+//! The state entry for the records that block a key: pending retries and a dead-lettered
+//! predecessor.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use rangemap::RangeInclusiveSet;
@@ -7,21 +8,23 @@ use super::{Rest, put_part};
 use crate::guard::Version;
 use crate::position::{Offset, Origin, Partition, TopicName};
 
-/// The kind of what holds a key up.
+/// The entry kind.
 pub(super) const BLOCKERS: &[u8] = b"b";
-/// Its format where nothing is put aside.
+/// The format without `aside`.
 const PLAIN: u8 = 1;
-/// The same, and then the runs of versions that are put aside.
+/// The format with the trailing version ranges of `aside`.
 const WITH_ASIDE: u8 = 2;
 
-/// What holds the records of a key up.
+/// The records that block a key.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Blockers {
-    /// Its records that wait in tiers after an attempt, in the order in which they were first attempted.
+    /// The key's records that are waiting for a retry, in order of first attempt.
     pub waiting: Vec<Blocker>,
-    /// The last of its records that ended as a dead letter while others were held behind it, as long as that matters to those.
+    /// The key's last record that was dead-lettered with others held behind it. Kept while it
+    /// affects them.
     pub dead: Option<DeadPredecessor>,
-    /// Its versions that wait in a tier since there was no room to hold them. Of very many runs the last ones are joined.
+    /// The versions that wait in a tier because there was no room to hold them. If there are very
+    /// many ranges, the last ones are merged.
     pub aside: RangeInclusiveSet<i64>,
 }
 
@@ -34,18 +37,18 @@ pub struct Blocker {
     pub version: Option<Version>,
 }
 
-/// A record that others are held behind, and that is dead.
+/// A dead-lettered record with others held behind it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct DeadPredecessor {
     /// The source record.
     pub origin: Origin,
     /// Its version, where the pipeline has a guard.
     pub version: Option<Version>,
-    /// Those held up to this place follow it; `None` where they go on.
+    /// Held records up to this position are dead-lettered too. With `None` they continue.
     pub followed_to: Option<i64>,
 }
 
-/// The key of the entry of an order key.
+/// Encodes the entry key for an order key.
 pub fn blockers_key(order_key: &[u8]) -> Bytes {
     let mut key = BytesMut::with_capacity(order_key.len().saturating_add(9));
     put_part(&mut key, BLOCKERS);
@@ -54,7 +57,7 @@ pub fn blockers_key(order_key: &[u8]) -> Bytes {
 }
 
 impl Blockers {
-    /// Whether nothing holds the key up.
+    /// Returns whether nothing blocks the key.
     pub fn is_empty(&self) -> bool {
         !self.in_tiers() && self.dead.is_none()
     }
@@ -69,7 +72,7 @@ impl Blockers {
         self.waiting.iter().any(|blocker| blocker.origin == *origin)
     }
 
-    /// The value of its entry.
+    /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut to = BytesMut::new();
         to.put_u8(if self.aside.is_empty() {

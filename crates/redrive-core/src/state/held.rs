@@ -1,7 +1,8 @@
-//! The entry of a record that is held behind its key, and that of the clock by which gaps end.
+//! The state entries for held records and for the task clock that times out gaps.
 //!
-//! A held record stands there complete: key and value in the entry's value, since a tombstone would else delete it; its headers
-//! are those of the entry, with the control headers that a copy in a tier has.
+//! A held record is stored in full. Its key and value go into the entry's value, so that a held
+//! tombstone does not delete the entry. Its headers become the entry's headers, with the control
+//! headers of a tier record.
 
 use std::time::Duration;
 
@@ -18,30 +19,31 @@ use crate::time::Timestamp;
 
 /// The kind of a held record.
 pub(super) const HELD: &[u8] = b"h";
-/// The only format of it so far.
+/// The format version.
 const HELD_FORMAT: u8 = 1;
 /// The kind of a task's clock.
 pub(super) const CLOCK: &[u8] = b"c";
-/// The only format of it so far.
+/// The format version.
 const CLOCK_FORMAT: u8 = 1;
 
-/// A held record, but for its headers. Borrows from the entry.
+/// A held record without its headers. Borrows from the entry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Held<'a> {
-    /// When its gap is over at the earliest, by the [clock](TaskClock) of its task.
+    /// The earliest time at which its gap times out, on the [task clock](TaskClock).
     pub due: Duration,
-    /// The key of the record; `None` is Kafka's null.
+    /// The record key. `None` is a null key.
     pub record_key: Option<&'a [u8]>,
     /// Its value; `None` is a tombstone.
     pub value: Option<&'a [u8]>,
 }
 
-/// How long a task has processed since its pipeline began: neither stops nor standstills count.
+/// A task's total processing time since the pipeline first started. Downtime and stalls do not
+/// count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TaskClock(pub Duration);
 
-/// The key of the entry of a held record: the order key, then its place among the records that are held behind it, which is
-/// its version where the guard counts.
+/// Encodes the entry key of a held record from the order key and its position among the key's held
+/// records. Under `guard = "contiguous"` the position is the version.
 pub fn held_key(order_key: &[u8], place: i64) -> Bytes {
     let mut key = BytesMut::with_capacity(order_key.len().saturating_add(21));
     put_part(&mut key, HELD);
@@ -50,7 +52,7 @@ pub fn held_key(order_key: &[u8], place: i64) -> Bytes {
     key.freeze()
 }
 
-/// Whether a key begins as those of held records do.
+/// Returns whether an entry key has the kind of a held record.
 pub fn is_held_key(key: &[u8]) -> bool {
     Rest(key).part() == Some(HELD)
 }
@@ -63,7 +65,7 @@ pub fn clock_key() -> Bytes {
 }
 
 impl<'a> Held<'a> {
-    /// Of a record that is to be held.
+    /// Creates the entry for a record to hold.
     pub fn of(envelope: &'a Envelope, due: Duration) -> Self {
         Self {
             due,
@@ -72,9 +74,9 @@ impl<'a> Held<'a> {
         }
     }
 
-    /// The value of its entry.
+    /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
-        /// Everything but key and value.
+        /// The size without key and value.
         const FIXED: usize = 19;
         let length = |bytes: Option<&[u8]>| bytes.map_or(0, <[u8]>::len);
         let payload = length(self.record_key).saturating_add(length(self.value));
@@ -103,7 +105,8 @@ impl<'a> Held<'a> {
         })
     }
 
-    /// Whether an order can release it from its place behind a key: another one may have held it.
+    /// Returns whether `order` can release this record. It may have been held under different
+    /// ordering settings.
     pub fn fits(
         &self,
         order: &OrderPolicy,
@@ -121,10 +124,11 @@ impl<'a> Held<'a> {
         order.holds() && is_kind && of_key && judged
     }
 
-    /// The record, with the headers of its entry.
+    /// Rebuilds the envelope from this value and the entry's headers.
     ///
     /// # Errors
-    /// The first control header that cannot be believed.
+    ///
+    /// Returns the first invalid control header.
     pub fn envelope(&self, headers: Vec<Header>) -> Result<Envelope, BadControlHeader> {
         headers::read_held(&Record {
             offset: Offset(0),
@@ -139,7 +143,7 @@ impl<'a> Held<'a> {
 }
 
 impl TaskClock {
-    /// The value of its entry.
+    /// Encodes the value of the state entry.
     pub fn to_bytes(self) -> Bytes {
         let mut to = BytesMut::with_capacity(9);
         to.put_u8(CLOCK_FORMAT);
@@ -165,7 +169,7 @@ fn millis(rest: &mut Rest<'_>) -> Option<Duration> {
     Some(Duration::from_millis(u64::from_be_bytes(rest.array()?)))
 }
 
-/// Whether the bytes are there at all, then the bytes.
+/// Reads a presence flag followed by a length-prefixed part.
 fn optional<'a>(rest: &mut Rest<'a>) -> Option<Option<&'a [u8]>> {
     match (rest.array()?, rest.part()?) {
         ([0], []) => Some(None),

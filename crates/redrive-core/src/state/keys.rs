@@ -1,4 +1,4 @@
-//! What the state topic says of the keys of a task, gathered from its entries one after another: the last of each key counts.
+//! Rebuilds a task's per-key state from the state topic. The last entry of each key wins.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,30 +11,31 @@ use crate::record::Header;
 use crate::repartition::PLACED_KEY;
 use crate::time::Timestamp;
 
-/// What is known of the keys of a task.
+/// A task's per-key state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Keys {
     /// The newest applied version of each key.
     pub versions: VersionTable,
     /// The records that are held, by order key and place.
     pub held: BTreeMap<(Vec<u8>, i64), HeldEntry>,
-    /// What holds keys up.
+    /// The blockers of each key.
     pub blockers: BTreeMap<Vec<u8>, Blockers>,
-    /// How long the task has processed.
+    /// The task clock.
     pub clock: Duration,
-    /// Whether an earlier owner had a tier that this one does not read, as while a topology with a further tier is rolled out.
+    /// Whether an earlier owner had a tier that this one does not read, as during the rollout of a
+    /// new tier.
     pub has_unread_tier: bool,
-    /// Whether a growth has moved keys since a task last noted a position.
+    /// Whether repartitioning has moved keys since a task last recorded a position.
     has_grown: bool,
     order: OrderPolicy,
-    /// Entries that cannot be read, by key of the entry: a later one may replace them.
+    /// Unreadable entries by entry key. A later entry may replace them.
     bad: BTreeMap<Vec<u8>, BadStateEntry>,
 }
 
-/// What is kept of the entry of a held record: the record itself is read again when it is released.
+/// The index entry of a held record. The record itself is re-read on release.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldEntry {
-    /// Where it stands in the state topic.
+    /// The entry's offset in the state topic.
     pub offset: Offset,
     /// About how many bytes of memory the record takes.
     pub weight: usize,
@@ -42,14 +43,14 @@ pub struct HeldEntry {
     pub tag: u64,
     /// Its timestamp in the source.
     pub stamp: Timestamp,
-    /// When its gap is over at the earliest, by the clock of its task.
+    /// The earliest time at which its gap times out, on the task clock.
     pub due: Duration,
-    /// Whether the order can release it: another one may have held it.
+    /// Whether the current ordering settings can release it.
     pub fits: bool,
 }
 
 impl Keys {
-    /// Nothing yet; keys are hashed by `hasher`.
+    /// Creates an empty state.
     pub fn new(hasher: KeyHasher, order: &OrderPolicy) -> Self {
         Self {
             versions: VersionTable::new(hasher),
@@ -63,10 +64,13 @@ impl Keys {
         }
     }
 
-    /// Takes in a record of the state topic; `headers` are asked for where they matter. Gives back what says nothing of keys.
+    /// Applies one record of the state topic, calling `headers` only if they are needed. Returns
+    /// the entry if it is not about keys.
     ///
     /// # Errors
-    /// What is no entry of redrive. An entry that cannot be read is kept back: [`Self::unreadable`].
+    ///
+    /// Fails for a malformed key or lane position. Other unreadable entries are reported by
+    /// [`Self::unreadable`].
     pub fn take<'a>(
         &mut self,
         offset: Offset,
@@ -74,7 +78,7 @@ impl Keys {
         value: Option<&'a [u8]>,
         headers: impl FnOnce() -> Vec<Header>,
     ) -> Result<Option<StateEntry<'a>>, BadStateEntry> {
-        // Without an order nothing of keys matters, but for records that one has left held.
+        // Without ordering, only held records left by earlier settings matter.
         let matters = self.order.keeps_state() || key.is_some_and(is_held_key);
         let entry = match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { .. } | StateEntry::Blockers { .. }) if !matters => {
@@ -150,12 +154,12 @@ impl Keys {
         Ok(None)
     }
 
-    /// An entry that cannot be read and that none has replaced.
+    /// Returns an unreadable entry that no later entry has replaced.
     pub fn unreadable(&self) -> Option<&BadStateEntry> {
         self.bad.values().next()
     }
 
-    /// How many held records are missing of those that the task's last commit has counted.
+    /// Returns how many of the held records counted in the last commit are missing.
     pub fn lost(&self, going: ResumeState) -> usize {
         match going {
             ResumeState::Holding(count) if !self.has_grown => count.saturating_sub(self.held.len()),
@@ -163,7 +167,8 @@ impl Keys {
         }
     }
 
-    /// How many records another order has held, which this one would never release, or in no order.
+    /// Returns how many held records the current ordering settings would never release, or would
+    /// release out of order.
     pub fn misfits(&self) -> usize {
         self.held.values().filter(|entry| !entry.fits).count()
     }
@@ -177,7 +182,7 @@ impl Keys {
                 fingerprint,
                 ..
             }) => {
-                // A count that another guard did not keep starts with what that one applied.
+                // After a switch from another guard, the sequence starts at the applied version.
                 let counts = matches!(self.order.guard, Guard::Contiguous(_));
                 let tag = if counts {
                     first.unwrap_or(version).as_tag()

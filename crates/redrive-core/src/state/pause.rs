@@ -1,29 +1,29 @@
-//! The entry of a task that an operator has paused.
+//! The state entry of a paused task.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use serde_json::{Value, json};
 
 use crate::time::Timestamp;
 
-/// Its key: the parts `o` and `pause`.
+/// The entry key: the parts `o` and `pause`.
 pub const PAUSE_KEY: &[u8] = b"\0\0\0\x01o\0\0\0\x05pause";
 
-/// The only format so far: JSON.
+/// The format version. The value is JSON.
 const FORMAT: u8 = 1;
 
-/// Who paused a task. A pause holds however little of this is known.
+/// Who paused a task. The pause applies even if these details are unreadable.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Pause {
-    /// Who asked.
+    /// The operator.
     pub by: Option<String>,
-    /// When.
+    /// When the pause was requested.
     pub at: Option<Timestamp>,
-    /// For which ticket.
+    /// The related ticket.
     pub ticket: Option<String>,
 }
 
 impl Pause {
-    /// The value of its entry.
+    /// Encodes the value of the state entry.
     pub fn to_bytes(&self) -> Bytes {
         let mut value = BytesMut::new();
         value.put_u8(FORMAT);

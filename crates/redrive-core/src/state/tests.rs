@@ -1,4 +1,4 @@
-//! The format as it was written, byte for byte, and what is no entry.
+//! Tests of the released formats and of malformed entries.
 
 use super::*;
 use crate::guard::{Version, fingerprint};
@@ -6,16 +6,16 @@ use crate::position::Partition;
 
 mod held;
 
-/// Format 1, with a topic id. Written once; never to be changed.
+/// Format 1, with a topic id. Released: never change these bytes.
 const EXACT: &[u8] = b"\x01\x01\0\0\0\0\0\0\0\x64\0\0\x01\x8b\xcf\xe5\x68\0\0\0\0\x06\0\0\0\x06orders\0\0\0\x10\x01\x02\x03\x04\x05\x06\x07\x08\x09\x0a\x0b\x0c\x0d\x0e\x0f\x10";
-/// Format 1, without.
+/// Format 1, without a topic id.
 const AT_LEAST: &[u8] =
     b"\x01\x00\0\0\0\0\0\0\0\x07\0\0\x01\x8b\xcf\xe5\x68\0\0\0\0\x01\0\0\0\x06orders\0\0\0\0";
 const KEY: &[u8] = b"\0\0\0\x01p\0\0\0\x08retry.5s";
 
-/// Format 1, counted. Written once; never to be changed.
+/// Format 1, `contiguous` guard. Released: never change these bytes.
 const COUNTED: &[u8] = b"\x01\0\0\0\0\0\0\0\x0c\x01\0\0\0\0\0\0\0\x0a\x39\xc7\xa8\x21\x79\x59\x22\x95\0\0\x01\x8b\xcf\xe5\x68\0\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x64";
-/// Format 1, of the latest only; a tombstone.
+/// Format 1, `latest` guard, for a tombstone.
 const LATEST: &[u8] = b"\x01\xff\xff\xff\xff\xff\xff\xff\xfb\0\0\0\0\0\0\0\0\0\0\0\x01\x8b\xcf\xe5\x68\0\0\0\0\x06orders\0\0\0\0\0\0\0\0\0\0\0\x07";
 const APPLIED_KEY: &[u8] = b"\0\0\0\x01v\0\0\0\x03a\0\xff";
 
@@ -89,7 +89,7 @@ fn positions_of_every_format_are_read_and_the_newest_is_written() {
 }
 
 #[test]
-fn what_is_applied_is_read_in_every_format_and_written_in_the_newest() {
+fn an_applied_version_is_read_in_every_format_and_written_in_the_newest() {
     for (bytes, applied) in [
         (Some(COUNTED), Some(counted())),
         (Some(LATEST), Some(latest())),
@@ -111,7 +111,7 @@ fn what_is_applied_is_read_in_every_format_and_written_in_the_newest() {
 }
 
 #[test]
-fn what_is_applied_and_cut_or_longer_or_of_another_format_is_told_with_its_key() {
+fn a_malformed_applied_version_is_reported_with_its_key() {
     for whole in [COUNTED, LATEST] {
         let longer = [whole, b"\0"].concat();
         let cut = (0..whole.len()).filter_map(|length| whole.get(..length));
@@ -130,19 +130,21 @@ fn what_is_applied_and_cut_or_longer_or_of_another_format_is_told_with_its_key()
             with(topic - 4, 0xff),
         ];
         for bytes in cut.chain(others.iter().map(Vec::as_slice)) {
-            let told =
+            let result =
                 StateEntry::read(Some(APPLIED_KEY), Some(bytes)).map_err(|error| error.to_string());
-            let words = "what is applied of the key `a\\x00\\xff` cannot be read";
+            let words = "the applied version of the key `a\\x00\\xff` cannot be read";
             assert!(
-                told.as_ref().is_err_and(|told| told.starts_with(words)),
-                "{told:?}"
+                result
+                    .as_ref()
+                    .is_err_and(|result| result.starts_with(words)),
+                "{result:?}"
             );
         }
     }
 }
 
 #[test]
-fn kinds_of_later_versions_are_passed_over_whatever_they_hold() {
+fn kinds_of_later_versions_are_skipped() {
     for key in [
         &b"\0\0\0\x01z\0\0\0\x02ab"[..],
         b"\0\0\0\x01x\0\0\0\0\0\0\0\x01\xff",
@@ -156,21 +158,23 @@ fn kinds_of_later_versions_are_passed_over_whatever_they_hold() {
 }
 
 #[test]
-fn a_position_that_is_cut_or_longer_or_of_another_format_is_told_with_its_lane() {
+fn a_malformed_position_is_reported_with_its_lane() {
     let longer = [EXACT, b"\0"].concat();
     let cut = (0..EXACT.len()).filter_map(|length| EXACT.get(..length));
     let other = [&b"\x02"[..], EXACT.get(1..).unwrap_or_default()].concat();
     for bytes in cut.chain([&longer[..], &other]) {
-        let told = read(Some(bytes)).map_err(|error| error.to_string());
+        let result = read(Some(bytes)).map_err(|error| error.to_string());
         assert!(
-            told.clone().is_err_and(|words| words.contains("retry.5s")),
-            "{told:?}"
+            result
+                .clone()
+                .is_err_and(|words| words.contains("retry.5s")),
+            "{result:?}"
         );
     }
 }
 
 #[test]
-fn a_key_that_is_no_list_of_parts_is_told() {
+fn a_malformed_key_is_rejected() {
     for key in [
         &b""[..],
         b"p",

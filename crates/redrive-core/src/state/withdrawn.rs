@@ -1,4 +1,4 @@
-//! The entry of a record that an operator has taken out of its tier: the tier passes over it.
+//! The state entry that makes a tier skip a record that an operator removed.
 
 use std::collections::BTreeMap;
 
@@ -9,15 +9,16 @@ use crate::position::{Offset, Origin};
 
 const WITHDRAWN: &[u8] = b"x";
 
-/// The only format so far: the origin as text.
+/// The format version. The value is the origin as text.
 const FORMAT: u8 = 1;
 
-/// The key of the entry of a record of a lane, by the lane's word.
+/// Encodes the entry key from the lane name and the record's offset.
 pub fn withdrawn_key(lane: &str, offset: Offset) -> Bytes {
     key_of(&[WITHDRAWN, lane.as_bytes(), &offset.0.to_be_bytes()])
 }
 
-/// Its value: which record is meant, since a tier that is made anew has another one at that offset.
+/// Encodes the entry value. It has the origin, because a recreated tier has a different record at
+/// that offset.
 pub fn withdrawn_value(origin: &Origin) -> Bytes {
     let mut value = BytesMut::new();
     value.put_u8(FORMAT);
@@ -25,12 +26,12 @@ pub fn withdrawn_value(origin: &Origin) -> Bytes {
     value.freeze()
 }
 
-/// What the state topic says is withdrawn, by the word of its lane and its offset there.
+/// The removed records, by lane name and offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Withdrawn(pub BTreeMap<(String, Offset), Origin>);
 
 impl Withdrawn {
-    /// Takes in a record of the state topic, of any kind.
+    /// Applies one record of the state topic, ignoring other kinds.
     pub fn take(&mut self, key: Option<&[u8]>, value: Option<&[u8]>) {
         let Some(place) = key.and_then(place_in) else {
             return;

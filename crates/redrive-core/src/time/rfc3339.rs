@@ -2,7 +2,7 @@
 
 use crate::time::Timestamp;
 
-/// As [`Timestamp::from_rfc3339`] says.
+/// See [`Timestamp::from_rfc3339`].
 pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
     let (date, text) = text.split_first_chunk::<10>()?;
     let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else {
@@ -49,7 +49,7 @@ fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
     era * 146_097 + day_of_era - 719_468
 }
 
-/// As [`Timestamp::to_rfc3339`] says.
+/// See [`Timestamp::to_rfc3339`].
 pub(super) fn write(time: Timestamp) -> String {
     let millis = time.as_millis();
     let (days, of_day) = (
@@ -97,7 +97,7 @@ fn days_of_month(year: i64, month: i64) -> Option<i64> {
     })
 }
 
-/// The milliseconds of a fraction of a second, if there is one, and the text behind it.
+/// Parses an optional fraction of a second. Returns its milliseconds and the remaining text.
 fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     let Some(text) = text.strip_prefix(b".") else {
         return Some((0, text));
@@ -114,7 +114,7 @@ fn fraction(text: &[u8]) -> Option<(i64, &[u8])> {
     Some((number(three)?, rest))
 }
 
-/// How far a place is ahead of UTC.
+/// Parses a UTC offset into minutes.
 fn minutes_east(offset: &[u8]) -> Option<i64> {
     let (sign, [h0, h1, b':', m0, m1]) = (match offset {
         [b'Z' | b'z'] => return Some(0),
@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn a_time_is_written_as_it_is_read() {
+    fn timestamps_round_trip() {
         for text in [
             "1970-01-01T00:00:00.000Z",
             "1969-12-31T23:59:59.999Z",
@@ -171,7 +171,7 @@ mod tests {
 
     #[test]
     fn known_times_are_right() {
-        // Each by `date -u -d TEXT +%s`.
+        // The expected values come from `date -u -d TEXT +%s`.
         for (text, expected) in [
             ("1970-01-01T00:00:00Z", 0),
             ("2024-02-29T12:00:00Z", 1_709_208_000_000),
@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn every_day_is_one_day_behind_the_one_before_and_there_is_no_other() {
+    fn valid_dates_are_consecutive_and_invalid_ones_are_rejected() {
         // The calendar repeats itself every 400 years.
         for years in [0..801, 9_599..10_000] {
             every_day_of(years);
@@ -218,7 +218,7 @@ mod tests {
         assert_eq!(expected, millis(&last).unwrap() + 1_000);
     }
 
-    /// By the rhyme, not by the code's table.
+    /// Computed independently of `days_of_month`.
     fn days_of(year: u32, month: u32) -> u32 {
         match month {
             2 if year.is_multiple_of(400)
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn every_offset_shifts_by_itself_and_no_other_is_read() {
+    fn valid_offsets_are_applied_and_invalid_ones_are_rejected() {
         for (hours, minutes) in
             (0..100).flat_map(|hours| (0..100).map(move |minutes| (hours, minutes)))
         {
@@ -274,7 +274,7 @@ mod tests {
     }
 
     #[test]
-    fn fractions_of_any_length_are_cut_to_milliseconds_towards_the_past() {
+    fn fractions_of_any_length_are_rounded_down_to_milliseconds() {
         for (fraction, expected) in [
             (".1", 100),
             (".12", 120),
@@ -295,7 +295,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_cut_changed_or_added_is_no_time() {
+    fn malformed_timestamps_are_rejected() {
         let whole = "2024-02-29T12:00:00.5+01:30";
         for end in 0..whole.len() {
             assert_eq!(millis(&whole[..end]), None, "{}", &whole[..end]);

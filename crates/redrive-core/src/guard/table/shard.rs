@@ -1,7 +1,8 @@
-//! One small table: an array with gaps, sorted by hash.
+//! One shard: an open-addressing table sorted by hash.
 //!
-//! A hash has its home where it would stand if all were spread evenly; it stands there or, where others are in the way, soon
-//! behind. Since it is sorted, a search ends at the first greater hash or gap, and growing is one pass from front to back.
+//! The home slot of a hash is its position under an even distribution. An entry is in its home slot
+//! or shortly after it. Because the array is sorted, a lookup stops at the first greater hash or
+//! empty slot, and resizing takes a single pass.
 
 use crate::guard::hash::KeyHash;
 use crate::guard::table::{Entry, SHARD_BITS};
@@ -12,14 +13,13 @@ struct Slot {
     entry: Entry,
 }
 
-/// A gap takes no byte of its own: no hash is zero.
+/// `Option` adds no bytes because hashes are non-zero.
 const SLOT_BYTES: usize = 32;
 const _: () = assert!(size_of::<Option<Slot>>() == SLOT_BYTES);
 
-/// One small table.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Shard {
-    /// First the homes, then some slots for those that find their homes at the end taken.
+    /// The home slots, followed by a few overflow slots.
     slots: Box<[Option<Slot>]>,
     homes: u32,
     len: u32,
@@ -31,14 +31,14 @@ impl Shard {
         slot.map(|slot| slot.entry)
     }
 
-    /// What was there before.
+    /// Returns the previous entry.
     pub(super) fn set(&mut self, key: KeyHash, entry: Entry) -> Option<Entry> {
         let slot = Slot { key, entry };
         if let Some(place) = self.find(key).ok().and_then(|at| self.slots.get_mut(at)) {
             return place.replace(slot).map(|was| was.entry);
         }
         let len = self.len.saturating_add(1);
-        if len > most_in(self.homes) {
+        if len > max_len(self.homes) {
             self.resize(larger(self.homes));
         }
         while !self.insert(slot) {
@@ -52,7 +52,7 @@ impl Shard {
         let at = self.find(key).ok()?;
         let (place, behind) = self.slots.get_mut(at..)?.split_first_mut()?;
         let removed = place.take()?;
-        // Whatever does not stand at its home moves up.
+        // Shift the displaced entries that follow back by one slot.
         let homes = self.homes;
         let moves = |(slot, at): (&Option<Slot>, usize)| {
             slot.is_some_and(|slot| home(slot.key, homes) < at)
@@ -66,7 +66,7 @@ impl Shard {
             run.rotate_left(1);
         }
         self.len = self.len.saturating_sub(1);
-        if self.len < least_in(self.homes) {
+        if self.len < min_len(self.homes) {
             self.resize(smaller(self.homes));
         }
         Some(removed.entry)
@@ -76,7 +76,7 @@ impl Shard {
         size_of_val(&*self.slots)
     }
 
-    /// Where a hash stands, or else where it would.
+    /// Returns the index of `key`, or its insertion point as the error.
     fn find(&self, key: KeyHash) -> Result<usize, usize> {
         let from = home(key, self.homes);
         let slots = self.slots.get(from..).unwrap_or_default();
@@ -87,7 +87,7 @@ impl Shard {
         if found { Ok(at) } else { Err(at) }
     }
 
-    /// Whether there was a gap for a hash that is not there yet.
+    /// Inserts a new key. Returns `false` if no slot is free.
     fn insert(&mut self, slot: Slot) -> bool {
         let (Ok(at) | Err(at)) = self.find(slot.key);
         let behind = self.slots.get_mut(at..).unwrap_or_default();
@@ -102,7 +102,7 @@ impl Shard {
         true
     }
 
-    /// Makes it one of at least so many homes.
+    /// Resizes to at least `homes` home slots.
     fn resize(&mut self, mut homes: u32) {
         *self = loop {
             match self.with_homes(homes) {
@@ -112,7 +112,7 @@ impl Shard {
         };
     }
 
-    /// The same with so many homes; `None` where the slots behind them do not suffice.
+    /// Returns a copy with `homes` home slots, or `None` if the overflow slots do not suffice.
     fn with_homes(&self, homes: u32) -> Option<Self> {
         let mut slots = vec![None; slots_of(homes)].into_boxed_slice();
         let mut free = 0;
@@ -129,34 +129,33 @@ impl Shard {
     }
 }
 
-/// The place among so many homes that is a hash's own: the greater the hash, the further behind.
+/// Returns the home slot of a hash. It is monotonic in the hash.
 fn home(key: KeyHash, homes: u32) -> usize {
     let home = (u64::from(key.bits_behind(SHARD_BITS)) * u64::from(homes)) >> u32::BITS;
     usize::try_from(home).unwrap_or(usize::MAX)
 }
 
-/// With one hash to four homes or more, one in three is searched past a few; towards one to one it would be many.
-fn most_in(homes: u32) -> u32 {
+/// The maximum load is 80%. Probe sequences grow quickly above that.
+fn max_len(homes: u32) -> u32 {
     homes / 5 * 4 + homes % 5 * 4 / 5
 }
 
-/// So few that the memory of those that left is given back.
-fn least_in(homes: u32) -> u32 {
+/// Below this many entries the shard shrinks.
+fn min_len(homes: u32) -> u32 {
     homes / 5 * 2
 }
 
-/// By a quarter: a smaller step would move every hash more often, a larger one leave more gaps.
+/// Grows by a quarter. A smaller step moves entries more often, and a larger one wastes more slots.
 fn larger(homes: u32) -> u32 {
     homes.saturating_add(homes / 4).max(4)
 }
 
-/// As full as after growing.
+/// Shrinks to the same load as after growing.
 fn smaller(homes: u32) -> u32 {
     homes / 8 * 5
 }
 
-/// More behind the homes as there are more, up to 32: at four hashes to five homes a run over the end that is longer is
-/// met once in a million.
+/// Adds up to 32 overflow slots. At 80% load, a longer overflow occurs once in a million.
 fn slots_of(homes: u32) -> usize {
     let behind = if homes == 0 {
         0
@@ -166,7 +165,7 @@ fn slots_of(homes: u32) -> usize {
     usize::try_from(homes.saturating_add(behind)).unwrap_or(usize::MAX)
 }
 
-/// By what they hold, however large they are.
+/// Compares the entries and ignores the capacity.
 impl PartialEq for Shard {
     fn eq(&self, other: &Self) -> bool {
         self.slots.iter().flatten().eq(other.slots.iter().flatten())

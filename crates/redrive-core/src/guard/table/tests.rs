@@ -1,4 +1,4 @@
-//! The table against a map of the standard library.
+//! Compares the table with a `BTreeMap`.
 
 use std::collections::BTreeMap;
 
@@ -15,13 +15,12 @@ fn table() -> VersionTable {
     VersionTable::new(KeyHasher::new(7))
 }
 
-/// The hash of a key by its number.
 fn key(table: &VersionTable, number: u64) -> KeyHash {
     table.hash(&number.to_be_bytes())
 }
 
 #[test]
-fn what_is_set_is_there_until_it_is_set_anew_or_removed() {
+fn an_entry_stays_until_it_is_replaced_or_removed() {
     let mut table = table();
     let (one, two) = (key(&table, 1), key(&table, 2));
     assert_eq!(
@@ -47,14 +46,14 @@ fn what_is_set_is_there_until_it_is_set_anew_or_removed() {
     assert_eq!((table.get(two), table.is_empty()), (Some(entry(2)), false));
 }
 
-/// Sets and removes keys by chance, as many as `keys` of them, and compares with a map throughout.
+/// Randomly sets and removes up to `keys` keys, comparing with a map at every step.
 fn compare(keys: u64, steps: u64, seed: u64) {
     let (mut table, mut map) = (table(), BTreeMap::new());
     let draws = KeyHasher::new(seed);
     for step in 0..steps {
         let drawn = u64::try_from(draws.hash(&step.to_be_bytes()).first_bits(60)).unwrap();
         let number = drawn / 8 % keys;
-        // There are times of more keys and times of fewer.
+        // Alternate between growing and shrinking phases.
         let sets = if (step / (keys * 2)).is_multiple_of(2) {
             7
         } else {
@@ -76,14 +75,14 @@ fn compare(keys: u64, steps: u64, seed: u64) {
 }
 
 #[test]
-fn it_holds_what_a_map_holds_whatever_comes_and_goes() {
+fn the_table_matches_a_map_under_random_operations() {
     compare(3, 1_000, 1);
     compare(1_000, 30_000, 2);
     compare(50_000, 500_000, 3);
 }
 
 #[test]
-fn memory_is_given_back_when_keys_leave() {
+fn removing_keys_frees_memory() {
     let mut table = table();
     let empty = table.memory();
     for number in 0..200_000 {
@@ -110,7 +109,7 @@ fn memory_is_given_back_when_keys_leave() {
 }
 
 #[test]
-fn tables_are_equal_by_what_they_hold() {
+fn equality_ignores_capacity_and_insertion_order() {
     let (mut left, mut right) = (table(), table());
     for number in 0..5_000 {
         left.set(key(&left, number), entry(number));
@@ -131,7 +130,7 @@ fn tables_are_equal_by_what_they_hold() {
 }
 
 #[test]
-fn it_is_shown_in_short() {
+fn debug_output_shows_only_the_length() {
     let mut table = table();
     table.set(key(&table, 1), entry(1));
     assert_eq!(format!("{table:?}"), "VersionTable { len: 1, .. }");

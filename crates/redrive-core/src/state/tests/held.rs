@@ -1,4 +1,4 @@
-//! Held records, what holds keys up, and the clock: as they were written, byte for byte.
+//! Tests of the released formats of held records, blockers and the task clock.
 
 use std::time::Duration;
 
@@ -9,21 +9,21 @@ use crate::guard::{KeyHasher, Version};
 use crate::policy::{OnExhausted, OrderPolicy, WhileRetrying};
 use crate::position::{Offset, Origin, Partition, TopicName};
 
-/// Format 1. Written once; never to be changed.
+/// Format 1. Released: never change these bytes.
 const HELD: &[u8] = b"\x01\0\0\0\0\0\x01\x5f\x90\x01\0\0\0\x02a\0\x01\0\0\0\x04paid";
 /// Format 1, of a tombstone with an empty key.
 const TOMBSTONE: &[u8] = b"\x01\0\0\0\0\0\0\0\0\x01\0\0\0\0\0\0\0\0\0";
 const HELD_KEY: &[u8] = b"\0\0\0\x01h\0\0\0\x02a\0\0\0\0\x08\0\0\0\0\0\0\0\x0c";
 
-/// Format 1. Written once; never to be changed.
+/// Format 1. Released: never change these bytes.
 const BLOCKERS: &[u8] = b"\x01\0\0\0\x02\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x64\x01\0\0\0\0\0\0\0\x0b\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x65\0\x01\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x63\x01\0\0\0\0\0\0\0\x0a\x01\0\0\0\0\0\0\0\x07";
-/// Format 1, where nothing is dead.
+/// Format 1, without a dead predecessor.
 const WAITING: &[u8] = b"\x01\0\0\0\x01\0\0\0\x06orders\0\0\0\x03\0\0\0\0\0\0\0\x64\0\0";
-/// Format 2. Written once; never to be changed.
+/// Format 2. Released: never change these bytes.
 const ASIDE: &[u8] = b"\x02\0\0\0\0\0\0\0\0\x02\0\0\0\0\0\0\0\x0c\0\0\0\0\0\0\0\x0e\x7f\xff\xff\xff\xff\xff\xff\xff\x7f\xff\xff\xff\xff\xff\xff\xff";
 const BLOCKERS_KEY: &[u8] = b"\0\0\0\x01b\0\0\0\x02a\0";
 
-/// Format 1. Written once; never to be changed.
+/// Format 1. Released: never change these bytes.
 const CLOCK: &[u8] = b"\x01\0\0\0\0\0\x01\x5f\x90";
 const CLOCK_KEY: &[u8] = b"\0\0\0\x01c";
 
@@ -151,7 +151,7 @@ fn entries_of_keys_are_read_in_every_format_and_written_in_the_newest() {
 }
 
 #[test]
-fn what_is_cut_or_longer_or_of_another_format_is_told_with_its_key() {
+fn a_malformed_entry_is_reported_with_its_key() {
     for (key, whole, words) in [
         (
             HELD_KEY,
@@ -161,12 +161,12 @@ fn what_is_cut_or_longer_or_of_another_format_is_told_with_its_key() {
         (
             BLOCKERS_KEY,
             BLOCKERS,
-            "what holds the key `a\\x00` up cannot be read",
+            "the blockers of the key `a\\x00` cannot be read",
         ),
         (
             BLOCKERS_KEY,
             ASIDE,
-            "what holds the key `a\\x00` up cannot be read",
+            "the blockers of the key `a\\x00` cannot be read",
         ),
         (CLOCK_KEY, CLOCK, "the clock of the task cannot be read"),
     ] {
@@ -174,10 +174,13 @@ fn what_is_cut_or_longer_or_of_another_format_is_told_with_its_key() {
         let longer = [whole, b"\0"].concat();
         let cut = (0..whole.len()).map(|length| &whole[..length]);
         for bytes in cut.chain([&other[..], &longer]) {
-            let told = StateEntry::read(Some(key), Some(bytes)).map_err(|error| error.to_string());
+            let result =
+                StateEntry::read(Some(key), Some(bytes)).map_err(|error| error.to_string());
             assert!(
-                told.as_ref().is_err_and(|told| told.starts_with(words)),
-                "{bytes:?}: {told:?}"
+                result
+                    .as_ref()
+                    .is_err_and(|result| result.starts_with(words)),
+                "{bytes:?}: {result:?}"
             );
         }
     }
@@ -195,7 +198,7 @@ fn what_is_cut_or_longer_or_of_another_format_is_told_with_its_key() {
 }
 
 #[test]
-fn what_cannot_be_read_keeps_back_until_another_entry_of_its_key_comes() {
+fn an_unreadable_entry_is_reported_until_it_is_replaced() {
     let order = OrderPolicy {
         retrying: WhileRetrying::Park(OnExhausted::Continue),
         ..OrderPolicy::default()
@@ -214,15 +217,15 @@ fn what_cannot_be_read_keeps_back_until_another_entry_of_its_key_comes() {
         );
         assert_eq!(keys.unreadable(), None);
     }
-    // A held record without its control headers is none.
+    // A held record without control headers is invalid.
     assert_eq!(
         keys.take(Offset(0), Some(HELD_KEY), Some(HELD), Vec::new),
         Ok(None)
     );
-    let told = keys.unreadable().map(ToString::to_string).unwrap();
+    let result = keys.unreadable().map(ToString::to_string).unwrap();
     assert!(
-        told.ends_with("control header `redrive-event-id` is missing"),
-        "{told}"
+        result.ends_with("control header `redrive-event-id` is missing"),
+        "{result}"
     );
     assert_eq!(
         keys.take(Offset(0), Some(HELD_KEY), None, Vec::new),
