@@ -5,13 +5,9 @@
 
 use std::process::ExitCode;
 
-use redrive::runtime::{self, Reload, Shutdown};
-use redrive_core::class::{Class, ReasonName};
-use redrive_core::event::Delivery;
-use redrive_core::outcome::Outcome;
-use redrive_handler::{Handler, Handlers};
-use redrive_topology::environment::Process;
-use redrive_topology::model::Topology;
+use redrive::{
+    Class, Delivery, Handler, Handlers, Outcome, Process, ReasonName, Reload, Shutdown, Topology,
+};
 
 const NO_AMOUNT: ReasonName = ReasonName::from_static("no-amount");
 const LEDGER_BUSY: ReasonName = ReasonName::from_static("ledger-busy");
@@ -66,7 +62,7 @@ fn run() -> Result<(), Box<dyn std::error::Error>> {
     let reload = Reload::on_sighup(file.as_ref(), Process)?;
     let topology = Topology::load(file.as_ref(), &Process)?;
     let handlers = Handlers::new().with("apply-payment", ApplyPayment);
-    Ok(runtime::run_reloading(
+    Ok(redrive::run_reloading(
         &topology,
         &handlers,
         "0",

@@ -36,10 +36,13 @@ pub use registry::Handlers;
 /// retry tiers or a dead letter.
 ///
 /// ```
-/// use redrive_core::class::{Class, ReasonName};
-/// use redrive_core::event::Delivery;
-/// use redrive_core::outcome::Outcome;
-/// use redrive_handler::{Handler, Handlers};
+/// # use redrive_core::class::{Class, ReasonName};
+/// # use redrive_core::event::Delivery;
+/// # use redrive_core::outcome::Outcome;
+/// # use redrive_handler::{Handler, Handlers};
+/// # /*
+/// use redrive::{Class, Delivery, Handler, Handlers, Outcome, ReasonName};
+/// # */
 ///
 /// const NO_VALUE: ReasonName = ReasonName::from_static("no-value");
 ///

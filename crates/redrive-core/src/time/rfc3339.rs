@@ -1,6 +1,14 @@
 //! Times in the text form of RFC 3339 (<https://www.rfc-editor.org/rfc/rfc3339#section-5.6>).
+//!
+//! jiff does the calendar arithmetic. The grammar is parsed here, because stored versions depend on
+//! exactly which texts are accepted, and jiff also accepts forms outside RFC 3339.
+
+use jiff::SignedDuration;
+use jiff::civil::{Date, DateTime};
 
 use crate::time::Timestamp;
+
+const EPOCH: DateTime = DateTime::constant(1970, 1, 1, 0, 0, 0, 0);
 
 /// See [`Timestamp::from_rfc3339`].
 pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
@@ -8,14 +16,12 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
     let [y0, y1, y2, y3, b'-', m0, m1, b'-', d0, d1] = *date else {
         return None;
     };
-    let (year, month, day) = (
-        number([y0, y1, y2, y3])?,
-        number([m0, m1])?,
-        number([d0, d1])?,
-    );
-    if day == 0 || day > days_of_month(year, month)? {
-        return None;
-    }
+    let date = Date::new(
+        number([y0, y1, y2, y3])?.try_into().ok()?,
+        number([m0, m1])?.try_into().ok()?,
+        number([d0, d1])?.try_into().ok()?,
+    )
+    .ok()?;
     let (time, text) = text.split_first_chunk::<9>()?;
     let [b'T' | b't' | b' ', h0, h1, b':', m0, m1, b':', s0, s1] = *time else {
         return None;
@@ -26,7 +32,7 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
     if hour > 23 || minute > 59 || second > 60 {
         return None;
     }
-    let minutes = (days_from_civil(year, month, day) * 24 + hour) * 60 + minute - offset;
+    let minutes = date.duration_since(EPOCH.date()).as_mins() + hour * 60 + minute - offset;
     // Leap seconds come at the end of a day of UTC only.
     if second == 60 && minutes.rem_euclid(MINUTES_OF_DAY) != MINUTES_OF_DAY - 1 {
         return None;
@@ -38,63 +44,13 @@ pub(super) fn parse(text: &[u8]) -> Option<Timestamp> {
 
 const MINUTES_OF_DAY: i64 = 24 * 60;
 
-/// Days from 1970-01-01 in the Gregorian calendar, for a month and a day that exist
-/// (<https://howardhinnant.github.io/date_algorithms.html#days_from_civil>).
-fn days_from_civil(year: i64, month: i64, day: i64) -> i64 {
-    let year = if month <= 2 { year - 1 } else { year };
-    let era = year.div_euclid(400);
-    let year_of_era = year.rem_euclid(400);
-    let day_of_year = (153 * ((month + 9) % 12) + 2) / 5 + day - 1;
-    let day_of_era = year_of_era * 365 + year_of_era / 4 - year_of_era / 100 + day_of_year;
-    era * 146_097 + day_of_era - 719_468
-}
-
 /// See [`Timestamp::to_rfc3339`].
 pub(super) fn write(time: Timestamp) -> String {
     let millis = time.as_millis();
-    let (days, of_day) = (
-        millis.div_euclid(MILLIS_OF_DAY),
-        millis.rem_euclid(MILLIS_OF_DAY),
-    );
-    let (year, month, day) = civil_from_days(days);
-    if !(0..=9_999).contains(&year) {
-        return format!("{millis} ms");
+    match EPOCH.checked_add(SignedDuration::from_millis(millis)) {
+        Ok(time) if time.year() >= 0 => format!("{time:.3}Z"),
+        Ok(_) | Err(_) => format!("{millis} ms"),
     }
-    let (hour, minute) = (of_day / 3_600_000, of_day / 60_000 % 60);
-    let (second, milli) = (of_day / 1_000 % 60, of_day % 1_000);
-    format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z")
-}
-
-const MILLIS_OF_DAY: i64 = MINUTES_OF_DAY * 60_000;
-
-/// The inverse of [`days_from_civil`]
-/// (<https://howardhinnant.github.io/date_algorithms.html#civil_from_days>).
-fn civil_from_days(days: i64) -> (i64, i64, i64) {
-    let days = days.saturating_add(719_468);
-    let (era, day_of_era) = (days.div_euclid(146_097), days.rem_euclid(146_097));
-    let leap_days = day_of_era / 1_460 - day_of_era / 36_524 + day_of_era / 146_096;
-    let year_of_era = (day_of_era - leap_days) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    // Months from March on.
-    let shifted = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * shifted + 2) / 5 + 1;
-    let month = if shifted < 10 {
-        shifted + 3
-    } else {
-        shifted - 9
-    };
-    (era * 400 + year_of_era + i64::from(month <= 2), month, day)
-}
-
-fn days_of_month(year: i64, month: i64) -> Option<i64> {
-    let leap = year % 4 == 0 && (year % 100 != 0 || year % 400 == 0);
-    Some(match month {
-        1 | 3 | 5 | 7 | 8 | 10 | 12 => 31,
-        4 | 6 | 9 | 11 => 30,
-        2 if leap => 29,
-        2 => 28,
-        _ => return None,
-    })
 }
 
 /// Parses an optional fraction of a second. Returns its milliseconds and the remaining text.
@@ -158,11 +114,10 @@ mod tests {
         ] {
             assert_eq!(write(Timestamp::from_millis(millis(text).unwrap())), text);
         }
-        // Every day of 800 years, two whole cycles of the calendar.
+        // Every day of 800 years, which is two cycles of the calendar.
         for day in -146_097..146_097 {
-            let (year, month, of_month) = civil_from_days(day);
-            assert_eq!(days_from_civil(year, month, of_month), day);
-            assert!(of_month >= 1 && of_month <= days_of_month(year, month).unwrap());
+            let time = Timestamp::from_millis(day * 86_400_000 + 1);
+            assert_eq!(parse(write(time).as_bytes()), Some(time));
         }
         for far in [i64::MIN, i64::MAX, 253_402_300_800_000] {
             assert_eq!(write(Timestamp::from_millis(far)), format!("{far} ms"));

@@ -1,7 +1,10 @@
 //! Encodes bytes and timestamps for headers and URLs.
 
+use std::borrow::Cow;
+
 use bytes::Bytes;
 use hyper::header::HeaderValue;
+use percent_encoding::{AsciiSet, CONTROLS, NON_ALPHANUMERIC, percent_encode};
 
 use redrive_core::time::Timestamp;
 
@@ -13,10 +16,13 @@ use redrive_core::time::Timestamp;
     reason = "printable ASCII only, which every header value may hold"
 )]
 pub(super) fn text(bytes: &Bytes) -> HeaderValue {
-    let value = if bytes.iter().all(|byte| is_plain(*byte)) {
-        HeaderValue::from_maybe_shared(bytes.clone())
-    } else {
-        HeaderValue::from_maybe_shared(Bytes::from(encoded(bytes, is_plain)))
+    const ESCAPED: &AsciiSet = &CONTROLS.add(b' ').add(b'"').add(b'%');
+    let value = match Cow::from(percent_encode(bytes, ESCAPED)) {
+        // A single escaped byte is borrowed too, from a table.
+        Cow::Borrowed(text) if text.len() == bytes.len() => {
+            HeaderValue::from_maybe_shared(bytes.clone())
+        }
+        escaped => HeaderValue::try_from(escaped.into_owned()),
     };
     value.expect("printable ASCII")
 }
@@ -24,64 +30,23 @@ pub(super) fn text(bytes: &Bytes) -> HeaderValue {
 /// Encodes bytes as a path segment or query value. Only the unreserved characters of RFC 3986,
 /// section 2.3, stay as they are.
 pub(super) fn in_url(bytes: &[u8]) -> String {
-    let unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    encoded(bytes, unreserved)
-        .into_iter()
-        .map(char::from)
-        .collect()
-}
-
-fn encoded(bytes: &[u8], stays: impl Fn(u8) -> bool) -> Vec<u8> {
-    let mut encoded = Vec::with_capacity(bytes.len().saturating_mul(3));
-    for byte in bytes {
-        if stays(*byte) {
-            encoded.push(*byte);
-        } else {
-            encoded.extend([b'%', hex(byte >> 4), hex(byte & 15)]);
-        }
-    }
-    encoded
-}
-
-const fn is_plain(byte: u8) -> bool {
-    matches!(byte, 0x21..=0x7e) && byte != b'"' && byte != b'%'
-}
-
-const fn hex(digit: u8) -> u8 {
-    match digit {
-        0..=9 => b'0'.saturating_add(digit),
-        _ => b'A'.saturating_add(digit.saturating_sub(10)),
-    }
+    const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC
+        .remove(b'-')
+        .remove(b'.')
+        .remove(b'_')
+        .remove(b'~');
+    percent_encode(bytes, ESCAPED).to_string()
 }
 
 /// Formats a timestamp as RFC 3339 in UTC, with milliseconds. `None` if the record has no timestamp
 /// (Kafka's -1) or the year has more than four digits.
 pub(super) fn rfc3339(time: Timestamp) -> Option<HeaderValue> {
-    const DAY: u64 = 86_400_000;
-    let millis = u64::try_from(time.as_millis()).ok()?;
-    let (days, rest) = (millis / DAY, millis % DAY);
-    // Days to a date of the proleptic Gregorian calendar, counted from 1 March 0000, when leap days come last.
-    let days = days.checked_add(719_468)?;
-    let (era, day_of_era) = (days / 146_097, days % 146_097);
-    let year_of_era =
-        (day_of_era - day_of_era / 1460 + day_of_era / 36_524 - day_of_era / 146_096) / 365;
-    let day_of_year = day_of_era - (365 * year_of_era + year_of_era / 4 - year_of_era / 100);
-    let month = (5 * day_of_year + 2) / 153;
-    let day = day_of_year - (153 * month + 2) / 5 + 1;
-    let (month, new_year) = if month < 10 {
-        (month + 3, 0)
-    } else {
-        (month - 9, 1)
-    };
-    let year = era * 400 + year_of_era + new_year;
-    if year > 9999 {
+    /// 10000-01-01T00:00:00Z.
+    const END: i64 = 253_402_300_800_000;
+    if !(0..END).contains(&time.as_millis()) {
         return None;
     }
-    let (hour, minute) = (rest / 3_600_000, rest / 60_000 % 60);
-    let (second, milli) = (rest / 1000 % 60, rest % 1000);
-    let text =
-        format!("{year:04}-{month:02}-{day:02}T{hour:02}:{minute:02}:{second:02}.{milli:03}Z");
-    HeaderValue::try_from(text).ok()
+    HeaderValue::try_from(time.to_rfc3339()).ok()
 }
 
 #[cfg(test)]
