@@ -1,7 +1,8 @@
-//! The topics of a topology in Kafka: what is there, what is missing, what is wrong; and making what is missing.
+//! Inspects, verifies and creates the topics of a topology.
 //!
-//! Owns the questions to the brokers. What a topic must be like is [`wanted`]'s, what follows from the difference is
-//! [`plan`]'s. Never deletes a topic or shrinks one. The only setting that it changes is `max.message.bytes` of redrive's own topics.
+//! `wanted` defines the required topics, and [`plan`] compares them with the cluster. This module
+//! never deletes or shrinks a topic. The only setting that it changes is `max.message.bytes` of
+//! redrive's own topics.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -26,101 +27,80 @@ pub(super) use brokers::{Refusals, block_on, unreachable};
 use drained::Drained;
 use plan::{Change, MAX_MESSAGE_BYTES, Plan, Raise, Step, Warning};
 
-/// Every broker knows of a new topic within this; usually some ms.
-const KNOWN_WITHIN: Duration = Duration::from_secs(15);
+/// Timeout for a new topic to appear in the metadata. This usually takes milliseconds.
+const METADATA_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// The topics could not be looked at or made.
+/// Topics could not be described or created.
 #[derive(Debug, thiserror::Error)]
 pub enum AdminError {
-    /// The client refuses its settings.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The brokers refuse who we say we are.
+    /// Authentication failed.
     #[error(
-        "the brokers refuse the login: {detail}\nhint: look at `sasl.*` and `ssl.*` under [kafka.properties]"
+        "authentication failed: {detail}\nhint: check `sasl.*` and `ssl.*` under [kafka.properties]"
     )]
-    Authentication {
-        /// The client's words.
-        detail: String,
-    },
-    /// No answer from the brokers.
+    Authentication { detail: String },
+    /// No broker responded.
     #[error(
-        "the brokers do not answer: {detail}\nhint: are the brokers of `bootstrap` up and reachable?"
+        "the brokers are unreachable: {detail}\nhint: are the brokers of `bootstrap` up and reachable?"
     )]
-    Unreachable {
-        /// The client's words.
-        detail: String,
-    },
-    /// The brokers refuse to make or grow a topic.
+    Unreachable { detail: String },
+    /// The brokers rejected a request to create or alter a topic.
     #[error("topic `{topic}`: {detail}")]
-    Refused {
-        /// Which topic.
-        topic: String,
-        /// The broker's words.
-        detail: String,
-    },
-    /// What was made is not seen.
-    #[error("the brokers made {topics} but do not show them `{seconds}` s later\nhint: try again")]
-    NotSeen {
-        /// Which topics.
-        topics: String,
-        /// How long it was waited.
-        seconds: u64,
-    },
+    Refused { topic: String, detail: String },
+    /// The applied changes did not appear in the metadata in time.
+    #[error(
+        "the changes to {topics} are not visible in the metadata after {seconds} s\nhint: try again"
+    )]
+    NotSeen { topics: String, seconds: u64 },
 }
 
-/// Topics are missing or wrong: redrive does not start on them.
+/// Topics are missing or misconfigured, so redrive cannot start.
 #[derive(Debug, thiserror::Error)]
 pub enum VerifyError {
-    /// The brokers could not be asked.
     #[error(transparent)]
     Admin(#[from] AdminError),
-    /// The brokers would give a member up while its transaction is still open.
+    /// A member's session could expire while its transaction is still open.
     #[error(
         "group `{group}`: `consumer.session.timeout.ms` of the brokers is `{session}`, not longer than `transaction-timeout` \
-         `{transaction}`\nhint: raise the one for this group, or lower the other under [pipeline.NAME.workers]"
+         `{transaction}`\nhint: raise the group's session timeout, or lower `transaction-timeout` under [pipeline.NAME.workers]"
     )]
     Session {
-        /// Which group.
         group: String,
-        /// The brokers' session timeout.
         session: String,
-        /// Our transaction timeout.
         transaction: String,
     },
-    /// Some topics are not as they must be.
-    #[error("the topics are not as the topology needs them:{list}\nhint: {hint}")]
+    /// Some topics do not match the topology.
+    #[error("the topics do not match the topology:{list}\nhint: {hint}")]
     Topics {
-        /// One line each.
+        /// One line per topic.
         list: String,
-        /// What to do.
         hint: &'static str,
     },
 }
 
-/// What a running redrive needs to know of the topics that it was started on.
+/// Cluster facts that were collected during startup verification.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verified {
-    /// How long the broker keeps the offsets of topics that the group is not subscribed to; `None`: it does not say.
+    /// How long the broker retains offsets of topics that the group is not subscribed to, if known.
     pub offsets_retention: Option<Duration>,
     /// Tiers that are only drained.
     pub drained: Drained,
     /// Size limits that are too low or unknown.
     pub warnings: Vec<Warning>,
-    /// By the pipeline's name.
+    /// Keyed by pipeline name.
     pub pipelines: BTreeMap<String, VerifiedPipeline>,
 }
 
-/// Of one pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct VerifiedPipeline {
-    /// The partitions of its source.
+    /// The partition count of the source topic.
     pub partitions: usize,
     /// The smallest `max.message.bytes` of the topics that it writes.
     pub batch_bytes: usize,
     /// The `max.message.bytes` of its output topic.
     pub output_bytes: Option<usize>,
-    /// The session timeout of its group where that is the brokers' own; `None`: it is the members', or they do not say.
+    /// The group's broker-side session timeout. `None` if the members set it or it is unknown.
     pub session: Option<Duration>,
 }
 
@@ -128,7 +108,7 @@ pub struct VerifiedPipeline {
 pub fn plan(topology: &Topology) -> Result<Plan, AdminError> {
     let brokers = Brokers::connect(topology)?;
     brokers.greet(any_source(topology))?;
-    let Looked { mut plan, .. } = look(&brokers, topology)?;
+    let Inspection { mut plan, .. } = look(&brokers, topology)?;
     for step in plan.steps_mut() {
         let Change::Drain {
             partitions,
@@ -158,7 +138,7 @@ pub fn plan(topology: &Topology) -> Result<Plan, AdminError> {
     Ok(plan)
 }
 
-/// Does what `plan` lists, unless it refuses anything. Comes back when the brokers show it.
+/// Applies `plan`, unless it refuses a topic. Returns once the metadata shows the changes.
 pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
     if plan.verdict() != plan::Verdict::Changes {
         return Ok(());
@@ -179,11 +159,11 @@ pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
         .try_for_each(|raise| brokers.raise(raise, brokers::Trial::No))?;
     let clock = Stopwatch::start();
     loop {
-        let Looked { plan: now, .. } = look(&brokers, topology)?;
+        let Inspection { plan: now, .. } = look(&brokers, topology)?;
         if now.verdict() == plan::Verdict::Nothing {
             return Ok(());
         }
-        if clock.left_of(KNOWN_WITHIN).is_none() {
+        if clock.left_of(METADATA_TIMEOUT).is_none() {
             let open = now
                 .open()
                 .map(|step| &step.topic)
@@ -194,14 +174,14 @@ pub fn apply(topology: &Topology, plan: &Plan) -> Result<(), AdminError> {
                 .join(", ");
             return Err(AdminError::NotSeen {
                 topics,
-                seconds: KNOWN_WITHIN.as_secs(),
+                seconds: METADATA_TIMEOUT.as_secs(),
             });
         }
         thread::sleep(Duration::from_millis(100));
     }
 }
 
-/// Whether `redrive run` would start on the topics of this plan; else its words.
+/// Returns the error, if any, with which `redrive run` would refuse to start on these topics.
 pub fn lets_run(topology: &Topology, plan: &Plan) -> Result<(), VerifyError> {
     if plan.verdict() != plan::Verdict::Nothing {
         verify(&Brokers::connect(topology)?, topology)?;
@@ -209,7 +189,8 @@ pub fn lets_run(topology: &Topology, plan: &Plan) -> Result<(), VerifyError> {
     Ok(())
 }
 
-/// Makes a topic of one partition that is none of a pipeline's own, where it is missing. Comes back when the brokers show it.
+/// Creates an auxiliary single-partition topic if it is missing. Returns once the metadata shows
+/// it.
 pub fn provide(
     topology: &Topology,
     topic: &TopicName,
@@ -236,10 +217,10 @@ pub fn provide(
     }
     let clock = Stopwatch::start();
     while is_missing()? {
-        if clock.left_of(KNOWN_WITHIN).is_none() {
+        if clock.left_of(METADATA_TIMEOUT).is_none() {
             return Err(AdminError::NotSeen {
                 topics: format!("`{topic}`"),
-                seconds: KNOWN_WITHIN.as_secs(),
+                seconds: METADATA_TIMEOUT.as_secs(),
             });
         }
         thread::sleep(Duration::from_millis(100));
@@ -247,14 +228,13 @@ pub fn provide(
     Ok(())
 }
 
-/// What `redrive run` asks before it starts: every topic is there and as it must be.
+/// The startup check of `redrive run`: every topic exists and is configured correctly.
 pub struct Inquiry<'a> {
     brokers: Brokers,
     topology: &'a Topology,
 }
 
 impl<'a> Inquiry<'a> {
-    /// Begins to connect to the brokers.
     pub fn of(topology: &'a Topology) -> Result<Self, VerifyError> {
         Ok(Self {
             brokers: Brokers::connect(topology)?,
@@ -262,14 +242,16 @@ impl<'a> Inquiry<'a> {
         })
     }
 
-    /// Asks, if any broker answers within `bound`. May be called again after [`AdminError::Unreachable`].
+    /// Runs the check if a broker responds within `bound`. Can be retried after
+    /// [`AdminError::Unreachable`].
     pub fn attempt(&self, bound: Duration) -> Result<Verified, VerifyError> {
         self.brokers.reach(any_source(self.topology), bound)?;
         verify(&self.brokers, self.topology)
     }
 }
 
-/// The `max.message.bytes` of a topic; `None` where the topic is missing, or its configuration may not be read.
+/// The `max.message.bytes` of a topic; `None` where the topic is missing, or its configuration may
+/// not be read.
 pub fn max_message_bytes(
     topology: &Topology,
     topic: &TopicName,
@@ -277,29 +259,30 @@ pub fn max_message_bytes(
     Ok(Brokers::connect(topology)?.look(topic)?.max_message_bytes())
 }
 
-/// A topic to ask about where any will do.
+/// An arbitrary topic for metadata requests.
 fn any_source(topology: &Topology) -> Option<&TopicName> {
     topology.pipelines.first().map(|pipeline| &pipeline.source)
 }
 
 fn verify(brokers: &Brokers, topology: &Topology) -> Result<Verified, VerifyError> {
-    let mut looked = compare(brokers, topology)?;
-    // A source that has grown is no reason to leave everything: the tasks of its new partitions wait for theirs.
-    if !looked.plan.only_grows() {
-        try_out(brokers, &mut looked.plan)?;
+    let mut inspection = compare(brokers, topology)?;
+    // A source with added partitions does not prevent startup. Only the tasks of the new partitions
+    // wait.
+    if !inspection.plan.only_grows() {
+        validate_changes(brokers, &mut inspection.plan)?;
     }
-    let Looked {
+    let Inspection {
         plan,
         found,
         drained,
-    } = looked;
+    } = inspection;
     if !plan.only_grows() {
         let list = plan
             .open()
             .map(|step| format!("\n  {}", step.in_words()))
             .collect();
         let hint = match plan.verdict() {
-            plan::Verdict::Refused => "correct what is refused, then `redrive topics apply`",
+            plan::Verdict::Refused => "fix the refused topics, then run `redrive topics apply`",
             plan::Verdict::Nothing | plan::Verdict::Changes => "redrive topics apply",
         };
         return Err(VerifyError::Topics { list, hint });
@@ -356,8 +339,8 @@ fn limit_warnings(plan: &Plan, found: &Topics) -> Vec<Warning> {
     too_low.chain(unknown).collect()
 }
 
-/// The session timeout that the brokers have for the group of a pipeline. No transaction may outlive it: the next owner of
-/// its partitions would wait for it.
+/// Returns the broker-side session timeout of a pipeline's group. It must exceed the transaction
+/// timeout, or the next owner of a partition would have to wait for the open transaction.
 fn session(
     brokers: &Brokers,
     topology: &Topology,
@@ -380,20 +363,20 @@ fn session(
 
 type Topics = BTreeMap<TopicName, plan::Found>;
 
-struct Looked {
+struct Inspection {
     plan: Plan,
     found: Topics,
     drained: Drained,
 }
 
-/// Compares, and has the brokers say of each change whether they would make it.
-fn look(brokers: &Brokers, topology: &Topology) -> Result<Looked, AdminError> {
-    let mut looked = compare(brokers, topology)?;
-    try_out(brokers, &mut looked.plan)?;
-    Ok(looked)
+/// Builds the plan and validates each change with the brokers.
+fn look(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminError> {
+    let mut inspection = compare(brokers, topology)?;
+    validate_changes(brokers, &mut inspection.plan)?;
+    Ok(inspection)
 }
 
-fn compare(brokers: &Brokers, topology: &Topology) -> Result<Looked, AdminError> {
+fn compare(brokers: &Brokers, topology: &Topology) -> Result<Inspection, AdminError> {
     let drained = Drained::among(topology, &brokers.topics()?);
     let mut found = Topics::new();
     for wanted in wanted::topics(topology, &drained) {
@@ -402,15 +385,15 @@ fn compare(brokers: &Brokers, topology: &Topology) -> Result<Looked, AdminError>
         }
     }
     let plan = Plan::of(topology, &drained, &found);
-    Ok(Looked {
+    Ok(Inspection {
         plan,
         found,
         drained,
     })
 }
 
-/// Only the broker knows whether we may, and what its own policies say.
-fn try_out(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError> {
+/// Sends each change as a validate-only request, since only the broker knows its ACLs and policies.
+fn validate_changes(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError> {
     for step in plan.steps_mut() {
         let tried = match &step.change {
             Change::Keep { .. }
@@ -438,7 +421,7 @@ fn try_out(brokers: &Brokers, plan: &mut Plan) -> Result<(), AdminError> {
 fn refuse(step: &mut Step, detail: String) {
     let problem = plan::Problem {
         text: detail,
-        hint: Some("ask the cluster's owner for the right to do it".to_owned()),
+        hint: Some("ask the cluster's administrator for the required ACL".to_owned()),
     };
     step.change = Change::Refuse(vec![problem]);
 }

@@ -1,21 +1,21 @@
-//! Named points in a worker's work at which a test has the process die, stop, panic or wait.
+//! Named points at which a test can kill, stop, panic or park a worker.
 //!
-//! Owns the closed list of the points and what is ordered at them. Part of builds with the feature `fail-points` only,
-//! which the tests switch on: without it `fail_point!` expands to nothing, and nothing reads the variable.
+//! Fail points exist only with the feature `fail-points`, which the tests enable. Without it,
+//! `fail_point!` expands to nothing and the environment variable is not read.
 //!
-//! The variable `REDRIVE_FAIL_POINT` holds orders, separated by commas, each `POINT[:N]=ACTION`: at the `N`-th passing of
-//! the point by this process, the first where no `N` is given, do `ACTION`:
+//! `REDRIVE_FAIL_POINT` holds comma-separated rules of the form `POINT[:N]=ACTION`. The action runs
+//! when the process reaches the point for the `N`-th time (default: 1).
 //!
-//! | action | what happens |
+//! | action | effect |
 //! |---|---|
-//! | `kill` | SIGKILL, as if by `kill -9`: nothing is unwound, flushed or closed |
-//! | `stop` | SIGSTOP: no thread is scheduled until SIGCONT comes |
+//! | `kill` | SIGKILL: nothing is unwound, flushed or closed |
+//! | `stop` | SIGSTOP: no thread runs until SIGCONT |
 //! | `panic` | the thread panics |
-//! | `park(FILE)` | makes `FILE`, and this one thread waits until it is gone |
+//! | `park(FILE)` | creates `FILE`, and this thread waits until it is deleted |
 //!
-//! Own code rather than the crate `fail` (0.5.1, of 2022): its names are texts in one global map, so that a point that is
-//! misspelled is passed for ever and nobody is told, and it can neither kill nor stop a process nor say that a point was
-//! reached.
+//! The crate `fail` (0.5.1, from 2022) is not used. Its names are strings in a global map, so a
+//! misspelled point is silently ignored. It also cannot kill or stop a process, or signal that a
+//! point was reached.
 
 // The feature is tested here, not in the expansion, so that the macro also works in other crates.
 

@@ -16,7 +16,8 @@ use redrive_topology::model::{
     Pipeline, Protocol, Start, Tier, TopicSettings, Topology, Workers,
 };
 
-/// Only the compiler can build a [`Topology`], so [`topology`] compiles this text and replaces the fields.
+/// Only the compiler can build a [`Topology`], so [`topology`] compiles this text and replaces the
+/// fields.
 const TEMPLATE: &str = r#"
 app = "t"
 kafka.bootstrap = ["127.0.0.1:1"]
@@ -36,7 +37,7 @@ pub fn kafka(bootstrap: &str) -> Kafka {
     }
 }
 
-/// A topology of that pipeline alone.
+/// Builds a topology with only this pipeline.
 pub fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
     let listen = SocketAddr::from(([127, 0, 0, 1], 0));
     let mut topology = Topology::compile(TEMPLATE, "fixture", &Process).expect("a valid topology");
@@ -61,7 +62,8 @@ pub fn topology(bootstrap: &str, pipeline: Pipeline) -> Topology {
     topology
 }
 
-/// Pipeline `<name>` of app `t`: reads `<name>.in`, writes `<name>.out`, with tiers of 5 s and 1 min.
+/// Pipeline `<name>` of app `t`: reads `<name>.in`, writes `<name>.out`, with tiers of 5 s and 1
+/// min.
 pub fn pipeline(name: &str) -> Pipeline {
     let delays = [
         ("5s", Duration::from_secs(5)),

@@ -1,7 +1,7 @@
-//! Kafka: the only home of the client library.
+//! All of redrive's Kafka clients.
 //!
-//! Owns every client, what they are configured with, and the translation between their types and the core's. Decides
-//! nothing about a record. No signature outside this module mentions a type of the client library.
+//! This crate creates and configures the clients and converts between their types and the core's.
+//! It makes no decisions about records. No signature outside this crate mentions an `rdkafka` type.
 
 pub mod admin;
 pub mod client;

@@ -1,9 +1,9 @@
-//! The transactor: a thread that carries out the transactions of one worker, whole and one after another.
+//! The transactor: a thread that executes one worker's transactions in sequence.
 //!
-//! Owns the worker's two transactional producers and takes them in turn, which hides the time that one of them waits for
-//! the markers of its last transaction. Decides nothing: what a transaction holds is the core's, and so is what follows
-//! from its result. Producers are initialised before the first transaction, so that what this worker's past left open
-//! is ended before anything is read.
+//! It alternates between two transactional producers, which hides the wait for the previous
+//! transaction's markers. The core decides what a transaction contains and how to react to its
+//! result. The producers are initialised first, so that a predecessor's open transactions end
+//! before anything is read.
 
 use std::fmt;
 use std::sync::Arc;
@@ -21,7 +21,7 @@ use redrive_core::position::{CommitMark, Offset, Partition, TopicName};
 use redrive_telemetry::Telemetry;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// Between two tries to learn an outcome, of which the first failed at once.
+/// Backoff between attempts to resolve an unknown outcome.
 const PAUSE: Duration = Duration::from_secs(1);
 
 mod execute;
@@ -34,100 +34,74 @@ use marks::{Marks, MarksError};
 pub use producer_pair::Patience;
 use producer_pair::{HealError, Slots};
 
-/// What a transactor needs to know.
+/// The settings of a transactor.
 #[derive(Clone, Debug)]
 pub struct TransactorSettings {
-    /// Where Kafka is.
     pub kafka: Kafka,
-    /// The pipeline whose topics it writes.
     pub pipeline: Arc<Pipeline>,
-    /// The topic that tells what operators did.
+    /// The audit topic.
     pub audit: TopicName,
-    /// What its transactional ids begin with: `<app>.<pipeline>.<instance>.<thread>`; the producer's slot is added.
+    /// The transactional id prefix, `<app>.<pipeline>.<instance>.<thread>`. The producer's slot is
+    /// appended.
     pub transactional_id: String,
-    /// The smallest `max.message.bytes` of the topics it writes: the most bytes that go out in one batch, since the
-    /// broker measures batches, not records.
+    /// The smallest `max.message.bytes` of the topics written. It caps the batch size, since the
+    /// broker limits batches, not records.
     pub batch_bytes: usize,
 }
 
-/// What a transactor answers.
+/// A message from the transactor to the worker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Answer {
-    /// To [`Transactor::transact`], before its answer, where it holds records behind their keys.
+    /// Precedes the result of [`Transactor::transact`] if the transaction stores held records.
     Stored {
-        /// Which transaction.
         transaction: TransactionId,
-        /// The places of their writes, with their offsets.
+        /// The index and offset of each such write.
         offsets: Vec<(usize, Offset)>,
     },
-    /// To [`Transactor::transact`].
+    /// The result of [`Transactor::transact`].
     Transacted {
-        /// Which transaction.
         transaction: TransactionId,
-        /// How it ended.
         result: TransactionResult,
     },
-    /// To [`Transactor::read_back`], before its answer: it was tried in vain, and is tried again.
-    NotYet {
-        /// Which transaction is in doubt.
-        transaction: TransactionId,
-    },
-    /// To [`Transactor::read_back`].
+    /// An attempt of [`Transactor::read_back`] failed and will be retried.
+    NotYet { transaction: TransactionId },
+    /// The result of [`Transactor::read_back`].
     ReadBack {
-        /// Which transaction was in doubt.
         transaction: TransactionId,
-        /// The mark of each of its tasks as committed now.
+        /// The currently committed mark of each task in the transaction.
         marks: Vec<(Partition, Option<CommitMark>)>,
     },
-    /// It cannot go on and has ended; the process must, too.
-    Fatal {
-        /// Why.
-        detail: String,
-    },
+    /// The transactor has failed permanently, and the process must exit.
+    Fatal { detail: String },
 }
 
 /// A transactor cannot be started.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransactorError {
-    /// The client refuses its settings.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// The brokers refuse who we say we are.
+    /// Authentication failed.
     #[error(
-        "the brokers refuse the login: {detail}\nhint: look at `sasl.*` and `ssl.*` under [kafka.properties]"
+        "authentication failed: {detail}\nhint: check `sasl.*` and `ssl.*` under [kafka.properties]"
     )]
-    Authentication {
-        /// The client's words.
-        detail: String,
-    },
+    Authentication { detail: String },
     /// The transactional id may not be used as configured.
     #[error(
         "the transactional id `{id}` cannot be used: {detail}\nhint: it needs WRITE and DESCRIBE on transactional ids"
     )]
-    Refused {
-        /// The id.
-        id: String,
-        /// The client's words.
-        detail: String,
-    },
+    Refused { id: String, detail: String },
     /// No broker answered in time.
     #[error(
-        "no producer `{id}` within `{seconds}` s: {detail}\nhint: are the brokers of `bootstrap` up and reachable?"
+        "cannot initialise the producer `{id}` within {seconds} s: {detail}\nhint: are the brokers of `bootstrap` up and reachable?"
     )]
     Unreachable {
-        /// The id.
         id: String,
-        /// How long it was tried.
         seconds: u64,
-        /// The client's words.
         detail: String,
     },
-    /// The system gives no thread.
-    #[error("no thread for the transactor: {detail}")]
-    Thread {
-        /// The system's words.
-        detail: String,
-    },
+    /// A thread could not be spawned.
+    #[error("cannot spawn a thread for the transactor: {detail}")]
+    Thread { detail: String },
 }
 
 /// The handle of a running transactor.
@@ -139,8 +113,9 @@ enum Job {
 }
 
 impl Transactor {
-    /// Initialises both producers, which fences what this worker's past left behind, and starts the thread. Blocks until
-    /// the brokers answered, or `waits`, asked twice a second with the client's words, gives up.
+    /// Initialises both producers, which fences this worker's predecessor, and starts the thread.
+    /// Blocks until the brokers respond or `waits` gives up. `waits` is called twice a second with
+    /// the latest error.
     pub fn start(
         settings: TransactorSettings,
         epochs: Arc<Epochs>,
@@ -167,19 +142,19 @@ impl Transactor {
         })
     }
 
-    /// Has one transaction carried out, with the group's metadata as captured when it was formed. Answered by
+    /// Queues a transaction, with the group metadata captured when it was built. The result is
     /// [`Answer::Transacted`].
     pub fn transact(&self, transaction: Box<Transaction>, group: GroupMetadata) {
         self.0.order(Job::Transact(transaction, group));
     }
 
-    /// After [`TransactionResult::Unknown`]: has the producer made anew and then the committed marks fetched. Tried until
-    /// it succeeds. Answered by [`Answer::ReadBack`].
+    /// Resolves [`TransactionResult::Unknown`]: recreates the producer, then fetches the committed
+    /// marks. Retries until it succeeds. The result is [`Answer::ReadBack`].
     pub fn read_back(&self, transaction: TransactionId, partitions: Vec<Partition>) {
         self.0.order(Job::ReadBack(transaction, partitions));
     }
 
-    /// Carries out what was ordered and ends. A read-back that does not succeed is given up, and so is a call that does not return.
+    /// Finishes the queued jobs and stops. Abandons a failing read-back or a hung call.
     pub fn end(self) {
         drop(self);
     }
@@ -191,7 +166,7 @@ impl fmt::Debug for Transactor {
     }
 }
 
-/// What the transactor's thread owns.
+/// The state of the transactor thread.
 struct Work {
     settings: Arc<TransactorSettings>,
     slots: Slots,
@@ -203,7 +178,8 @@ struct Work {
 impl Work {
     fn run(mut self, inbox: &Receiver<Job>, answer: &dyn Fn(Answer)) {
         for job in inbox {
-            // Borrowed: its records are freed behind the answer, while the worker forms the next transaction.
+            // Borrowed, so that the records are freed after the result is sent, while the worker
+            // builds the next transaction.
             let answered = match job {
                 Job::Transact(ref transaction, ref group) => self
                     .carry_out(transaction, group, answer)
@@ -230,10 +206,10 @@ impl Work {
         }
     }
 
-    /// `None`: told to end before it was known.
+    /// Returns `None` if shutdown began before the marks were known.
     #[expect(
         clippy::type_complexity,
-        reason = "the shape of the answer, maybe missing, maybe fatal"
+        reason = "the marks may be absent, and the error is fatal"
     )]
     fn marks_of(
         &mut self,
@@ -241,8 +217,8 @@ impl Work {
         not_yet: &mut dyn FnMut(),
     ) -> Result<Option<Vec<(Partition, Option<CommitMark>)>>, Fatal> {
         loop {
-            // The order matters: a producer made anew has ended the transaction in doubt, one way or the other, and only
-            // then do the committed offsets say which.
+            // The order matters. Recreating the producer commits or aborts the transaction in
+            // doubt, and only then do the committed offsets show which.
             let detail = match self.slots.heal(&self.ending) {
                 Ok(()) => match self.marks.committed(partitions) {
                     Ok(marks) => return Ok(Some(marks)),
@@ -262,7 +238,7 @@ impl Work {
     }
 }
 
-/// The transactor cannot go on.
+/// A permanent failure of the transactor.
 struct Fatal(String);
 
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Questions and orders to the brokers about topics, one after another.
+//! Sequential, blocking admin requests about topics.
 
 use std::collections::BTreeSet;
 use std::pin::pin;
@@ -24,30 +24,29 @@ use crate::client::stopwatch::Stopwatch;
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
-/// One question. The first one also connects.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
+/// Timeout of one request. The first request also has to connect.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Between two questions of which the first came too early.
+/// Backoff between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// What one look at a topic gave.
-enum Seen {
-    Fully(Found),
-    /// It is there, but not everywhere yet; with the broker's words.
-    InTheMaking(String),
+enum DescribeOutcome {
+    Complete(Found),
+    /// The topic exists, but its metadata has not reached every broker. Holds the broker's error.
+    Creating(String),
 }
 
-/// Whether an order is only tried: the brokers check it and change nothing.
+/// Whether the brokers only validate a request, without applying it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Trial {
     Yes,
     No,
 }
 
-/// Connections to the brokers.
 pub(super) struct Brokers {
     client: Moored<AdminClient<Refusals>>,
-    /// Asks first, and hears why it is turned away: nobody takes an admin client's errors off its queue.
+    /// Sends the first request and receives connection errors. An admin client's error queue is
+    /// never polled.
     listener: Moored<BaseConsumer<Refusals>>,
 }
 
@@ -61,7 +60,8 @@ impl Brokers {
         })
     }
 
-    /// Whether any broker answers a question within `bound`; about this topic, since a cluster may have many.
+    /// Checks that a broker responds within `bound`. Requests one topic, since a cluster may have
+    /// many.
     pub(super) fn reach(
         &self,
         topic: Option<&TopicName>,
@@ -73,13 +73,13 @@ impl Brokers {
         asked.map(drop).map_err(|error| self.unreachable(error))
     }
 
-    /// Waits until any broker answers. A login that is refused is told at once.
+    /// Waits until a broker responds. Fails immediately on an authentication error.
     pub(super) fn greet(&self, topic: Option<&TopicName>) -> Result<(), AdminError> {
         let clock = Stopwatch::start();
         loop {
-            // Ever longer, for brokers that are far away.
-            match self.reach(topic, clock.elapsed().clamp(PAUSE * 5, ANSWER_WITHIN / 5)) {
-                Err(AdminError::Unreachable { .. }) if clock.left_of(ANSWER_WITHIN).is_some() => {
+            // The timeout grows, to allow for high-latency brokers.
+            match self.reach(topic, clock.elapsed().clamp(PAUSE * 5, REQUEST_TIMEOUT / 5)) {
+                Err(AdminError::Unreachable { .. }) if clock.left_of(REQUEST_TIMEOUT).is_some() => {
                     thread::sleep(PAUSE)
                 }
                 answer => return answer,
@@ -87,42 +87,42 @@ impl Brokers {
         }
     }
 
-    /// What the brokers show of a topic. One that is just being made is waited for.
+    /// Describes a topic. Waits if the topic is still being created.
     pub(super) fn look(&self, topic: &TopicName) -> Result<Found, AdminError> {
         let clock = Stopwatch::start();
         loop {
-            match self.look_once(topic)? {
-                Seen::Fully(found) => return Ok(found),
-                Seen::InTheMaking(_) if clock.left_of(ANSWER_WITHIN).is_some() => {
+            match self.describe_once(topic)? {
+                DescribeOutcome::Complete(found) => return Ok(found),
+                DescribeOutcome::Creating(_) if clock.left_of(REQUEST_TIMEOUT).is_some() => {
                     thread::sleep(PAUSE)
                 }
-                Seen::InTheMaking(detail) => return Ok(Found::Hidden { detail }),
+                DescribeOutcome::Creating(detail) => return Ok(Found::Hidden { detail }),
             }
         }
     }
 
-    fn look_once(&self, topic: &TopicName) -> Result<Seen, AdminError> {
+    fn describe_once(&self, topic: &TopicName) -> Result<DescribeOutcome, AdminError> {
         let metadata = self
             .listener
-            .fetch_metadata(Some(topic.as_str()), ANSWER_WITHIN)
+            .fetch_metadata(Some(topic.as_str()), REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))?;
         let Some(found) = metadata
             .topics()
             .iter()
             .find(|found| found.name() == topic.as_str())
         else {
-            return Ok(Seen::Fully(Found::Missing));
+            return Ok(DescribeOutcome::Complete(Found::Missing));
         };
         match found.error().map(RDKafkaErrorCode::from) {
             None => {}
             Some(RDKafkaErrorCode::UnknownTopicOrPartition | RDKafkaErrorCode::UnknownTopic) => {
-                return Ok(Seen::Fully(Found::Missing));
+                return Ok(DescribeOutcome::Complete(Found::Missing));
             }
             Some(making @ RDKafkaErrorCode::LeaderNotAvailable) => {
-                return Ok(Seen::InTheMaking(making.to_string()));
+                return Ok(DescribeOutcome::Creating(making.to_string()));
             }
             Some(other) => {
-                return Ok(Seen::Fully(Found::Hidden {
+                return Ok(DescribeOutcome::Complete(Found::Hidden {
                     detail: other.to_string(),
                 }));
             }
@@ -135,27 +135,27 @@ impl Brokers {
             .min()
             .unwrap_or(0);
         Ok(match self.describe(Resource::Topic(topic.as_str()))? {
-            Ok(config) => Seen::Fully(Found::Present {
+            Ok(config) => DescribeOutcome::Complete(Found::Present {
                 partitions,
                 replicas,
                 config,
             }),
-            // The broker that answered has not heard of it yet.
+            // The topic's metadata has not reached this broker yet.
             Err(making @ RDKafkaErrorCode::UnknownTopicOrPartition) => {
-                Seen::InTheMaking(making.to_string())
+                DescribeOutcome::Creating(making.to_string())
             }
-            Err(code) => Seen::Fully(Found::ConfigHidden {
+            Err(code) => DescribeOutcome::Complete(Found::ConfigHidden {
                 partitions,
                 detail: code.to_string(),
             }),
         })
     }
 
-    /// The names of all topics that we may see.
+    /// Lists all topics that the principal may describe.
     pub(super) fn topics(&self) -> Result<BTreeSet<String>, AdminError> {
         let metadata = self
             .listener
-            .fetch_metadata(None, ANSWER_WITHIN)
+            .fetch_metadata(None, REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))?;
         Ok(metadata
             .topics()
@@ -164,7 +164,7 @@ impl Brokers {
             .collect())
     }
 
-    /// How many records of a topic the group of a pipeline has not read, at most: markers of transactions count.
+    /// Returns an upper bound of the group's lag on a topic. Transaction markers are included.
     pub(super) fn waiting(
         &self,
         kafka: &Kafka,
@@ -180,13 +180,13 @@ impl Brokers {
         for partition in (0..).take(partitions) {
             list.add_partition(topic, partition);
         }
-        // Read first: an end that is read later is never before them.
+        // Fetch committed offsets first, so that the end offsets cannot be lower.
         let clock = Stopwatch::start();
         let committed = loop {
-            match group.committed_offsets(list.clone(), ANSWER_WITHIN) {
+            match group.committed_offsets(list.clone(), REQUEST_TIMEOUT) {
                 Ok(committed) => break committed,
-                // The group's coordinator may just be moving, or coming to be.
-                Err(_) if clock.left_of(ANSWER_WITHIN).is_some() => thread::sleep(PAUSE),
+                // The group coordinator may be moving or loading.
+                Err(_) if clock.left_of(REQUEST_TIMEOUT).is_some() => thread::sleep(PAUSE),
                 Err(error) => return Err(self.unreachable(error)),
             }
         };
@@ -194,7 +194,7 @@ impl Brokers {
         for element in committed.elements() {
             element.error().map_err(unreachable)?;
             let (start, end) = group
-                .fetch_watermarks(topic, element.partition(), ANSWER_WITHIN)
+                .fetch_watermarks(topic, element.partition(), REQUEST_TIMEOUT)
                 .map_err(unreachable)?;
             let from = if let Offset::Offset(offset) = element.offset() {
                 offset.max(start)
@@ -206,7 +206,8 @@ impl Brokers {
         Ok(waiting)
     }
 
-    /// Makes a topic. One that is there meanwhile is as good as made: it is looked at again.
+    /// Creates a topic. `TopicAlreadyExists` counts as success, since the caller describes it
+    /// again.
     pub(super) fn create(&self, topic: &str, new: &New, trial: Trial) -> Result<(), AdminError> {
         let partitions = i32::try_from(new.partitions).unwrap_or(i32::MAX);
         // -1: the broker's default.
@@ -216,16 +217,15 @@ impl Brokers {
             |order, (name, value)| order.set(name, value),
         );
         let answer = block_on(self.client.create_topics([&order], &options(trial)));
-        self.judge(topic, answer, &[RDKafkaErrorCode::TopicAlreadyExists])
+        self.check_results(topic, answer, &[RDKafkaErrorCode::TopicAlreadyExists])
     }
 
-    /// Gives a topic more partitions.
     pub(super) fn grow(&self, topic: &str, to: usize, trial: Trial) -> Result<(), AdminError> {
         let answer = block_on(
             self.client
                 .create_partitions([&NewPartitions::new(topic, to)], &options(trial)),
         );
-        self.judge(topic, answer, &[])
+        self.check_results(topic, answer, &[])
     }
 
     /// Raises `max.message.bytes` of a topic, and leaves its other settings unchanged.
@@ -247,15 +247,16 @@ impl Brokers {
         })
     }
 
-    /// `offsets.retention.minutes` of a broker; `None` where it does not say or we may not ask. Whatever the question is
-    /// about, its answer names the brokers; it is about this topic, since a cluster may have many.
+    /// Returns a broker's `offsets.retention.minutes`, or `None` if it is unavailable or denied.
+    ///
+    /// `topic` only keeps the metadata response small. Any response lists the brokers.
     pub(super) fn offsets_retention(
         &self,
         topic: Option<&TopicName>,
     ) -> Result<Option<Duration>, AdminError> {
         let metadata = self
             .listener
-            .fetch_metadata(topic.map(TopicName::as_str), ANSWER_WITHIN)
+            .fetch_metadata(topic.map(TopicName::as_str), REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))?;
         let Some(broker) = metadata.brokers().first() else {
             return Ok(None);
@@ -269,8 +270,7 @@ impl Brokers {
         Ok(minutes.map(|minutes| Duration::from_secs(minutes.saturating_mul(60))))
     }
 
-    /// After which silence a group that the brokers lead (KIP-848) gives a member up; `None` where they do not say or we
-    /// may not ask.
+    /// Returns the session timeout of a KIP-848 group, or `None` if it is unavailable or denied.
     pub(super) fn group_session(&self, group: &str) -> Result<Option<Duration>, AdminError> {
         let Ok(config) = self.describe(Resource::Group(group))? else {
             return Ok(None);
@@ -290,11 +290,11 @@ impl Brokers {
         resource: Resource<'_>,
         request: Request<'_>,
     ) -> Result<Response, AdminError> {
-        configs::request(self.client.inner(), resource, request, ANSWER_WITHIN)
+        configs::request(self.client.inner(), resource, request, REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(error))
     }
 
-    fn judge(
+    fn check_results(
         &self,
         topic: &str,
         answer: Result<Vec<TopicResult>, KafkaError>,
@@ -320,14 +320,14 @@ impl Brokers {
     }
 }
 
-/// Why a question got no answer, by what the client that asked has heard.
+/// Explains a failed request, using the connection errors that the client has recorded.
 pub(crate) fn unreachable(listener: &BaseConsumer<Refusals>, source: &KafkaError) -> AdminError {
-    // An error that waits there is handed to the context when it is taken.
+    // Polling passes queued errors to the context.
     while listener.poll(Duration::from_millis(10)).is_some() {}
-    let Words {
+    let ConnectionErrors {
         authentication,
         last,
-    } = listener.context().words();
+    } = listener.context().errors();
     match (authentication, last) {
         (Some(detail), _) => AdminError::Authentication { detail },
         (None, Some(last)) => AdminError::Unreachable {
@@ -341,16 +341,16 @@ pub(crate) fn unreachable(listener: &BaseConsumer<Refusals>, source: &KafkaError
 
 fn options(trial: Trial) -> AdminOptions {
     let options = AdminOptions::new()
-        .request_timeout(Some(ANSWER_WITHIN))
-        .operation_timeout(Some(ANSWER_WITHIN));
+        .request_timeout(Some(REQUEST_TIMEOUT))
+        .operation_timeout(Some(REQUEST_TIMEOUT));
     match trial {
         Trial::Yes => options.validate_only(true),
         Trial::No => options,
     }
 }
 
-/// Waits for an answer on this thread; the client's own thread wakes it. Needs no runtime, so it can be called from within
-/// one and without one.
+/// Blocks this thread on a future that a librdkafka thread completes. Works with or without an
+/// async runtime.
 pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     struct Unpark(Thread);
     impl Wake for Unpark {
@@ -369,21 +369,20 @@ pub(crate) fn block_on<F: Future>(future: F) -> F::Output {
     }
 }
 
-/// Remembers why the brokers turned us away, or were not reached: the calls themselves only run out of time.
+/// Records authentication and connection errors. The failed calls themselves only report a timeout.
 #[derive(Debug, Default)]
-pub(crate) struct Refusals(Mutex<Words>);
+pub(crate) struct Refusals(Mutex<ConnectionErrors>);
 
-/// The client's words.
 #[derive(Clone, Debug, Default)]
-struct Words {
-    /// Why the brokers do not believe who we say we are.
+struct ConnectionErrors {
+    /// The last authentication error.
     authentication: Option<String>,
-    /// Of the last error of a connection.
+    /// The last connection error.
     last: Option<String>,
 }
 
 impl Refusals {
-    fn words(&self) -> Words {
+    fn errors(&self) -> ConnectionErrors {
         self.0
             .lock()
             .unwrap_or_else(PoisonError::into_inner)
@@ -400,14 +399,14 @@ impl ClientContext for Refusals {
 
     fn error(&self, error: KafkaError, reason: &str) {
         tracing::debug!(client = "admin", %error, "{reason}");
-        let mut words = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut errors = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         match error.rdkafka_error_code() {
             Some(RDKafkaErrorCode::Authentication | RDKafkaErrorCode::SaslAuthenticationFailed) => {
-                words.authentication = Some(reason.to_owned());
+                errors.authentication = Some(reason.to_owned());
             }
-            // Says only how many are gone, after each of them has said why.
+            // This only gives a count. Each broker has already reported its own error.
             Some(RDKafkaErrorCode::AllBrokersDown) => {}
-            Some(_) | None => words.last = Some(reason.to_owned()),
+            Some(_) | None => errors.last = Some(reason.to_owned()),
         }
     }
 }

@@ -1,4 +1,5 @@
-//! Tiers that the ladder does not have and whose topics exist: read until they are empty, never written.
+//! Tiers that were removed from the retry schedule but whose topics still exist. They are read
+//! until empty and never written.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -10,12 +11,13 @@ use redrive_topology::model::{Cleanup, OwnTopic, Pipeline, Tier, Topology};
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Drained {
     tiers: BTreeMap<String, Vec<Tier>>,
-    /// Topics that bear the name of a tier which has another topic, with that one: nobody reads them.
+    /// Pairs of an unread topic that has a tier's default name, and the topic that the tier really
+    /// uses.
     shadowed: Vec<(TopicName, TopicName)>,
 }
 
 impl Drained {
-    /// What of these topics is a tier of a pipeline that its ladder does not have.
+    /// Finds the tier topics among `topics` that are not in their pipeline's retry schedule.
     pub(super) fn among(topology: &Topology, topics: &BTreeSet<String>) -> Self {
         let mut found = Self::default();
         for pipeline in &topology.pipelines {
@@ -27,12 +29,12 @@ impl Drained {
         found
     }
 
-    /// The same for one pipeline.
+    /// Finds the tiers to drain for one pipeline.
     pub(crate) fn tiers_among(pipeline: &Pipeline, topics: &BTreeSet<String>) -> Vec<Tier> {
         Self::default().of_pipeline(pipeline, topics)
     }
 
-    /// Those of a pipeline, by their delay.
+    /// Returns a pipeline's tiers to drain, sorted by delay.
     pub fn of(&self, pipeline: &str) -> &[Tier] {
         self.tiers.get(pipeline).map_or(&[], Vec::as_slice)
     }
@@ -92,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_bears_the_name_of_a_tier_is_drained_where_the_ladder_lacks_it() {
+    fn a_tier_topic_missing_from_the_schedule_is_drained() {
         let found = drained(&[
             "t.p.retry.5s",
             "t.p.retry.2h",
@@ -109,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_with_another_spelling_or_of_another_pipeline_is_not() {
+    fn other_spellings_and_other_pipelines_are_not_drained() {
         assert_eq!(
             drained(&[
                 "t.p.retry.60s",

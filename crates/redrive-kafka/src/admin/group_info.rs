@@ -1,4 +1,4 @@
-//! What a command can see of a pipeline without asking a worker: its group.
+//! Inspects a pipeline's consumer group without contacting a worker.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -15,18 +15,16 @@ use crate::client::stopwatch::Stopwatch;
 use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// Longer than a transaction of a killed worker stays open by default.
+/// Exceeds the default time that a killed worker's transaction stays open.
 pub(crate) const WITHIN: Duration = Duration::from_secs(60);
-/// Between two tries.
 pub(crate) const PAUSE: Duration = Duration::from_millis(100);
-/// The group of a pipeline, seen from outside.
+/// A client that inspects a pipeline's consumer group without joining it.
 pub struct Group<'a> {
     pipeline: &'a Pipeline,
     consumer: Moored<BaseConsumer<Refusals>>,
 }
 
 impl<'a> Group<'a> {
-    /// Makes the client.
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let config = config::lane_consumer(kafka, pipeline);
         Ok(Self {
@@ -35,11 +33,15 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// Whether it has members. The client's list of groups describes only the classic protocol, but under both a broker
-    /// refuses an outsider's offset while there are members. Otherwise it refuses this one for its metadata, which is beyond
-    /// `offset.metadata.max.bytes` (4096); and no offset of the state topic is ever used.
+    /// Returns whether the group has members.
+    ///
+    /// librdkafka's group list only covers the classic protocol, so this probes with an offset
+    /// commit. Under both protocols, a broker rejects a non-member's commit while the group has
+    /// members. Otherwise it rejects the probe because the metadata exceeds
+    /// `offset.metadata.max.bytes` (4096). Offsets of the state topic are never used, so an
+    /// accepted probe is harmless.
     pub fn has_members(&self) -> Result<bool, AdminError> {
-        self.patiently(|| {
+        self.with_retries(|| {
             let mut list = TopicPartitionList::new();
             let mut probe = list.add_partition(self.pipeline.state.name.as_str(), 0);
             probe.set_offset(ClientOffset::Offset(0))?;
@@ -55,13 +57,13 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// Its stable offsets in the first partitions of a topic.
+    /// Fetches the group's stable offsets for the first `partitions` partitions of a topic.
     pub fn offsets(
         &self,
         topic: &TopicName,
         partitions: usize,
     ) -> Result<BTreeMap<Partition, Offset>, AdminError> {
-        self.patiently(|| {
+        self.with_retries(|| {
             found(
                 &self
                     .consumer
@@ -70,13 +72,13 @@ impl<'a> Group<'a> {
         })
     }
 
-    /// The coordinator may just be moving, or coming to be.
-    fn patiently<T>(&self, ask: impl Fn() -> KafkaResult<T>) -> Result<T, AdminError> {
+    /// Retries, since the coordinator may be moving or loading.
+    fn with_retries<T>(&self, ask: impl Fn() -> KafkaResult<T>) -> Result<T, AdminError> {
         until_answered(ask).map_err(|error| unreachable(&self.consumer, &error))
     }
 }
 
-/// Asks again and again, for a minute at most.
+/// Retries `ask` for up to a minute.
 pub fn until_answered<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
     let clock = Stopwatch::start();
     loop {
@@ -87,7 +89,7 @@ pub fn until_answered<T, E>(ask: impl Fn() -> Result<T, E>) -> Result<T, E> {
     }
 }
 
-/// The first partitions of a topic.
+/// Lists the first `partitions` partitions of a topic.
 fn listed(topic: &TopicName, partitions: usize) -> TopicPartitionList {
     let mut list = TopicPartitionList::new();
     for partition in (0..).take(partitions) {
@@ -96,7 +98,7 @@ fn listed(topic: &TopicName, partitions: usize) -> TopicPartitionList {
     list
 }
 
-/// The partitions of an answer that have an offset.
+/// Extracts the partitions that have an offset from a response.
 pub(crate) fn found(list: &TopicPartitionList) -> KafkaResult<BTreeMap<Partition, Offset>> {
     let mut all = BTreeMap::new();
     for found in list.elements() {

@@ -1,6 +1,6 @@
-//! What the brokers know of the lanes of a pipeline: offsets, retention, the time of a record.
+//! Fetches the offsets, retention and record timestamps of a pipeline's lanes.
 //!
-//! Joins no group and writes nothing. What the offsets mean is not decided here.
+//! This module joins no group, writes nothing and does not interpret the offsets.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -30,45 +30,46 @@ mod retention;
 pub use peek::{Isolation, Peek, Peeked};
 pub use retention::Retention;
 
-/// One question to the brokers. The first one also connects.
+/// Timeout of one request. The first request also has to connect.
 pub(crate) const WITHIN: Duration = Duration::from_secs(5);
 
-/// A retention that was raised in an incident shows within this.
-const RETENTION_EVERY: Duration = Duration::from_secs(60);
+/// Refresh interval for retention settings, which an operator may raise during an incident.
+const RETENTION_REFRESH: Duration = Duration::from_secs(60);
 
-/// The client searches its whole question for each partition of an answer: the cost grows with the square of this.
-const COMMITTED_AT_ONCE: usize = 1_000;
+/// Partitions per `OffsetFetch`. librdkafka scans the whole request for each partition of the
+/// response, so the cost is quadratic.
+const OFFSET_FETCH_BATCH: usize = 1_000;
 
 type Client = Moored<BaseConsumer<Refusals>>;
 
-/// The log of one partition of a lane, and where the group stands in it.
+/// The log offsets and the committed offset of one lane partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Offsets {
-    /// S.
+    /// The log start offset.
     pub start: Offset,
-    /// C, read before the others.
+    /// The committed offset, fetched before the others.
     pub committed: Option<Offset>,
-    /// D, where a tier has anything that is not due.
+    /// The first offset of a tier that is not due yet.
     pub first_waiting: Option<Offset>,
-    /// L.
+    /// The last stable offset.
     pub stable: Offset,
-    /// H.
+    /// The high watermark.
     pub high: Offset,
 }
 
-/// One look at all lanes.
+/// A snapshot of the offsets of all lanes.
 #[derive(Clone, Debug, Default)]
 pub struct Reading {
-    /// The partitions of each lane whose topic is there.
+    /// The partition count of each lane whose topic exists.
     pub partitions: BTreeMap<Lane, usize>,
-    /// Of those that have a leader.
+    /// Only partitions that have a leader.
     pub offsets: BTreeMap<LaneId, Offsets>,
     pub marks: BTreeMap<Partition, CommitMark>,
     pub retention: BTreeMap<Lane, Retention>,
 }
 
 impl Reading {
-    /// One for each partition of the source.
+    /// Returns one task per source partition.
     pub fn tasks(&self) -> impl Iterator<Item = Partition> + use<> {
         (0..)
             .take(self.partitions.get(&Lane::Source).copied().unwrap_or(0))
@@ -76,14 +77,14 @@ impl Reading {
     }
 }
 
-/// The clients that look at one pipeline.
+/// Fetches the offsets of one pipeline.
 pub struct Gauge {
     kafka: Kafka,
     pipeline: Pipeline,
     stable: Client,
-    /// Waits for no open transaction.
+    /// Uses `read_uncommitted`, so it does not wait for open transactions.
     impatient: Client,
-    /// As of the last reading.
+    /// The leaders at the last snapshot.
     leaders: BTreeMap<Lane, raw::Leaders>,
     retention: BTreeMap<Lane, Retention>,
     described: Option<Stopwatch>,
@@ -93,7 +94,6 @@ pub struct Gauge {
 }
 
 impl Gauge {
-    /// Makes the clients; nothing is asked yet.
     pub fn open(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, SettingsError> {
         Ok(Self {
             stable: client(kafka, pipeline, Isolation::Committed)?,
@@ -108,17 +108,19 @@ impl Gauge {
         })
     }
 
-    /// After the first reading it has the tiers that are only drained.
+    /// After the first snapshot, this includes the tiers that are being drained.
     pub const fn pipeline(&self) -> &Pipeline {
         &self.pipeline
     }
 
-    /// Has them looked for again within a minute. That asks for all topics of the cluster.
+    /// Schedules a new search for drained tiers within a minute. The search lists all topics of the
+    /// cluster.
     pub const fn look_for_tiers(&mut self) {
         self.looks_for_tiers = true;
     }
 
-    /// The group's offsets, then four `ListOffsets` requests to each leader, together. `now` is asked between the two.
+    /// Fetches the group's offsets, then sends four concurrent `ListOffsets` requests to each
+    /// leader. Calls `now` between the two steps.
     pub fn read(&mut self, mut now: impl FnMut() -> Timestamp) -> Result<Reading, AdminError> {
         let clock = Stopwatch::start();
         loop {
@@ -129,7 +131,7 @@ impl Gauge {
             self.is_failing = read.is_err();
             match read {
                 Ok(reading) => return Ok(reading),
-                // A leader or the coordinator may just be moving.
+                // A leader or the coordinator may be moving.
                 Err(_) if clock.left_of(WITHIN).is_some() => {
                     thread::sleep(clock.elapsed().clamp(PAUSE, WITHIN / 5))
                 }
@@ -140,7 +142,8 @@ impl Gauge {
 
     fn attempt(&mut self, now: &mut impl FnMut() -> Timestamp) -> KafkaResult<Reading> {
         if self.is_failing {
-            // While a description of topics waits for a broker the client connects without any pause; for this it keeps its pauses.
+            // librdkafka reconnects without backoff while a `DescribeTopics` waits for a broker. A
+            // metadata request keeps the backoff.
             let source = Some(self.pipeline.source.as_str());
             [&self.impatient, &self.stable]
                 .into_iter()
@@ -148,7 +151,7 @@ impl Gauge {
         }
         let describes = self
             .described
-            .is_none_or(|since| since.elapsed() >= RETENTION_EVERY);
+            .is_none_or(|since| since.elapsed() >= RETENTION_REFRESH);
         if describes && self.looks_for_tiers {
             let all = self.impatient.fetch_metadata(None, WITHIN)?;
             let names: BTreeSet<_> = all
@@ -188,7 +191,7 @@ impl Gauge {
         if ids.is_empty() {
             return Ok(reading);
         }
-        // A reading of nothing would look like no lag.
+        // An empty snapshot would look like zero lag.
         if self
             .leaders
             .values()
@@ -200,7 +203,7 @@ impl Gauge {
             ));
         }
         let mut committed = BTreeMap::new();
-        for ids in ids.chunks(COMMITTED_AT_ONCE) {
+        for ids in ids.chunks(OFFSET_FETCH_BATCH) {
             committed.extend(self.committed(ids, &mut reading.marks)?);
         }
         let (this, now) = (&*self, now());
@@ -231,7 +234,7 @@ impl Gauge {
         Ok(reading)
     }
 
-    /// The first offset that is due at a time or later, of those lanes that are tiers and have one.
+    /// Returns, for each tier lane that has one, the first offset that is due at `time` or later.
     pub fn first_due_from(
         &self,
         ids: &[LaneId],
@@ -255,7 +258,7 @@ impl Gauge {
         )
     }
 
-    /// Both clients ask, and so both learn of new leaders and partitions.
+    /// Uses both clients, so that both learn of new leaders and partitions.
     fn leaders(&self) -> KafkaResult<BTreeMap<Lane, raw::Leaders>> {
         let lanes = || self.pipeline.policy.lanes();
         let names: Vec<_> = lanes().map(|lane| self.pipeline.lane_topic(lane)).collect();
@@ -291,11 +294,12 @@ impl Gauge {
         at: impl Iterator<Item = (LaneId, ClientOffset)>,
     ) -> KafkaResult<BTreeMap<LaneId, Offset>> {
         let leader = |id: LaneId| *self.leaders.get(&id.lane)?.get(&id.partition)?;
-        // A question of which no partition has a leader is an error to the client.
+        // librdkafka fails a request in which no partition has a leader.
         let led = at.filter_map(|asked| Some((leader(asked.0)?, asked)));
-        let answers = together(portions::of(led), |portion| {
+        let answers = run_concurrently(portions::of(led), |portion| {
             let list = client.offsets_for_times(self.listed(portion.into_iter())?, WITHIN)?;
-            // Where the client has tried again by itself, it succeeds with the errors of its first try.
+            // After an internal retry, librdkafka reports success with the errors of the first
+            // attempt.
             let mut errors = list
                 .elements()
                 .into_iter()
@@ -351,8 +355,11 @@ impl Gauge {
     }
 }
 
-/// Asks all questions at once, the last one on this thread.
-fn together<Q: Send, A: Send>(mut questions: Vec<Q>, ask: impl Fn(Q) -> A + Sync) -> Vec<A> {
+/// Runs all requests concurrently, the last one on this thread.
+fn run_concurrently<Q: Send, A: Send>(
+    mut questions: Vec<Q>,
+    ask: impl Fn(Q) -> A + Sync,
+) -> Vec<A> {
     let last = questions.pop();
     thread::scope(|scope| {
         let others: Vec<_> = questions
@@ -380,7 +387,8 @@ fn client(
     )
 }
 
-/// A poll that does not wait serves one event, and does not say whether there was one: so many keep up with a client's logs.
+/// Yields enough iterations to keep up with a client's log events. A non-blocking poll serves one
+/// event and does not report whether there was one.
 pub(crate) fn polls() -> impl Iterator<Item = ()> {
     std::iter::repeat_n((), 64)
 }

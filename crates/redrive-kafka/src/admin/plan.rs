@@ -1,4 +1,4 @@
-//! What is to be done so that the brokers' topics are as a topology needs them.
+//! Plans the changes that make the cluster's topics match a topology.
 
 use std::collections::BTreeMap;
 use std::num::NonZeroU32;
@@ -12,42 +12,37 @@ use redrive_topology::model::{Cleanup, Topology};
 
 mod existing;
 
-/// Replicas below which one lost broker stops a pipeline or loses records.
+/// With fewer replicas, losing one broker stops a pipeline or loses records.
 const SAFE_REPLICATION: usize = 3;
 
 /// The largest record batch of a topic, after compression.
 pub const MAX_MESSAGE_BYTES: &str = "max.message.bytes";
 
-/// What the brokers show of a topic.
+/// A topic as the brokers describe it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Found {
-    /// It does not exist.
     Missing,
-    /// It exists.
     Present {
-        /// Its partitions.
         partitions: usize,
-        /// The replicas of the partition that has fewest.
+        /// The lowest replica count of any partition.
         replicas: usize,
         /// Its settings, the broker's defaults included.
         config: BTreeMap<String, String>,
     },
     /// It exists, but the brokers do not return its settings.
     ConfigHidden {
-        /// Its partitions.
         partitions: usize,
         /// The broker's error.
         detail: String,
     },
-    /// The brokers do not let us see it.
+    /// The topic cannot be described.
     Hidden {
-        /// The broker's words.
         detail: String,
     },
 }
 
 impl Found {
-    /// Its partitions, 0 where it is not seen.
+    /// Returns the partition count, or 0 if the topic is not visible.
     pub(super) fn partitions(&self) -> usize {
         match self {
             Self::Present { partitions, .. } | Self::ConfigHidden { partitions, .. } => *partitions,
@@ -55,7 +50,7 @@ impl Found {
         }
     }
 
-    /// The most bytes of one batch.
+    /// Returns the topic's `max.message.bytes`.
     pub(super) fn max_message_bytes(&self) -> Option<usize> {
         match self {
             Self::Present { config, .. } => config.get(MAX_MESSAGE_BYTES)?.parse().ok(),
@@ -64,7 +59,7 @@ impl Found {
     }
 }
 
-/// Every topic of a topology with what is to be done.
+/// The planned change for every topic of a topology.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Plan {
     steps: Vec<Step>,
@@ -75,73 +70,52 @@ pub struct Plan {
 /// One of redrive's own topics whose `max.message.bytes` is too low. The pipeline runs meanwhile.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Raise {
-    /// Its name.
     pub topic: String,
-    /// The current limit.
     pub from: usize,
-    /// The required limit.
     pub to: usize,
 }
 
-/// One topic.
+/// The planned change for one topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Step {
-    /// The pipeline.
     pub pipeline: String,
-    /// What it is to the pipeline.
+    /// The topic's role in the pipeline.
     pub role: String,
-    /// Its name.
     pub topic: String,
-    /// What is to be done.
     #[serde(flatten)]
     pub change: Change,
 }
 
-/// What is to be done with a topic.
+/// The action to take on a topic.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "action", content = "detail", rename_all = "kebab-case")]
 pub enum Change {
-    /// Nothing: it is as it must be.
-    Keep {
-        /// Its partitions.
-        partitions: usize,
-    },
-    /// Nothing: what waits in it is delivered, and nothing is written to it, since the topology has no such tier.
+    /// The topic is correct.
+    Keep { partitions: usize },
+    /// The topology no longer has this tier. Its records are delivered, and nothing is written to
+    /// it.
     Drain {
-        /// Its partitions.
         partitions: usize,
-        /// So many records wait in it, at most: transaction markers count. `None`: nobody asked.
+        /// An upper bound of the lag, including transaction markers. `None` if it was not fetched.
         waiting: Option<u64>,
     },
-    /// It is missing and will be made.
+    /// The topic is missing.
     Create(New),
-    /// It has too few partitions.
-    Grow {
-        /// As many as it has.
-        from: usize,
-        /// As many as it needs.
-        to: usize,
-    },
-    /// It has too few partitions, and is not grown: the keys of a guarded pipeline may have moved to other partitions, where
-    /// their versions are not known.
-    Hold {
-        /// As many as it has.
-        from: usize,
-        /// As many as its source has.
-        to: usize,
-    },
-    /// It is not as it must be, and only its owner may change it.
+    /// The topic has too few partitions.
+    Grow { from: usize, to: usize },
+    /// The topic has too few partitions but is not grown. The keys of a guarded pipeline may have
+    /// moved to partitions where their versions are unknown.
+    Hold { from: usize, to: usize },
+    /// The topic is misconfigured, and its owner must fix it.
     Refuse(Vec<Problem>),
 }
 
-/// A topic to be made.
+/// The specification of a topic to create.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct New {
-    /// Its partitions.
     pub(crate) partitions: usize,
-    /// Its replicas; `None`: the broker's default.
+    /// The replication factor. `None` uses the broker's default.
     pub(crate) replication: Option<u16>,
-    /// Its settings.
     pub(crate) config: BTreeMap<String, String>,
 }
 
@@ -150,33 +124,31 @@ pub struct New {
 pub struct Problem {
     /// What is wrong, with the numbers.
     pub text: String,
-    /// What to do.
     pub hint: Option<String>,
 }
 
-/// What works, but not as well as it should.
+/// A setting that works but is not recommended.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Warning {
     /// The topic, or the group.
     pub topic: String,
-    /// What is not as it should be.
     pub text: String,
 }
 
-/// What a plan comes to.
+/// The overall result of a plan.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Verdict {
-    /// Everything is as it must be.
+    /// No change is needed.
     Nothing,
-    /// Something is to be made or grown.
+    /// Topics have to be created or altered.
     Changes,
-    /// Something is wrong that only a person can change.
+    /// A problem needs an operator.
     Refused,
 }
 
 impl Plan {
-    /// Compares what is needed with what was found.
+    /// Compares the required topics with the existing ones.
     pub(super) fn of(
         topology: &Topology,
         drained: &Drained,
@@ -228,13 +200,13 @@ impl Plan {
             .extend(drained.shadowed().iter().map(|(topic, other)| Warning {
                 topic: topic.as_str().to_owned(),
                 text: format!(
-                    "bears the name of a tier whose topic is `{other}`: nobody reads what is in it"
+                    "is named like a tier that uses the topic `{other}`; its records are not read"
                 ),
             }));
         plan
     }
 
-    /// The same for whoever moves the state: what is held is grown.
+    /// Turns every `Hold` into a `Grow`, for a caller that repartitions the state.
     pub fn released(mut self) -> Self {
         for step in &mut self.steps {
             if let Change::Hold { from, to } = step.change {
@@ -244,7 +216,7 @@ impl Plan {
         self
     }
 
-    /// The partitions of a topic that is as it must be.
+    /// Returns the partition count of a topic that needs no change.
     pub fn kept(&self, topic: &TopicName) -> Option<NonZeroU32> {
         let step = self
             .steps
@@ -284,25 +256,23 @@ impl Plan {
         &mut self.steps
     }
 
-    /// What works, but not as well as it should.
     pub fn warnings(&self) -> &[Warning] {
         &self.warnings
     }
 
-    /// The topics that are not as they must be.
+    /// Returns the steps that need a change or are refused.
     pub(crate) fn open(&self) -> impl Iterator<Item = &Step> {
         self.steps
             .iter()
             .filter(|step| !matches!(step.change, Change::Keep { .. } | Change::Drain { .. }))
     }
 
-    /// Whether topics of redrive's own need further partitions, and nothing else is to be done.
+    /// Returns whether every pending step only adds partitions to redrive's own topics.
     pub(super) fn only_grows(&self) -> bool {
         self.open()
             .all(|step| matches!(step.change, Change::Grow { .. } | Change::Hold { .. }))
     }
 
-    /// What it comes to.
     pub fn verdict(&self) -> Verdict {
         let least = if self.raises.is_empty() {
             Verdict::Nothing
@@ -370,7 +340,7 @@ impl Plan {
 }
 
 impl Step {
-    /// One line, or one per problem.
+    /// Formats the step as one line.
     pub(crate) fn in_words(&self) -> String {
         let Self {
             role,
@@ -413,7 +383,7 @@ impl Step {
 }
 
 impl New {
-    /// Partitions and settings.
+    /// Formats the partition count and settings.
     pub fn in_words(&self) -> String {
         let mut text = format!("{} partitions", self.partitions);
         if let Some(replication) = self.replication {
@@ -426,11 +396,11 @@ impl New {
     }
 }
 
-/// What to do about a topic that is held.
+/// The hint for [`Change::Hold`].
 pub const HOLD_HINT: &str =
     "stop the workers, then `redrive topics grow` with the `--partitioner` of the producers";
 
-/// What is to be said of a topic of a guarded pipeline that does not follow its source.
+/// Describes a guarded pipeline's topic that has fewer partitions than its source.
 pub fn held_in_words(from: usize, to: usize) -> String {
     format!(
         "has {from} partitions, its source {to}: keys may have moved to other partitions, where the guard does not know \
@@ -438,11 +408,11 @@ pub fn held_in_words(from: usize, to: usize) -> String {
     )
 }
 
-/// What is to be said of a tier that is only drained.
+/// Describes a tier that is being drained.
 pub fn drained_in_words(partitions: usize, waiting: Option<u64>) -> String {
     let waits = match waiting {
         None => String::new(),
-        Some(0) => ", nothing waits: it can be deleted".to_owned(),
+        Some(0) => ", no pending records: it can be deleted".to_owned(),
         Some(waiting) => format!(", up to {waiting} records wait"),
     };
     format!("{partitions} partitions{waits}")
@@ -470,7 +440,7 @@ fn drain(here: &Found, source: &Found) -> Change {
                 }
             }
         }
-        // It was there when the brokers listed it.
+        // The topic was deleted after it was listed.
         Found::Missing => Change::Drain {
             partitions: 0,
             waiting: Some(0),
@@ -489,7 +459,7 @@ fn foreign(wanted: &Wanted, here: &Found) -> Change {
         Found::Missing => Change::Refuse(vec![Problem {
             text: format!("the {} topic does not exist", wanted.role),
             hint: Some(
-                "redrive makes only topics of its own; create it, or correct its name".to_owned(),
+                "redrive creates only its own topics; create it, or correct its name".to_owned(),
             ),
         }]),
         Found::Hidden { detail } => Change::Refuse(vec![hidden(detail)]),

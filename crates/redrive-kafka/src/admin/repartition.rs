@@ -1,4 +1,4 @@
-//! The client of a growth: its transactions on the state topic.
+//! The transactional producer that repartitions the state topic.
 
 use std::thread;
 use std::time::Duration;
@@ -13,9 +13,10 @@ use redrive_core::event::Write;
 use redrive_core::repartition::Put;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// For one transaction: a key moves whole, with all that is held behind it. A third of what brokers allow by default.
-const MOVES_WITHIN: Duration = Duration::from_secs(300);
-/// Every state topic takes batches of this size: it is its room for headers.
+/// Transaction timeout. A key moves atomically with all of its held records. This is a third of the
+/// brokers' default maximum.
+const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(300);
+/// Every state topic accepts batches of this size, which is its allowance for headers.
 const BATCH_BYTES: usize = 64 * 1024;
 
 /// Writes the state topic while no task has an owner.
@@ -25,12 +26,12 @@ pub struct Mover<'a> {
 }
 
 impl<'a> Mover<'a> {
-    /// Fences every other growth of the pipeline, and ends the transaction that one has left open.
+    /// Fences any other repartitioning of the pipeline and ends its open transaction.
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, AdminError> {
         let id = format!("{}.grow", pipeline.group);
         let mut patient = pipeline.clone();
         patient.policy.flow.transaction_timeout =
-            MOVES_WITHIN.max(pipeline.policy.flow.transaction_timeout);
+            TRANSACTION_TIMEOUT.max(pipeline.policy.flow.transaction_timeout);
         let config = config::transactional_producer(kafka, &patient, &id, BATCH_BYTES);
         let mover = Self {
             topic: pipeline.state.name.as_str(),
@@ -51,7 +52,7 @@ impl<'a> Mover<'a> {
         Ok(mover)
     }
 
-    /// Writes all or none. After an error the mover is of no more use.
+    /// Writes all entries atomically. The writer is unusable after an error.
     pub fn write(&self, puts: impl IntoIterator<Item = Put>) -> Result<(), AdminError> {
         let trouble = |trouble: Trouble| self.refused(trouble.into_detail());
         self.producer.begin().map_err(trouble)?;
@@ -84,8 +85,8 @@ impl<'a> Mover<'a> {
                 }
             }
         }
-        // The commit tells what was not delivered.
-        let _ = self.producer.wait_for_deliveries(MOVES_WITHIN);
+        // The commit reports delivery failures.
+        let _ = self.producer.wait_for_deliveries(TRANSACTION_TIMEOUT);
         fail_point!(BeforeCommit);
         self.producer.commit(WITHIN).map_err(trouble)
     }

@@ -11,7 +11,7 @@ fn verify(topology: &Topology) -> Result<Verified, VerifyError> {
     Inquiry::of(topology)?.attempt(PATIENCE)
 }
 
-/// A pipeline whose source and output are there, and nothing else.
+/// Creates only the source and output topics of a new pipeline.
 fn fresh(broker: &Kafka) -> Topology {
     let topology = fixture::topology(
         broker.bootstrap(),
@@ -36,7 +36,7 @@ fn steps(plan: &Plan) -> Vec<String> {
 }
 
 #[test]
-fn what_plan_lists_apply_does_and_then_nothing_is_left() {
+fn apply_executes_the_whole_plan() {
     let topology = fresh(Kafka::shared());
     let first = plan(&topology).unwrap();
     assert_eq!(first.verdict(), Verdict::Changes, "{:?}", steps(&first));
@@ -64,7 +64,7 @@ fn what_plan_lists_apply_does_and_then_nothing_is_left() {
 }
 
 #[test]
-fn a_verified_topology_says_what_the_workers_need() {
+fn verification_returns_the_worker_settings() {
     let broker = Kafka::shared();
     let topology = fresh(broker);
     let name = &topology.pipelines[0].name;
@@ -98,7 +98,7 @@ fn a_transaction_must_not_outlive_the_session_that_the_brokers_have() {
     let mut topology = fresh(Kafka::shared());
     topology.kafka.protocol = Protocol::Consumer;
     let name = topology.pipelines[0].name.clone();
-    // What the brokers of scripts/kafka say.
+    // The setting of the brokers that scripts/kafka starts.
     let session = Duration::from_secs(6);
     topology.pipelines[0].policy.flow.transaction_timeout = session / 2;
     apply(&topology, &plan(&topology).unwrap()).unwrap();
@@ -150,7 +150,7 @@ fn topics_follow_a_source_that_grew() {
     );
 }
 
-/// A broker may show the old metadata for some ms.
+/// A broker may return stale metadata for a few milliseconds.
 fn until_changed(topology: &Topology) -> Plan {
     let clock = Stopwatch::start();
     loop {
@@ -163,7 +163,7 @@ fn until_changed(topology: &Topology) -> Plan {
 }
 
 #[test]
-fn a_topic_that_somebody_else_made_wrong_is_refused_and_nothing_is_touched() {
+fn a_misconfigured_topic_is_refused_and_nothing_changes() {
     let broker = Kafka::shared();
     let topology = fresh(broker);
     let tier = topology.pipelines[0].tiers[0].topic.name.as_str();
@@ -186,7 +186,7 @@ fn a_topic_that_somebody_else_made_wrong_is_refused_and_nothing_is_touched() {
 }
 
 #[test]
-fn what_the_broker_would_refuse_is_refused_by_the_plan() {
+fn the_plan_refuses_changes_that_fail_validation() {
     let broker = Kafka::shared();
     let mut topology = fresh(broker);
     topology.pipelines[0].topics.replication = Some(3);
@@ -202,7 +202,7 @@ fn what_the_broker_would_refuse_is_refused_by_the_plan() {
 }
 
 #[test]
-fn brokers_that_are_away_are_named_as_such() {
+fn unreachable_brokers_are_reported() {
     let topology = fixture::topology("127.0.0.1:1", fixture::pipeline("p"));
     assert!(matches!(
         plan(&topology),

@@ -1,62 +1,58 @@
-//! Which topics a topology needs, and what they must be like.
+//! The topics that a topology requires, and their settings.
 
 use crate::admin::drained::Drained;
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, OwnTopic, Pipeline, TopicSettings, Topology};
 
-/// A record on one of our topics is a source record with our headers: 4 KiB at most, and room for what Kafka adds.
+/// Allowance for redrive's headers (at most 4 KiB) and Kafka's overhead on top of a source record.
 pub(super) const ROOM_FOR_HEADERS: usize = 64 * 1024;
-/// The largest record of the topics that hold requests, answers and what operators did, in bytes.
+/// The maximum record size in bytes for the topics of requests, responses and audit records.
 pub(super) const SMALL_RECORD: usize = 1 << 20;
-/// `message.max.bytes` of a broker that was not told otherwise.
+/// The broker's default `message.max.bytes`.
 pub(super) const BROKERS_OWN_MAX_MESSAGE_BYTES: usize = 1_048_588;
 
 /// One topic of one pipeline.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Wanted {
-    /// Its name.
     pub(super) topic: TopicName,
-    /// The pipeline.
     pub(super) pipeline: String,
-    /// What it is to the pipeline: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`, `cases`, `replay`, `audit`, `bulletins`, `jobs`.
+    /// The topic's role: `source`, `output`, `stale-output`, `retry.5s`, `dlq`, `state`, `control`,
+    /// `cases`, `replay`, `audit`, `bulletins` or `jobs`.
     pub(super) role: String,
-    /// Who makes it, and how.
     pub(super) kind: Kind,
 }
 
-/// Who makes a topic, and how.
+/// Who creates a topic, and with which settings.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// The users; it must be there.
+    /// The user creates it. It must exist.
     Foreign,
-    /// We, once, for a tier that the ladder does not have: only its partitions follow this source.
+    /// A tier that was removed from the retry schedule. Only its partition count follows this
+    /// source.
     Drained(TopicName),
-    /// We.
+    /// redrive creates it.
     Own {
-        /// Its partitions and its largest record.
         shape: Shape,
-        /// What its old records become.
         cleanup: Cleanup,
-        /// Replicas.
         settings: TopicSettings,
     },
 }
 
-/// How many partitions a topic of our own has, and how large its largest record may be.
+/// The partition count and maximum record size of one of redrive's own topics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Shape {
-    /// As many as this source; its largest record and our headers.
+    /// The source's partition count, and its record size plus redrive's headers.
     AsSource(TopicName),
-    /// As many as this source; at most [`SMALL_RECORD`].
+    /// The source's partition count, and records up to [`SMALL_RECORD`].
     Small(TopicName),
-    /// One; at most [`SMALL_RECORD`].
+    /// One partition, and records up to [`SMALL_RECORD`].
     Single,
-    /// As [`Self::Single`], stamped by the broker's clock, in segments that can soon be deleted.
+    /// Like [`Self::Single`], with `LogAppendTime` and short-lived segments.
     Fleeting,
 }
 
 impl Shape {
-    /// The source that it follows.
+    /// Returns the source topic that determines the partition count.
     pub(super) fn source(&self) -> Option<&TopicName> {
         match self {
             Self::AsSource(source) | Self::Small(source) => Some(source),
@@ -65,7 +61,8 @@ impl Shape {
     }
 }
 
-/// All topics of a topology, by pipeline, with the tiers that are only drained; a topic may come more than once.
+/// Lists all topics of a topology by pipeline, including drained tiers. A topic may occur more than
+/// once.
 pub(super) fn topics(topology: &Topology, drained: &Drained) -> Vec<Wanted> {
     let settings = topology.pipelines.first().map(|pipeline| pipeline.topics);
     let shared = [

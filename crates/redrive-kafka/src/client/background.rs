@@ -1,4 +1,5 @@
-//! A thread beside a worker, for calls of the client that block: it takes orders, and ends with its handle.
+//! A background thread for blocking client calls. It receives commands and stops when its handle is
+//! dropped.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -7,22 +8,23 @@ use std::{io, thread};
 
 use crossbeam_channel::{Receiver, RecvTimeoutError, Sender};
 
-/// So long a thread is waited for at the end. The client's call that sends offsets, for one, heeds no bound while it looks for the
-/// group's coordinator, so it does not return as long as no broker is there (librdkafka 2.12).
-const END_WITHIN: Duration = Duration::from_secs(15);
+/// How long a drop waits for the thread. Some calls never return: in librdkafka 2.12, sending
+/// offsets ignores its timeout while it looks for the group coordinator.
+const JOIN_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Dropped, it takes no more orders and is waited for, but not for ever.
+/// A thread handle. Dropping it closes the command channel and waits for the thread, with a
+/// timeout.
 #[derive(Debug)]
 pub(crate) struct SideThread<Order> {
     name: String,
     orders: Option<Sender<Order>>,
     ending: Ending,
-    /// Nothing is sent: the sender ends with the thread.
+    /// Carries no messages. It disconnects when the thread exits.
     ended: Receiver<()>,
-    end_within: Duration,
+    join_timeout: Duration,
 }
 
-/// Tells long work that the handle of its thread was dropped.
+/// Signals long-running work that its thread's handle was dropped.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Ending(Arc<AtomicBool>);
 
@@ -33,7 +35,7 @@ impl Ending {
 }
 
 impl<Order: Send + 'static> SideThread<Order> {
-    /// `work` gets the orders; there are no more once the handle is dropped.
+    /// Spawns the thread. `work` receives commands until the handle is dropped.
     pub(crate) fn start(
         name: String,
         work: impl FnOnce(Receiver<Order>, Ending) + Send + 'static,
@@ -53,11 +55,12 @@ impl<Order: Send + 'static> SideThread<Order> {
             orders: Some(orders),
             ending,
             ended,
-            end_within: END_WITHIN,
+            join_timeout: JOIN_TIMEOUT,
         })
     }
 
-    /// A thread that has ended before its handle has said why, or the panic hook has: nobody waits for its answer.
+    /// Sends a command. A send error is ignored, since a thread that exited early, or the panic
+    /// hook, has already reported why.
     pub(crate) fn order(&self, order: Order) {
         let _ended = self.orders.as_ref().map(|orders| orders.send(order));
     }
@@ -67,10 +70,10 @@ impl<Order> Drop for SideThread<Order> {
     fn drop(&mut self) {
         self.ending.0.store(true, Ordering::Relaxed);
         self.orders = None;
-        if self.ended.recv_timeout(self.end_within) == Err(RecvTimeoutError::Timeout) {
+        if self.ended.recv_timeout(self.join_timeout) == Err(RecvTimeoutError::Timeout) {
             tracing::warn!(
                 thread = self.name,
-                "a call of the Kafka client has not returned and is left behind; nothing is lost by that"
+                "a Kafka client call did not return and was abandoned; nothing is lost"
             );
         }
     }
@@ -81,7 +84,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_was_ordered_is_done_before_the_end() {
+    fn queued_commands_finish_before_drop_returns() {
         let (done, told) = crossbeam_channel::unbounded();
         let thread = SideThread::start("test".to_owned(), move |orders: Receiver<u8>, ending| {
             let all: Vec<_> = orders.iter().collect();
@@ -96,14 +99,14 @@ mod tests {
     }
 
     #[test]
-    fn a_thread_that_stands_is_left_behind() {
+    fn a_blocked_thread_is_abandoned() {
         let (frees, stands) = crossbeam_channel::bounded(0);
         let mut thread = SideThread::<()>::start("test".to_owned(), move |_, _| {
             let _ = stands.recv_timeout(Duration::from_secs(60));
         })
         .unwrap();
-        thread.end_within = Duration::from_millis(10);
+        thread.join_timeout = Duration::from_millis(10);
         drop(thread);
-        assert_eq!(frees.send(()), Ok(()), "it still stands");
+        assert_eq!(frees.send(()), Ok(()), "the thread is still blocked");
     }
 }

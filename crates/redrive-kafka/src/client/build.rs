@@ -1,20 +1,20 @@
-//! How the client library was built.
+//! Build information of librdkafka.
 
 use rdkafka::ClientConfig;
 use rdkafka::util::get_rdkafka_version;
 
 use crate::client::config::SettingsError;
 
-/// The client library of this program.
+/// The linked client library.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientBuild {
-    /// `librdkafka 2.12.1`.
+    /// For example `librdkafka 2.12.1`.
     pub version: String,
-    /// Its words for what was built in: `ssl`, `sasl_scram`, `zstd`, ….
+    /// Its `builtin.features`, such as `ssl`, `sasl_scram` and `zstd`.
     pub features: Vec<String>,
 }
 
-/// Asks the client library.
+/// Returns the version and features of librdkafka.
 pub fn client() -> Result<ClientBuild, SettingsError> {
     let (_, version) = get_rdkafka_version();
     let features = ClientConfig::new()

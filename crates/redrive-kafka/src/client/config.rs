@@ -1,4 +1,5 @@
-//! The properties of every Kafka client: defaults, then the user's, then those that carry the guarantees.
+//! The properties of every Kafka client, in three layers: defaults, the user's properties, and the
+//! enforced properties that the guarantees depend on.
 
 use std::ffi::CStr;
 use std::time::Duration;
@@ -14,56 +15,58 @@ use crate::ops::control_client::WRITTEN_WITHIN;
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Kafka, Membership, Pipeline, Protocol, Shown};
 
-/// The client's own bound for the time between two polls. A worker polls every 100 ms; the client refuses a bound that is
-/// shorter than the session.
+/// librdkafka's default `max.poll.interval.ms`. A worker polls every 100 ms. librdkafka rejects a
+/// value below the session timeout.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(300);
 
-/// A member hears of a rebalance with its next heartbeat, and a task that moves stands still for up to two.
+/// A member learns of a rebalance at its next heartbeat. A task that moves stalls for up to two
+/// intervals.
 const LONGEST_HEARTBEAT: Duration = Duration::from_millis(500);
-/// Of a source with more partitions less is fetched ahead of each, down to an eighth: a fetch of small records takes three
-/// times its size in memory, and the client has no bound for all split queues together.
+/// Above this partition count, the prefetch per partition shrinks, down to an eighth. A fetch of
+/// small records takes three times its size in memory, and librdkafka has no total limit for split
+/// queues.
 const FEW_PARTITIONS: usize = 32;
-/// Up to so many it is a quarter: with less a transaction has more partitions, and for each of its requests a producer looks at
-/// all partitions that it knows.
+/// Up to this partition count, the prefetch is at least a quarter. With less, a transaction spans
+/// more partitions, and a producer scans all known partitions for each request.
 const MANY_PARTITIONS: usize = 1_024;
 
-/// The client decompresses zstd into a buffer that it triples until the batch fits, up to this size (`rd_kafka_zstd_decompress`).
-/// Three times the largest record that redrive writes, so that it can read back every one.
+/// The client decompresses zstd into a buffer that it triples until the batch fits, up to this size
+/// (`rd_kafka_zstd_decompress`). Three times the largest record that redrive writes, so that it can
+/// read back every one.
 const RECEIVE_BYTES: u32 = 310_000_000;
 
-/// How often a client tells its statistics. They name every partition of its topics, so it does that seldom.
+/// The statistics list every partition of the client's topics, so the interval is long.
 const STATISTICS: &str = "statistics.interval.ms";
 
-/// A client cannot be made from these settings.
+/// A client cannot be created from these settings.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SettingsError {
-    /// The client refuses a property, or its value.
+    /// librdkafka rejects a property or its value.
     #[error(
         "the Kafka client refuses the property `{property}`: {detail}\nhint: correct it under [kafka.properties]"
     )]
     Property {
-        /// The property.
         property: String,
-        /// The client's words, secrets masked.
+        /// librdkafka's message, with secrets masked.
         detail: String,
     },
-    /// The client refuses the properties together.
-    #[error("the Kafka client cannot be made: {detail}\nhint: look at [kafka.properties]")]
+    /// librdkafka rejects the combination of properties.
+    #[error("cannot create the Kafka client: {detail}\nhint: check [kafka.properties]")]
     Together {
-        /// The client's words, secrets masked.
+        /// librdkafka's message, with secrets masked.
         detail: String,
     },
 }
 
-/// The consumer that subscribes to the source and is the group's member. `name` is the same after a restart, and no other
-/// living worker's.
+/// The group member that subscribes to the source. `name` is stable across restarts and unique
+/// among live workers.
 pub(crate) fn source_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
     name: &str,
     partitions: usize,
 ) -> ClientConfig {
-    let less = if partitions > MANY_PARTITIONS {
+    let divisor = if partitions > MANY_PARTITIONS {
         8
     } else {
         partitions.div_ceil(FEW_PARTITIONS).clamp(1, 4)
@@ -73,45 +76,50 @@ pub(crate) fn source_consumer(
     let revocation = pipeline.policy.flow.drain + pipeline.policy.flow.transaction_timeout * 2;
     let layers = Layers::of(kafka, &pipeline.group)
         .consumer_defaults(kafka)
-        // Per partition, since queues are split: enough to hide one fetch, little enough for many partitions.
-        .default("queued.min.messages", &(1000 / less).to_string())
-        // A partition with a backlog among others that have none gets one fetch in this time (see `lanes`). Measured:
-        // 20 ms keep a worker busy, and 50 ms cost a hundredth of a core with 600 idle partitions.
-        .default("fetch.wait.max.ms", &(10 * (less + 1)).min(50).to_string())
-        // While queues are full the client looks at all partitions so often.
-        .default("fetch.queue.backoff.ms", &(5 * less).min(25).to_string())
-        .default(fetch_bytes(kafka), &((1 << 20) / less).to_string())
+        // Applies per partition, since queues are split. It covers the latency of one fetch and
+        // stays small enough for many partitions.
+        .default("queued.min.messages", &(1000 / divisor).to_string())
+        // A partition with a backlog among idle ones gets one fetch per interval (see `lanes`).
+        // Measured: 20 ms keeps a worker busy, and 50 ms costs 1% of a core with 600 idle
+        // partitions.
+        .default(
+            "fetch.wait.max.ms",
+            &(10 * (divisor + 1)).min(50).to_string(),
+        )
+        // While queues are full, librdkafka scans all partitions at this interval.
+        .default("fetch.queue.backoff.ms", &(5 * divisor).min(25).to_string())
+        .default(fetch_bytes(kafka), &((1 << 20) / divisor).to_string())
         .default("queued.max.messages.kbytes", "4096")
         .user(kafka)
         .consumer(&pipeline.group)
-        .ours(
+        .enforce(
             "max.poll.interval.ms",
             &millis(session.max(MAX_POLL_INTERVAL).max(revocation)),
         );
     let layers = match pipeline.workers.membership {
         Membership::Dynamic => layers,
-        Membership::Static => layers.ours("group.instance.id", name),
+        Membership::Static => layers.enforce("group.instance.id", name),
     };
     match kafka.protocol {
         Protocol::Classic => layers
-            .ours("partition.assignment.strategy", "cooperative-sticky")
-            .ours("session.timeout.ms", &millis(session))
-            .ours(
+            .enforce("partition.assignment.strategy", "cooperative-sticky")
+            .enforce("session.timeout.ms", &millis(session))
+            .enforce(
                 "heartbeat.interval.ms",
                 &millis((session / 5).min(LONGEST_HEARTBEAT)),
             ),
-        // The client refuses the three above: they are the brokers' (KIP-848).
-        Protocol::Consumer => layers.ours("group.protocol", "consumer"),
+        // Under KIP-848 the brokers own the three properties above, and librdkafka rejects them.
+        Protocol::Consumer => layers.enforce("group.protocol", "consumer"),
     }
     .done(kafka)
 }
 
-/// The consumer that reads the lanes: of the same group, never subscribed.
+/// A consumer that has the pipeline's group id but never subscribes.
 pub(crate) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     calm_lane_consumer(kafka, pipeline, 1)
 }
 
-/// As [`lane_consumer`], for the lanes of so many partitions.
+/// Like [`lane_consumer`], tuned for the mostly idle lanes of `partitions` partitions.
 pub(crate) fn calm_lane_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -120,13 +128,13 @@ pub(crate) fn calm_lane_consumer(
     let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 2);
     Layers::of(kafka, &pipeline.group)
         .consumer_defaults(kafka)
-        // Every fetch names every lane: the client has no fetch sessions. A record that comes ends the wait.
-        // What is fetched ahead of a calm lane lasts for 400 ms at least.
+        // librdkafka has no fetch sessions, so every fetch lists every lane. A new record ends the
+        // wait. The prefetch of an idle lane lasts at least 400 ms.
         .default(
             "fetch.wait.max.ms",
             &(lanes / 4).clamp(100, 300).to_string(),
         )
-        // Waiting records fill these queues for as long as they wait.
+        // Records that are not due stay in these queues.
         .default("queued.min.messages", "100")
         .default("queued.max.messages.kbytes", "1024")
         .compressed_fetch(kafka, 16 << 10)
@@ -135,7 +143,7 @@ pub(crate) fn calm_lane_consumer(
         .done(kafka)
 }
 
-/// As [`lane_consumer`], for the lanes that many records are taken from.
+/// Like [`lane_consumer`], tuned for lanes with a backlog.
 pub(crate) fn busy_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     Layers::of(kafka, &pipeline.group)
         .consumer_defaults(kafka)
@@ -148,20 +156,22 @@ pub(crate) fn busy_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientCo
         .done(kafka)
 }
 
-/// As [`lane_consumer`], for what is read from its start to its end.
+/// Like [`lane_consumer`], tuned for reading a partition from start to end.
 pub(crate) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = lane_consumer(kafka, pipeline);
     config.set("enable.partition.eof", "true");
-    // Enough that the broker is never waited for: one partition at a time is read, and then no more of this is held.
+    // Large enough to hide broker latency. One partition is read at a time, and then the memory is
+    // freed.
     config
         .set("queued.min.messages", "100000")
         .set("queued.max.messages.kbytes", "16384");
-    // Its end is told by an answer without records: a broker is not to hold that back for more.
+    // An empty fetch response signals the end of the partition, so the broker should not delay it.
     config.set("fetch.wait.max.ms", "10");
     Layers(config).compressed_fetch(kafka, 64 << 10).0
 }
 
-/// As [`state_consumer`], for ranges of any topic. What retention deletes of one while it is read is gone.
+/// Like [`state_consumer`], for offset ranges of any topic. Skips records that retention deletes
+/// during the read.
 pub(crate) fn browsing_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -178,24 +188,26 @@ pub(crate) fn browsing_consumer(
     Layers(config).compressed_fetch(kafka, 256 << 10).0
 }
 
-/// As [`state_consumer`], for entries that are known to be committed: no open transaction before them is waited for.
+/// Like [`state_consumer`], for entries that are known to be committed. Does not wait for earlier
+/// open transactions.
 pub(crate) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = state_consumer(kafka, pipeline);
-    // What is fetched behind the last entry is fetched in vain.
+    // Anything prefetched after the last entry is wasted.
     config
         .set("isolation.level", "read_uncommitted")
         .set("queued.max.messages.kbytes", "2048");
     config
 }
 
-/// As [`lane_consumer`], for questions that must not wait until no transaction is open, as stable offsets and ends do.
+/// Like [`lane_consumer`], with `read_uncommitted`. Its offset requests do not wait for open
+/// transactions.
 pub(crate) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = lane_consumer(kafka, pipeline);
     config.set("isolation.level", "read_uncommitted");
     config
 }
 
-/// For what measures lag, at an `isolation` level: it reads single records, and asks on the same connection.
+/// The consumer that measures lag. It fetches single records and offsets over the same connection.
 pub(crate) fn gauge_consumer(
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -215,31 +227,30 @@ pub(crate) fn gauge_consumer(
     config
 }
 
-/// Reads bulletins, of which only the newest count. The client reads nothing without a group: that of any pipeline will do.
+/// Reads only new heartbeats. librdkafka requires a group id; any pipeline's will do.
 pub(crate) fn bulletin_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
     Layers::of(kafka, group)
         .user(kafka)
         .consumer(group)
-        .ours("auto.offset.reset", "latest")
-        .ours("queued.max.messages.kbytes", "4096")
+        .enforce("auto.offset.reset", "latest")
+        .enforce("queued.max.messages.kbytes", "4096")
         .done(kafka)
 }
 
-/// Writes bulletins: one that is late is worth nothing, and the next one follows.
+/// Writes heartbeats. A late heartbeat is useless, and the next one replaces it.
 pub(crate) fn bulletin_producer(kafka: &Kafka, app: &str) -> ClientConfig {
     Layers::of(kafka, app)
         .user(kafka)
-        .ours("enable.idempotence", "false")
-        .ours("acks", "1")
-        .ours("linger.ms", "0")
-        .ours("message.timeout.ms", "5000")
-        // The broker measures what is compressed.
-        .ours("compression.codec", "lz4")
-        .ours("message.max.bytes", "100000000")
+        .enforce("enable.idempotence", "false")
+        .enforce("acks", "1")
+        .enforce("linger.ms", "0")
+        .enforce("message.timeout.ms", "5000")
+        // The broker limits the compressed size.
+        .enforce("compression.codec", "lz4")
+        .enforce("message.max.bytes", "100000000")
         .done(kafka)
 }
 
-/// A transactional producer.
 pub(crate) fn transactional_producer(
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -249,29 +260,33 @@ pub(crate) fn transactional_producer(
     let transaction = pipeline.policy.flow.transaction_timeout;
     let mut layers = Layers::of(kafka, &pipeline.group);
     if kafka.compression().is_none() {
-        // The broker limits the compressed size. gzip is the only codec that all common clients read without an extra library.
+        // The broker limits the compressed size. gzip is the only codec that all common clients
+        // read without an extra library.
         layers = layers.default("compression.codec", "gzip");
     }
     layers
-        // Or all results without a key of one transaction would go to one partition: its default goes by `linger.ms`.
+        // The default depends on `linger.ms` and would send all keyless results of a transaction to
+        // one partition.
         .default("sticky.partitioning.linger.ms", "0")
         .user(kafka)
-        .ours("transactional.id", transactional_id)
-        .ours("transaction.timeout.ms", &millis(transaction))
-        // Must not exceed the transaction's, or creation fails; shorter, so that a lost record is known in time to abort.
-        .ours("message.timeout.ms", &millis(message_timeout(pipeline)))
-        .ours("enable.idempotence", "true")
-        .ours("acks", "all")
-        // Never waited out: the records of a transaction are flushed once all are queued. So they leave in few requests.
-        .ours("linger.ms", "20")
-        // As Java's producers do, so that records of a key meet in one partition whoever wrote them.
-        .ours("partitioner", "murmur2_random")
-        // The broker decides what is too large, by topic; under its `socket.request.max.bytes` of 100 MiB, beyond
-        // which it closes the connection instead of an answer.
-        .ours("message.max.bytes", "100000000")
-        .ours("batch.size", &batch_bytes.to_string())
-        // Of a record that is held it must be known where it was written.
-        .ours(
+        .enforce("transactional.id", transactional_id)
+        .enforce("transaction.timeout.ms", &millis(transaction))
+        // Must not exceed the transaction timeout. It is shorter, so that a failed delivery is
+        // known in time to abort.
+        .enforce("message.timeout.ms", &millis(message_timeout(pipeline)))
+        .enforce("enable.idempotence", "true")
+        .enforce("acks", "all")
+        // Never expires, since a transaction flushes once all its records are queued. This keeps
+        // the number of requests low.
+        .enforce("linger.ms", "20")
+        // Matches the Java producer, so that a key maps to the same partition for every client.
+        .enforce("partitioner", "murmur2_random")
+        // The broker enforces the limit per topic. Stay below its `socket.request.max.bytes` of 100
+        // MiB, above which it closes the connection without a response.
+        .enforce("message.max.bytes", "100000000")
+        .enforce("batch.size", &batch_bytes.to_string())
+        // The offsets of held records come from delivery reports.
+        .enforce(
             "delivery.report.only.error",
             if pipeline.policy.order.holds() {
                 "false"
@@ -279,19 +294,22 @@ pub(crate) fn transactional_producer(
                 "true"
             },
         )
-        // How long a topic that the broker does not know may still be on its way to it (30 s).
-        .ours("topic.metadata.propagation.max.ms", "2000")
-        // Offsets wait, beyond any timeout, for a coordinator that three answers did not name; the client looks for it
-        // again only when a connection changes (https://github.com/confluentinc/librdkafka/issues/5456). A producer that
-        // waits uses none of its connections: they change once they have been idle for so long that nothing is lost.
-        .ours("connections.max.idle.ms", &millis(transaction))
+        // How long an unknown topic is assumed to be still propagating (default: 30 s).
+        .enforce("topic.metadata.propagation.max.ms", "2000")
+        // After three failed coordinator lookups, sending offsets hangs regardless of timeouts.
+        // librdkafka retries only when a connection changes state
+        // (https://github.com/confluentinc/librdkafka/issues/5456). A hung producer's connections
+        // are idle, so closing them after the transaction timeout triggers the retry and loses
+        // nothing.
+        .enforce("connections.max.idle.ms", &millis(transaction))
         .done(kafka)
 }
 
 /// A property of one topic, with its value.
 pub(crate) type TopicProperty = (&'static CStr, &'static CStr);
 
-/// The topics that a transactional producer does not compress with its default; none if the user chose a codec.
+/// Returns the per-topic compression overrides of a transactional producer. Empty if the user chose
+/// a codec.
 pub(crate) fn topic_compression<'a>(
     kafka: &Kafka,
     pipeline: &'a Pipeline,
@@ -299,7 +317,8 @@ pub(crate) fn topic_compression<'a>(
     if kafka.compression().is_some() {
         return Vec::new();
     }
-    // Only redrive reads these. zstd is fast, and a record that fit the source fits them whichever codec it had.
+    // Only redrive reads these. zstd is fast, and a record that fit the source fits them whichever
+    // codec it had.
     let tiers = pipeline.tiers.iter().map(|tier| &tier.topic);
     let internal = tiers
         .chain([&pipeline.state, &pipeline.replay])
@@ -316,7 +335,8 @@ pub(crate) fn topic_compression<'a>(
         .collect()
 }
 
-/// The name of the fetch size per partition. It has two, and a default must use the one that the user sets.
+/// Returns the property name for the fetch size per partition. It has an alias, and a default must
+/// use the same name as the user.
 fn fetch_bytes(kafka: &Kafka) -> &'static str {
     let alias = "fetch.message.max.bytes";
     if kafka.properties.contains_key(alias) {
@@ -326,24 +346,24 @@ fn fetch_bytes(kafka: &Kafka) -> &'static str {
     }
 }
 
-/// A producer for requests of operators: each is written once, whatever the client repeats.
+/// An idempotent producer for operator requests.
 pub(crate) fn request_producer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     Layers::of(kafka, &pipeline.group)
         .user(kafka)
-        .ours("enable.idempotence", "true")
-        .ours("acks", "all")
-        .ours("linger.ms", "0")
-        .ours("message.timeout.ms", &millis(WRITTEN_WITHIN))
-        .ours("topic.metadata.propagation.max.ms", "2000")
+        .enforce("enable.idempotence", "true")
+        .enforce("acks", "all")
+        .enforce("linger.ms", "0")
+        .enforce("message.timeout.ms", &millis(WRITTEN_WITHIN))
+        .enforce("topic.metadata.propagation.max.ms", "2000")
         .done(kafka)
 }
 
-/// A client for questions and topics, of no group.
+/// An admin client without a group.
 pub(crate) fn admin(kafka: &Kafka, name: &str) -> ClientConfig {
     Layers::of(kafka, name).user(kafka).done(kafka)
 }
 
-/// For a client that is polled all the time, and whose statistics are metrics.
+/// Enables statistics, for a client that is polled continuously and exports them as metrics.
 pub(crate) fn with_statistics(mut config: ClientConfig, kafka: &Kafka) -> ClientConfig {
     config.set(
         STATISTICS,
@@ -355,12 +375,12 @@ pub(crate) fn with_statistics(mut config: ClientConfig, kafka: &Kafka) -> Client
     config
 }
 
-/// How long a record may be on its way to the broker.
+/// The delivery timeout of a transactional producer.
 pub(crate) fn message_timeout(pipeline: &Pipeline) -> Duration {
     pipeline.policy.flow.transaction_timeout * 4 / 5
 }
 
-/// Makes a client; the error names the property and hides secrets.
+/// Creates a client. The error names the rejected property and masks secrets.
 pub(crate) fn create<X: ClientContext, C: FromClientConfigAndContext<X> + AnyClient>(
     config: &ClientConfig,
     context: X,
@@ -369,7 +389,7 @@ pub(crate) fn create<X: ClientContext, C: FromClientConfigAndContext<X> + AnyCli
     create_with(config, context, kafka, |_| {})
 }
 
-/// As [`create`]; `prepare` has the client before it is shared.
+/// Like [`create`], but calls `prepare` before the client is shared.
 pub(crate) fn create_with<X: ClientContext, C: FromClientConfigAndContext<X> + AnyClient>(
     config: &ClientConfig,
     context: X,
@@ -394,7 +414,7 @@ pub(crate) fn create_with<X: ClientContext, C: FromClientConfigAndContext<X> + A
     })
 }
 
-/// The client quotes values in its words.
+/// Masks secrets, since librdkafka quotes values in its error messages.
 fn masked(detail: String, kafka: &Kafka) -> String {
     kafka
         .properties
@@ -409,7 +429,8 @@ fn millis(duration: Duration) -> String {
     duration.as_millis().to_string()
 }
 
-/// Properties that are other names of those that we set; the client takes whichever it meets last, in no order.
+/// Aliases of enforced properties. If both names are set, librdkafka uses whichever it sees last,
+/// and the order is unspecified.
 const ALIASES: [&str; 5] = [
     "metadata.broker.list",
     "queue.buffering.max.ms",
@@ -418,7 +439,7 @@ const ALIASES: [&str; 5] = [
     "auto.commit.enable",
 ];
 
-/// The three layers, one over the other.
+/// Builds a configuration in which each layer overrides the previous one.
 struct Layers(ClientConfig);
 
 impl Layers {
@@ -428,14 +449,15 @@ impl Layers {
         Self(config)
             .default("client.id", &format!("redrive.{name}"))
             .default("socket.keepalive.enable", "true")
-            // A topic that comes back, or grows, is seen within this (5 min).
+            // Detects recreated topics and new partitions sooner (default: 5 min).
             .default("topic.metadata.refresh.interval.ms", "30000")
-            // A broker that comes back is found within this (10 s).
+            // Reconnects to a restarted broker sooner (default: 10 s).
             .default("reconnect.backoff.max.ms", "2000")
     }
 
     fn consumer_defaults(mut self, kafka: &Kafka) -> Self {
-        // The client refuses a receive limit below these, and raises its own default to match them.
+        // librdkafka rejects a receive limit below these properties, but raises its own default to
+        // match them.
         let is_higher = |name: &str| {
             let bytes = kafka
                 .properties
@@ -446,14 +468,16 @@ impl Layers {
         if !is_higher("fetch.max.bytes") && !is_higher("message.max.bytes") {
             self = self.default("receive.message.max.bytes", &RECEIVE_BYTES.to_string());
         }
-        // A full queue sleeps this long before it is refilled; the client's own 1 s costs three quarters of the throughput.
+        // The delay before a full queue is refilled. The default of 1 s costs three quarters of the
+        // throughput.
         self.default("fetch.queue.backoff.ms", "5")
             .default("fetch.error.backoff.ms", "100")
             // As in the Java client. librdkafka would deliver a damaged record.
             .default("check.crcs", "true")
     }
 
-    /// Limits a partition's fetch, unless the user does. It counts compressed bytes, and the client decompresses it at once.
+    /// Limits the fetch size per partition, unless the user sets it. The limit counts compressed
+    /// bytes, and librdkafka decompresses a whole fetch at once.
     fn compressed_fetch(self, kafka: &Kafka, bytes: usize) -> Self {
         let is_uncompressed = kafka
             .compression()
@@ -465,19 +489,19 @@ impl Layers {
     }
 
     fn consumer(self, group: &str) -> Self {
-        self.ours("group.id", group)
+        self.enforce("group.id", group)
             // Offsets are committed in transactions only.
-            .ours("enable.auto.commit", "false")
-            .ours("enable.auto.offset.store", "false")
-            // A lost position is seen, counted and told, never jumped over.
-            .ours("auto.offset.reset", "error")
+            .enforce("enable.auto.commit", "false")
+            .enforce("enable.auto.offset.store", "false")
+            // An out-of-range position is counted and reported, never skipped silently.
+            .enforce("auto.offset.reset", "error")
             // Also makes the fetch of committed offsets wait for pending transactions (KIP-447).
-            .ours("isolation.level", "read_committed")
-            .ours("enable.partition.eof", "false")
+            .enforce("isolation.level", "read_committed")
+            .enforce("enable.partition.eof", "false")
     }
 
     fn default(self, property: &str, value: &str) -> Self {
-        self.ours(property, value)
+        self.enforce(property, value)
     }
 
     fn user(mut self, kafka: &Kafka) -> Self {
@@ -489,17 +513,17 @@ impl Layers {
         self
     }
 
-    fn ours(mut self, property: &str, value: &str) -> Self {
+    fn enforce(mut self, property: &str, value: &str) -> Self {
         self.0.set(property, value);
         self
     }
 
     fn done(self, kafka: &Kafka) -> ClientConfig {
-        self.ours("bootstrap.servers", &kafka.bootstrap.join(","))
-            // They would pile up in a client that is not polled.
-            .ours(STATISTICS, "0")
+        self.enforce("bootstrap.servers", &kafka.bootstrap.join(","))
+            // Statistics would accumulate in a client that is not polled.
+            .enforce(STATISTICS, "0")
             // A misspelled topic is an error, never a new topic.
-            .ours("allow.auto.create.topics", "false")
+            .enforce("allow.auto.create.topics", "false")
             .0
     }
 }

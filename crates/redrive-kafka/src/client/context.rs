@@ -1,4 +1,4 @@
-//! What the client calls back: translated and handed over, never decided.
+//! Consumer callbacks. They translate and queue events, and make no decisions.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -16,18 +16,18 @@ use crate::client::statistics;
 use redrive_core::position::Partition;
 use redrive_telemetry::event::ClientSampled;
 
-/// What the group decided about a member's partitions.
+/// A rebalance event.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum GroupChange {
-    /// These are new. May be empty: every change of the group must be answered.
+    /// Newly assigned partitions. May be empty, since every rebalance must be acknowledged.
     Assigned(Vec<Partition>),
-    /// These are to be given back in order.
+    /// Partitions to release gracefully.
     Revoked(Vec<Partition>),
-    /// These already belong to somebody else.
+    /// Partitions that another member already owns.
     Lost(Vec<Partition>),
 }
 
-/// Receives what a consumer calls back, on the thread that polls it.
+/// Receives a consumer's callbacks on the polling thread.
 #[derive(Debug)]
 pub(crate) struct Context {
     client: &'static str,
@@ -38,7 +38,7 @@ pub(crate) struct Context {
 }
 
 impl Context {
-    /// For the consumer that is called `client` in logs.
+    /// `client` names the consumer in logs.
     pub(crate) fn new(client: &'static str) -> Self {
         let changes = Mutex::new(VecDeque::new());
         Self {
@@ -50,7 +50,7 @@ impl Context {
         }
     }
 
-    /// The oldest change of the group that was not taken yet.
+    /// Takes the oldest pending rebalance event.
     pub(crate) fn take_change(&self) -> Option<GroupChange> {
         self.changes
             .lock()
@@ -58,7 +58,7 @@ impl Context {
             .pop_front()
     }
 
-    /// The newest statistics, once.
+    /// Takes the latest statistics.
     pub(crate) fn take_sample(&self) -> Option<ClientSampled> {
         self.sample
             .lock()
@@ -66,13 +66,14 @@ impl Context {
             .take()
     }
 
-    /// How many callbacks there were. A poll that gives no record and leaves this alone found an empty queue.
+    /// Returns the number of callbacks so far. If a poll returns no record and this is unchanged,
+    /// the queue was empty.
     pub(crate) fn served(&self) -> u64 {
         self.served.load(Ordering::Relaxed)
     }
 
-    /// From now on the group's changes are answered here: nobody else will, and the client waits for it when it is
-    /// dropped.
+    /// Makes the callback acknowledge rebalances itself. The owner no longer will, and dropping the
+    /// client waits for the acknowledgement.
     pub(crate) fn end(&self) {
         self.ending.store(true, Ordering::Relaxed);
     }
@@ -122,7 +123,7 @@ impl ConsumerContext for Context {
     ) {
         self.count();
         if self.ending.load(Ordering::Relaxed) {
-            answer_at_the_end(consumer, change);
+            acknowledge_on_close(consumer, change);
             return;
         }
         let partitions = list
@@ -133,7 +134,8 @@ impl ConsumerContext for Context {
         let change = if change == RDKafkaRespErr::RD_KAFKA_RESP_ERR__ASSIGN_PARTITIONS {
             GroupChange::Assigned(partitions)
         } else if consumer.assignment_lost() || raw::membership(consumer) == Membership::Outside {
-            // An assign between the loss and this call takes the client's own mark of the loss away.
+            // An assign between the loss and this callback clears librdkafka's `assignment_lost`
+            // flag.
             GroupChange::Lost(partitions)
         } else {
             GroupChange::Revoked(partitions)
@@ -145,12 +147,13 @@ impl ConsumerContext for Context {
     }
 }
 
-/// Answers what the group still asks of a client that ends.
+/// Acknowledges a rebalance while the consumer closes. A closed consumer is skipped, because of
+/// this race:
 ///
-/// 1. the client ends, and the group asks for partitions,
-/// 2. one of the client's own threads ends the membership for good,
-/// 3. the question is taken from the queue: an answer would wait for that thread's reply, for ever.
-fn answer_at_the_end(consumer: &BaseConsumer<Context>, change: RDKafkaRespErr) {
+/// 1. The consumer starts to close, and a revocation is queued.
+/// 2. A librdkafka thread ends the membership.
+/// 3. The revocation is dequeued. Acknowledging it would wait forever for that thread.
+fn acknowledge_on_close(consumer: &BaseConsumer<Context>, change: RDKafkaRespErr) {
     if consumer.closed() {
         return;
     }
@@ -162,6 +165,6 @@ fn answer_at_the_end(consumer: &BaseConsumer<Context>, change: RDKafkaRespErr) {
             .and_then(|held| consumer.incremental_unassign(&held))
     };
     if let Err(error) = answered {
-        tracing::debug!(%error, "the group's last change could not be answered");
+        tracing::debug!(%error, "cannot acknowledge the final rebalance");
     }
 }

@@ -1,4 +1,4 @@
-//! Records of the client, copied into records of the core.
+//! Copies librdkafka messages into core records.
 
 use bytes::{Bytes, BytesMut};
 use rdkafka::message::{BorrowedMessage, Message};
@@ -10,10 +10,10 @@ use redrive_core::position::Offset;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
-/// How many header names a converter remembers: more than a topic's producers commonly use, few enough to scan.
+/// Size of the header name cache: more than producers commonly use, and small enough to scan.
 const REMEMBERED_NAMES: usize = 64;
 
-/// The time of a record that carries none: Kafka's own number for that, so nothing is made up.
+/// Kafka's own value for a missing timestamp.
 const NO_TIMESTAMP: i64 = -1;
 
 /// Small records share allocations of this many bytes.
@@ -24,15 +24,16 @@ const PIECE: usize = 16 << 10;
 /// All bytes of one record are in one allocation. Header names that come again are shared.
 #[derive(Debug, Default)]
 pub(crate) struct Converter {
-    /// The least that is allocated at a time; by default no more than one record takes.
+    /// The minimum allocation size. By default each record gets its own allocation.
     piece: usize,
-    /// What is left of the last allocation.
+    /// The unused rest of the last allocation.
     room: BytesMut,
     names: Vec<HeaderName>,
 }
 
 impl Converter {
-    /// For the lanes of a pipeline. Where records are held, one would keep the memory of all its neighbours for hours.
+    /// A converter for a pipeline's lanes. Allocations are not shared if records can be held, since
+    /// one held record would pin its neighbours' memory for hours.
     pub(crate) fn of_lanes(policy: &Policy) -> Self {
         Self {
             piece: if policy.order.holds() { 0 } else { PIECE },
@@ -40,7 +41,7 @@ impl Converter {
         }
     }
 
-    /// For records that are looked at and mostly let go.
+    /// A converter for records that are mostly inspected and dropped.
     pub(crate) fn passing() -> Self {
         Self {
             piece: PIECE,
@@ -48,8 +49,8 @@ impl Converter {
         }
     }
 
-    /// Copies one record. Null and empty, repeated headers and their order are kept; headers whose names are not UTF-8
-    /// are counted and left out.
+    /// Copies one record. Null and empty, repeated headers and their order are kept; headers whose
+    /// names are not UTF-8 are counted and left out.
     pub(crate) fn record(&mut self, from: &BorrowedMessage<'_>) -> Record {
         let (key, value, given) = (from.key(), from.payload(), raw::headers(from));
         let length = |part: Option<&[u8]>| part.map_or(0, <[u8]>::len);
@@ -86,7 +87,8 @@ impl Converter {
         Some(self.room.split().freeze())
     }
 
-    /// `None` where it is not UTF-8. Names mostly come in the order in which they came before: the search goes on at `next`.
+    /// Returns `None` if the name is not UTF-8. Headers usually repeat their order, so the search
+    /// starts at `next`.
     fn name(&mut self, name: &[u8], next: &mut usize) -> Option<HeaderName> {
         let names = || self.names.iter().enumerate();
         let mut around = names().skip(*next).chain(names().take(*next));
@@ -95,7 +97,7 @@ impl Converter {
             return Some(known.clone());
         }
         let name = str::from_utf8(name).ok()?;
-        // Those of redrive need not be counted when they are shared.
+        // redrive's own names need no reference counting.
         let own = headers::name::ALL.iter().find(|own| own.as_str() == name);
         let new = own.cloned().unwrap_or_else(|| HeaderName::new(name));
         if self.names.len() < REMEMBERED_NAMES {

@@ -1,4 +1,4 @@
-//! What can go wrong with a client, by what has to follow.
+//! Client errors, classified by the required reaction.
 
 use rdkafka::Offset;
 use rdkafka::consumer::{BaseConsumer, Consumer, ConsumerContext};
@@ -6,8 +6,9 @@ use rdkafka::error::{KafkaError, RDKafkaErrorCode};
 
 use crate::client::config::SettingsError;
 
-/// Whether a consumer reports a record batch that it cannot read: a CRC mismatch, broken compression or an unknown format.
-/// The client continues behind the batch, so a reader that ignores this error skips records.
+/// Whether a consumer reports a record batch that it cannot read: a CRC mismatch, broken
+/// compression or an unknown format. The client continues behind the batch, so a reader that
+/// ignores this error skips records.
 pub(crate) fn is_corrupt(error: &KafkaError) -> bool {
     matches!(
         error,
@@ -20,7 +21,8 @@ pub(crate) fn is_corrupt(error: &KafkaError) -> bool {
     )
 }
 
-/// Why a consumer stopped reading. The client does not say where a corrupt batch is, so every open partition is listed.
+/// Why a consumer stopped reading. The client does not say where a corrupt batch is, so every open
+/// partition is listed.
 pub(crate) fn read_failure<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     error: &KafkaError,
@@ -45,48 +47,35 @@ pub(crate) fn read_failure<C: ConsumerContext>(
     )
 }
 
-/// A client could not be made or used as configured: the process ends, since nothing heals by itself.
+/// A permanent failure to create or use a client. The process exits.
 #[derive(Debug, thiserror::Error)]
 pub enum ClientError {
-    /// The properties do not make a client.
     #[error(transparent)]
     Settings(#[from] SettingsError),
-    /// A call that only fails where the client is unusable.
-    #[error("the {client} client refuses to {call}: {source}")]
+    /// A call failed that only fails on an unusable client.
+    #[error("the {client} client failed to {call}: {source}")]
     Call {
-        /// Which client.
         client: &'static str,
-        /// What it was asked.
+        /// The operation that failed.
         call: &'static str,
-        /// The client's words.
         source: KafkaError,
     },
-    /// The client says of itself that it cannot go on.
-    #[error("the {client} client cannot go on: {code}: {detail}")]
+    /// librdkafka reported a fatal error.
+    #[error("the {client} client reported a fatal error: {code}: {detail}")]
     Fatal {
-        /// Which client.
         client: &'static str,
-        /// The kind of error.
         code: RDKafkaErrorCode,
-        /// The client's words.
         detail: String,
     },
-    /// Another process is the static member that this one is.
+    /// Another process uses the same `group.instance.id`.
     #[error(
         "another process is the member `{name}` of the group: {detail}\nhint: give each process an instance of its own"
     )]
-    Twin {
-        /// The member's name.
-        name: String,
-        /// The client's words.
-        detail: String,
-    },
-    /// The system gives no thread.
-    #[error("no thread for the {client} client: {source}")]
+    Twin { name: String, detail: String },
+    /// A thread could not be spawned.
+    #[error("cannot spawn a thread for the {client} client: {source}")]
     Thread {
-        /// Which client.
         client: &'static str,
-        /// The system's words.
         source: std::io::Error,
     },
 }

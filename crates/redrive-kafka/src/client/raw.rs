@@ -1,12 +1,13 @@
-//! What the client's C interface tells and its safe one does not: header names as bytes, membership of the group, positions of
-//! some partitions, ids and leaders of topics, whether it has brokers, the moment at which nothing is in flight, and properties per topic.
+//! Wrappers for librdkafka functions that the safe `rdkafka` API lacks: raw header names, group
+//! membership, positions of selected partitions, topic ids and leaders, bootstrapping, a prompt
+//! flush, and per-topic properties.
 //!
-//! The safe interface panics at a header name that is not UTF-8, which any producer can write; it does not show whether a
-//! snapshot of the group's metadata names a member at all; it tells positions of all partitions or none; and it does not know
-//! that topics have ids.
+//! The safe API panics on a header name that is not UTF-8, which any producer can write. It does
+//! not show whether group metadata has a member id. It returns positions only for all partitions,
+//! and it has no topic ids.
 #![expect(
     unsafe_code,
-    reason = "the safe interface panics on foreign header names and hides the rest"
+    reason = "the safe API panics on non-UTF-8 header names and lacks the other calls"
 )]
 
 use std::collections::BTreeMap;
@@ -27,7 +28,7 @@ use redrive_core::position::{Partition, TopicId, TopicName};
 
 pub(crate) mod configs;
 
-/// One header as the client holds it.
+/// A header borrowed from librdkafka.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RawHeader<'record> {
     /// The bytes of the name, up to the first NUL: the client holds names as C strings.
@@ -41,7 +42,8 @@ pub(crate) fn headers<'record>(
     record: &'record BorrowedMessage<'_>,
 ) -> impl Iterator<Item = RawHeader<'record>> + Clone + use<'record> {
     let mut list = ptr::null_mut();
-    // SAFETY: the pointer of a borrowed message is valid as long as the message; the list is owned by it.
+    // SAFETY: the pointer of a borrowed message is valid as long as the message; the list is owned
+    // by it.
     let found = unsafe { bindings::rd_kafka_message_headers(record.ptr(), &raw mut list) };
     let present = found == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR;
     (0..).map_while(move |index| {
@@ -60,7 +62,8 @@ fn header<'record>(
 ) -> Option<RawHeader<'record>> {
     let (mut name, mut value, mut length): (*const c_char, *const c_void, usize) =
         (ptr::null(), ptr::null(), 0);
-    // SAFETY: `list` belongs to `_owner`, which is borrowed; an index behind the last is answered with an error.
+    // SAFETY: `list` belongs to `_owner`, which is borrowed; an index behind the last is answered
+    // with an error.
     let found = unsafe {
         bindings::rd_kafka_header_get_all(
             list,
@@ -84,15 +87,16 @@ fn header<'record>(
 /// Whether a consumer is a member of its group at this moment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Membership {
-    /// It has a member id and this generation.
+    /// The consumer has a member id and this generation.
     Member(Generation),
-    /// It has none, or none any more.
+    /// The consumer has not joined, or has left.
     Outside,
 }
 
-/// Asks the client whether it is a member of its group now.
+/// Returns the consumer's current group membership.
 pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Membership {
-    // SAFETY: the client lives as long as the consumer; the snapshot is destroyed below and used only before.
+    // SAFETY: the client lives as long as the consumer; the snapshot is destroyed below and used
+    // only before.
     unsafe {
         let snapshot = bindings::rd_kafka_consumer_group_metadata(consumer.client().native_ptr());
         if snapshot.is_null() {
@@ -102,8 +106,8 @@ pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Memb
         let named = !member.is_null() && !CStr::from_ptr(member).is_empty();
         let generation = bindings::rd_kafka_consumer_group_metadata_generation_id(snapshot);
         bindings::rd_kafka_consumer_group_metadata_destroy(snapshot);
-        // The first of a classic group is 1; a client that has an id of its own but has not joined with it yet has 0
-        // (KIP-848).
+        // A classic group starts at generation 1. Under KIP-848, a client that has generated its id
+        // but not joined has 0.
         if named && generation > 0 {
             Membership::Member(Generation(generation))
         } else {
@@ -112,13 +116,14 @@ pub(crate) fn membership<C: ConsumerContext>(consumer: &BaseConsumer<C>) -> Memb
     }
 }
 
-/// Fills in where the client stands in the partitions of a list: behind the last record, or end of a transaction, that was
-/// taken from its queue.
+/// Fills `list` with the consumer's positions: the offset after the last record or transaction
+/// marker that was dequeued.
 pub(crate) fn position<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     list: &mut TopicPartitionList,
 ) -> KafkaResult<()> {
-    // SAFETY: client and list live as long as their owners, which are borrowed; the call writes into the list's elements.
+    // SAFETY: client and list live as long as their owners, which are borrowed; the call writes
+    // into the list's elements.
     let answer = unsafe { bindings::rd_kafka_position(consumer.client().native_ptr(), list.ptr()) };
     if answer == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR {
         Ok(())
@@ -127,8 +132,8 @@ pub(crate) fn position<C: ConsumerContext>(
     }
 }
 
-/// Sends what lingers, and waits until the report of every record has been served by another thread. Says whether that was
-/// in time. The safe interface looks only every 100 ms, and lets records linger in between.
+/// Sends lingering records and waits until another thread has served all delivery reports. Returns
+/// `false` on timeout. The safe API checks only every 100 ms and lets records linger in between.
 pub(crate) fn flush<C: ClientContext>(producer: &Client<C>, within: Duration) -> bool {
     let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
     // SAFETY: the client lives as long as the producer, which is borrowed.
@@ -136,7 +141,8 @@ pub(crate) fn flush<C: ClientContext>(producer: &Client<C>, within: Duration) ->
     answer == RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR
 }
 
-/// Overrides a property of the producer for one topic. Has no effect once the producer has used the topic.
+/// Overrides a property of the producer for one topic. Has no effect once the producer has used the
+/// topic.
 pub(crate) fn configure_topic<C: ClientContext>(
     producer: &Client<C>,
     topic: &str,
@@ -145,8 +151,9 @@ pub(crate) fn configure_topic<C: ClientContext>(
     let Ok(topic) = CString::new(topic) else {
         return;
     };
-    // SAFETY: the client is borrowed and copies the strings. `rd_kafka_topic_new` takes the configuration, also if it fails.
-    // The client keeps the topic until it is destroyed itself, so the handle is released at once.
+    // SAFETY: the client is borrowed and copies the strings. `rd_kafka_topic_new` takes the
+    // configuration, also if it fails. The client keeps the topic until it is destroyed itself, so
+    // the handle is released at once.
     unsafe {
         let config = bindings::rd_kafka_default_topic_conf_dup(producer.native_ptr());
         bindings::rd_kafka_topic_conf_set(
@@ -163,11 +170,11 @@ pub(crate) fn configure_topic<C: ClientContext>(
     }
 }
 
-/// What a client knows of its cluster. Neither call waits for the network.
+/// Non-blocking access to a client's view of the cluster.
 pub(crate) trait Cluster {
-    /// Whether the last metadata that it got, if any, have named a controller.
+    /// Returns whether the latest metadata named a controller.
     fn has_controller(&self) -> bool;
-    /// Tells it of servers to bootstrap from, with commas between them.
+    /// Adds a comma-separated list of bootstrap servers.
     fn add_brokers(&self, servers: &CStr);
 }
 
@@ -183,22 +190,19 @@ impl<C: ClientContext> Cluster for Client<C> {
     }
 }
 
-/// What the brokers say of a topic.
+/// The result of describing a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Topic {
-    /// It is there.
     There {
-        /// Where the broker tells one.
+        /// `None` if the broker has no topic ids.
         id: Option<TopicId>,
-        /// Its partitions.
         partitions: usize,
     },
-    /// There is no topic of this name.
     Missing,
 }
 
 impl Topic {
-    /// Its id, where it is there and the broker tells one.
+    /// Returns the topic id, if the topic exists and has one.
     pub(crate) const fn id(self) -> Option<TopicId> {
         match self {
             Self::There { id, .. } => id,
@@ -206,7 +210,7 @@ impl Topic {
         }
     }
 
-    /// How many partitions it has, where it is there and this one is not among them.
+    /// Returns the partition count if the topic exists but lacks `partition`.
     pub(crate) fn too_few_for(self, partition: Partition) -> Option<usize> {
         match self {
             Self::There { partitions, .. } => usize::try_from(partition.0)
@@ -217,7 +221,7 @@ impl Topic {
     }
 }
 
-/// Asks what topics there are, with their ids and how many partitions they have. In the order of `names`.
+/// Fetches the id and partition count of each topic, in the order of `names`.
 pub(crate) fn topics<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     names: &[&TopicName],
@@ -230,10 +234,11 @@ pub(crate) fn topics<C: ConsumerContext>(
         .collect())
 }
 
-/// All partitions of a topic, each with the id of the broker that leads it, if any does.
+/// The leader's broker id, if any, for each partition of a topic.
 pub(crate) type Leaders = BTreeMap<Partition, Option<i32>>;
 
-/// Asks who leads the partitions of topics. In the order of `names`; `None` for a topic that is not there.
+/// Fetches the partition leaders of each topic, in the order of `names`. `None` marks a missing
+/// topic.
 pub(crate) fn leaders<C: ConsumerContext>(
     consumer: &BaseConsumer<C>,
     names: &[&TopicName],
@@ -242,7 +247,7 @@ pub(crate) fn leaders<C: ConsumerContext>(
     describe(consumer, names, within, Description::leaders)
 }
 
-/// What is `read` of each topic that is there.
+/// Describes the topics and applies `read` to each one that exists.
 fn describe<C: ConsumerContext, T>(
     consumer: &BaseConsumer<C>,
     names: &[&TopicName],
@@ -256,8 +261,8 @@ fn describe<C: ConsumerContext, T>(
     let mut pointers: Vec<*const c_char> = texts.iter().map(|text| text.as_ptr()).collect();
     let millis = c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX);
     let client = consumer.client().native_ptr();
-    // SAFETY: every object that is made here is destroyed here, once, after its last use; the names live until the
-    // collection has copied them; results are read while their event lives.
+    // SAFETY: every object created here is destroyed here, once, after its last use. The names live
+    // until the collection has copied them. Results are read while their event lives.
     unsafe {
         let queue = bindings::rd_kafka_queue_new(client);
         let wanted = bindings::rd_kafka_TopicCollection_of_topic_names(
@@ -268,7 +273,7 @@ fn describe<C: ConsumerContext, T>(
             client,
             bindings::rd_kafka_admin_op_t::RD_KAFKA_ADMIN_OP_DESCRIBETOPICS,
         );
-        // A time that is out of bounds leaves the client's own.
+        // A timeout that is out of range leaves the client's default.
         let _ = bindings::rd_kafka_AdminOptions_set_request_timeout(
             options,
             millis,
@@ -296,7 +301,7 @@ const fn no_answer() -> KafkaError {
 
 /// # Safety
 ///
-/// The event must live, and be the answer to a description of topics or an error.
+/// The event must be live, and be a `DescribeTopics` result or an error.
 unsafe fn described<T>(
     event: *mut bindings::rd_kafka_event_t,
     read: fn(&Description) -> T,
@@ -333,7 +338,7 @@ unsafe fn described<T>(
     }
 }
 
-/// Of a topic that is there. Only lent, and only while its event lives.
+/// The description of an existing topic. It is borrowed from its event and must not outlive it.
 struct Description(*const bindings::rd_kafka_TopicDescription_t);
 
 impl Description {
@@ -347,7 +352,7 @@ impl Description {
             )
         };
         let bits = (u128::from(high.cast_unsigned()) << 64) | u128::from(low.cast_unsigned());
-        // A broker that knows no ids says zero.
+        // A broker without topic ids returns zero.
         Topic::There {
             id: (bits != 0).then(|| TopicId(bits.to_be_bytes())),
             partitions: self.partitions().len(),
@@ -355,7 +360,8 @@ impl Description {
     }
 
     fn leaders(&self) -> Leaders {
-        // SAFETY: partitions and their nodes belong to the description; one without a leader has no node.
+        // SAFETY: partitions and their nodes belong to the description; one without a leader has no
+        // node.
         let led = |partition: &*const _| unsafe {
             let node = bindings::rd_kafka_TopicPartitionInfo_leader(*partition);
             let leader = (!node.is_null()).then(|| bindings::rd_kafka_Node_id(node));

@@ -1,11 +1,13 @@
-//! Gives a client its bootstrap servers again when it has lost all brokers for good
-//! (<https://github.com/confluentinc/librdkafka/issues/5301>):
+//! Re-adds the bootstrap servers to a client that has lost all brokers. Works around
+//! <https://github.com/confluentinc/librdkafka/issues/5301>:
 //!
-//! 1. a broker that was just fenced, as behind a long pause, answers with metadata that name no broker and no controller;
-//! 2. the client gives up all its brokers, and sets a timer to bootstrap anew;
-//! 3. the end of that same answer cancels the timer. It is never set again, and no error says so.
+//! 1. A broker that was just fenced, for example after a long pause, returns metadata without
+//!    brokers or a controller.
+//! 2. The client drops all its brokers and sets a timer to bootstrap again.
+//! 3. Handling the rest of that response cancels the timer. It is never set again, and no error is
+//!    reported.
 //!
-//! One thread looks at all clients of the process, since the owner of one may be waiting inside a call of it.
+//! One thread watches all clients of the process, since a client's owner may be blocked in a call.
 
 use std::ffi::CString;
 use std::ops::Deref;
@@ -20,23 +22,24 @@ use rdkafka::producer::{BaseProducer, Producer, ProducerContext, ThreadedProduce
 
 use crate::client::raw::Cluster;
 
-/// A client that is without a controller twice in a row has had the time to bootstrap by itself.
-const LOOK_EVERY: Duration = Duration::from_secs(2);
+/// The check interval. A client without a controller at two consecutive checks has had time to
+/// bootstrap by itself.
+const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The client keeps every list that it is given: so it gets one ever more rarely, down to once in so many looks.
-const RAREST: u32 = 32;
+/// The maximum backoff, in checks. librdkafka keeps every server list that it is given.
+const MAX_BACKOFF_CHECKS: u32 = 32;
 
 /// `None` until the thread runs.
 static CLIENTS: Mutex<Option<Vec<Watched>>> = Mutex::new(None);
 
-/// A client that is looked after until this is dropped. The thread that does so is never the one that ends it.
+/// A client that is watched until this is dropped. The watcher thread never destroys the client.
 pub(crate) struct Moored<C>(Arc<C>);
 
 struct Watched {
     client: Arc<dyn AnyClient>,
     bootstrap: CString,
-    /// Looks in a row at which it knew no controller.
-    adrift: u32,
+    /// The number of consecutive checks without a controller.
+    missed_checks: u32,
 }
 
 impl<C: AnyClient> Moored<C> {
@@ -46,12 +49,12 @@ impl<C: AnyClient> Moored<C> {
         if clients.is_none() {
             thread::Builder::new()
                 .name("mooring".to_owned())
-                .spawn(look_after)?;
+                .spawn(watch_clients)?;
         }
         clients.get_or_insert_default().push(Watched {
             client: client.clone(),
             bootstrap,
-            adrift: 0,
+            missed_checks: 0,
         });
         Ok(Self(client))
     }
@@ -75,21 +78,24 @@ impl<C> Drop for Moored<C> {
     }
 }
 
-fn look_after() {
+fn watch_clients() {
     loop {
-        thread::sleep(LOOK_EVERY);
+        thread::sleep(CHECK_INTERVAL);
         for Watched {
             client,
             bootstrap,
-            adrift,
+            missed_checks,
         } in clients().iter_mut().flatten()
         {
-            *adrift = if client.cluster().has_controller() {
+            *missed_checks = if client.cluster().has_controller() {
                 0
             } else {
-                adrift.wrapping_add(1)
+                missed_checks.wrapping_add(1)
             };
-            if *adrift > 1 && (adrift.is_power_of_two() || adrift.is_multiple_of(RAREST)) {
+            if *missed_checks > 1
+                && (missed_checks.is_power_of_two()
+                    || missed_checks.is_multiple_of(MAX_BACKOFF_CHECKS))
+            {
                 client.cluster().add_brokers(bootstrap);
             }
         }
@@ -100,7 +106,7 @@ fn clients() -> MutexGuard<'static, Option<Vec<Watched>>> {
     CLIENTS.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// Each kind of client that redrive makes.
+/// Implemented by every client type that redrive creates.
 pub(crate) trait AnyClient: Send + Sync + 'static {
     fn cluster(&self) -> &dyn Cluster;
 }

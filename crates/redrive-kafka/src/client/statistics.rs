@@ -1,8 +1,9 @@
-//! The few numbers that are taken from a client's statistics.
+//! Extracts a few metrics from librdkafka's statistics.
 //!
-//! The client writes about 700 bytes of JSON for each partition that it knows
-//! (<https://github.com/confluentinc/librdkafka/blob/master/STATISTICS.md>); its own type for that would keep all of them.
-//! Lag is never taken from here: it stands still for a partition that is not fetched.
+//! librdkafka writes about 700 bytes of JSON per known partition
+//! (<https://github.com/confluentinc/librdkafka/blob/master/STATISTICS.md>), and `rdkafka`'s type
+//! would keep all of it. Lag is not taken from here, because it is stale for a partition that is
+//! not fetched.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -11,15 +12,16 @@ use serde::Deserialize;
 
 use redrive_telemetry::event::{ClientSampled, RoundTrips};
 
-/// What the client of this name tells; `None` where that cannot be read.
+/// Parses the statistics of `client`. Returns `None` if they are malformed.
 pub(crate) fn read(client: &'static str, json: &[u8]) -> Option<ClientSampled> {
-    let told: Statistics<'_> = serde_json::from_slice(json)
+    let stats: Statistics<'_> = serde_json::from_slice(json)
         .inspect_err(
             |error| tracing::debug!(client, %error, "the client's statistics cannot be read"),
         )
         .ok()?;
     let fetched = || {
-        told.topics
+        stats
+            .topics
             .values()
             .flat_map(|topic| topic.partitions.values())
     };
@@ -27,16 +29,16 @@ pub(crate) fn read(client: &'static str, json: &[u8]) -> Option<ClientSampled> {
         client,
         records: fetched()
             .map(|queue| queue.fetchq_cnt)
-            .fold(told.msg_cnt, i64::saturating_add),
+            .fold(stats.msg_cnt, i64::saturating_add),
         bytes: fetched()
             .map(|queue| queue.fetchq_size)
-            .fold(told.msg_size, i64::saturating_add),
-        requests: told
+            .fold(stats.msg_size, i64::saturating_add),
+        requests: stats
             .brokers
             .values()
             .map(|broker| broker.outbuf_cnt + broker.waitresp_cnt)
             .sum(),
-        round_trips: told
+        round_trips: stats
             .brokers
             .values()
             .filter_map(Broker::round_trips)
@@ -63,7 +65,7 @@ struct Broker<'a> {
 }
 
 impl Broker<'_> {
-    /// `None` for an address that only serves to find the brokers.
+    /// Returns `None` for a bootstrap address.
     fn round_trips(&self) -> Option<RoundTrips> {
         let broker = match (self.source, self.nodeid) {
             ("logical", _) => "coordinator".to_owned(),
@@ -78,7 +80,7 @@ impl Broker<'_> {
     }
 }
 
-/// Since the statistics before.
+/// Totals since the previous statistics.
 #[derive(Deserialize)]
 struct Window {
     sum: u64,
@@ -103,19 +105,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn queues_are_summed_and_round_trips_are_told_by_broker() {
+    fn queues_are_summed_and_round_trips_are_reported_per_broker() {
         let broker = |source, id| {
             let rtt = json!({ "sum": 6000, "cnt": 3 });
             json!({ "source": source, "nodeid": id, "outbuf_cnt": 1, "waitresp_cnt": 2, "rtt": rtt })
         };
         let queue = json!({ "fetchq_cnt": 10, "fetchq_size": 500 });
-        let told = json!({
+        let stats = json!({
             "msg_cnt": 1,
             "msg_size": 7,
             "brokers": { "a": broker("configured", -1), "b": broker("learned", 0), "c": broker("logical", -1) },
             "topics": { "t": { "partitions": { "0": queue, "-1": queue } } },
         });
-        let sample = read("source", told.to_string().as_bytes()).unwrap();
+        let sample = read("source", stats.to_string().as_bytes()).unwrap();
         assert_eq!(
             (sample.records, sample.bytes, sample.requests),
             (21, 1007, 9)

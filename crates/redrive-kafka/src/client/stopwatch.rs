@@ -1,27 +1,26 @@
-//! How long a call to Kafka takes: bounds for waits and the age of a transaction, never a decision about records.
+//! Measures timeouts of Kafka calls and the age of transactions. Never used for decisions about
+//! records.
 
 use std::time::{Duration, Instant};
 
-/// Runs from the moment it is made.
+/// A monotonic timer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Stopwatch(Instant);
 
 impl Stopwatch {
-    /// Starts one.
     #[expect(
         clippy::disallowed_methods,
-        reason = "bounds the wait for a broker; no record's fate is decided by it"
+        reason = "only used for broker timeouts, never to decide a record's fate"
     )]
     pub(crate) fn start() -> Self {
         Self(Instant::now())
     }
 
-    /// How long it has been running.
     pub(crate) fn elapsed(self) -> Duration {
         self.0.elapsed()
     }
 
-    /// What is left of `bound`; `None` when it has passed.
+    /// Returns the remainder of `bound`, or `None` once it has elapsed.
     pub(crate) fn left_of(self, bound: Duration) -> Option<Duration> {
         bound
             .checked_sub(self.elapsed())

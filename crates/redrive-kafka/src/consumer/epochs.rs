@@ -1,16 +1,17 @@
-//! Which tasks this worker owns at this moment, as the worker's thread says and the transactor's thread reads.
+//! The tasks that a worker currently owns. The worker thread writes them, and the transactor thread
+//! reads them.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use redrive_core::position::{Epoch, Partition};
 
-/// The valid epoch of each owned task. A transaction is committed only if the epochs of all its tasks are valid when its
-/// offsets are sent:
+/// The valid epoch of each owned task. A transaction commits only if the epochs of all its tasks
+/// are valid when its offsets are sent. This covers the following race:
 ///
-/// 1. a transaction is formed for a task and handed to the transactor,
-/// 2. the group takes the task without asking, and another worker goes on with it,
-/// 3. the transactor comes to send the offsets, and must not.
+/// 1. A transaction is built for a task and passed to the transactor.
+/// 2. The partition is lost, and another worker resumes the task.
+/// 3. The transactor is about to send the offsets, and must not.
 #[derive(Debug, Default)]
 pub struct Epochs {
     valid: Mutex<BTreeMap<Partition, Epoch>>,
@@ -32,13 +33,14 @@ impl Epochs {
         self.lock().get(&partition) == Some(&epoch)
     }
 
-    /// Every step under the lock is whole, so a thread that panicked while it held it left nothing half done.
+    /// Ignores poisoning, since no update under the lock can be left half done.
     fn lock(&self) -> MutexGuard<'_, BTreeMap<Partition, Epoch>> {
         self.valid.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The worker's side of its [`Epochs`]. Only it changes them, so it reads a copy of its own and records cost no lock.
+/// The worker's handle to its [`Epochs`]. The worker is the only writer, so it reads a local copy
+/// and takes no lock per record.
 #[derive(Debug)]
 pub struct Owned {
     valid: BTreeMap<Partition, Epoch>,
@@ -46,7 +48,6 @@ pub struct Owned {
 }
 
 impl Owned {
-    /// Of a worker without tasks.
     pub const fn new(shared: Arc<Epochs>) -> Self {
         Self {
             valid: BTreeMap::new(),
@@ -54,24 +55,24 @@ impl Owned {
         }
     }
 
-    /// See [`Epochs::set`].
+    /// Makes `epoch` the only valid epoch of a task.
     pub fn set(&mut self, partition: Partition, epoch: Epoch) {
         self.valid.insert(partition, epoch);
         self.shared.set(partition, epoch);
     }
 
-    /// See [`Epochs::invalidate`].
+    /// Invalidates every epoch of a task.
     pub fn invalidate(&mut self, partition: Partition) {
         self.valid.remove(&partition);
         self.shared.invalidate(partition);
     }
 
-    /// See [`Epochs::is_current`].
+    /// Returns whether `epoch` is the valid epoch of a task.
     pub fn is_current(&self, partition: Partition, epoch: Epoch) -> bool {
         self.valid.get(&partition) == Some(&epoch)
     }
 
-    /// Whether a task has a valid epoch: it was taken over, and since then neither given back nor lost.
+    /// Returns whether a task was assigned and has not been revoked or lost since.
     pub fn owns(&self, partition: Partition) -> bool {
         self.valid.contains_key(&partition)
     }

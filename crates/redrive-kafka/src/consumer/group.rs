@@ -1,4 +1,5 @@
-//! A snapshot of the source consumer's membership: what lets the broker refuse the offsets of an old owner.
+//! A snapshot of the source consumer's membership. It lets the broker reject offsets from a
+//! previous owner.
 
 use std::fmt;
 
@@ -6,13 +7,13 @@ use rdkafka::consumer::ConsumerGroupMetadata;
 
 use redrive_core::event::Generation;
 
-/// Member and generation of a source consumer at the moment when a transaction was formed.
+/// The member id and generation of a source consumer when a transaction was built.
 ///
-/// Made only by [`Source::metadata`](crate::consumer::source::Source::metadata), which refuses to make one without a member: the
-/// broker would take the offsets of nobody without asking who owns the partition.
+/// Only [`Source::metadata`](crate::consumer::source::Source::metadata) creates one, and never
+/// without a member id. The broker would accept such offsets without checking ownership.
 pub struct GroupMetadata {
     pub(crate) snapshot: ConsumerGroupMetadata,
-    /// As it was at that moment, or a moment later.
+    /// Read just after the snapshot.
     pub(crate) generation: Generation,
 }
 

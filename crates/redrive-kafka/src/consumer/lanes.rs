@@ -1,13 +1,15 @@
-//! The tiers and control lanes of a worker: read by consumers that have the group's id and are never subscribed.
+//! Reads a worker's tier and control lanes with consumers that have the group id but never
+//! subscribe.
 //!
-//! Most lanes are empty or wait, so little is fetched ahead and a fetch may stay long at the broker. That would starve a
-//! lane with many records that are due:
+//! Most lanes are empty or waiting, so the prefetch is small and the fetch wait is long. That would
+//! starve a lane with many due records:
 //!
-//! 1. a fetch fills the lane's queue, so the client leaves the lane out of the next one;
-//! 2. that names only empty lanes and stays at the broker for its whole time; a connection has one fetch at a time;
-//! 3. the queue is empty long before.
+//! 1. A fetch fills the lane's queue, so librdkafka omits the lane from the next fetch.
+//! 2. That fetch lists only empty lanes and waits for its full timeout. A connection has one fetch
+//!    in flight.
+//! 3. The lane's queue runs empty long before the fetch returns.
 //!
-//! So a lane is read by a second consumer for as long as it is busy. That one is made when it is first needed.
+//! A busy lane therefore moves to a second consumer, which is created on demand.
 
 use std::fmt;
 use std::sync::Arc;
@@ -24,7 +26,7 @@ mod traffic;
 
 use traffic::{PERIOD, Traffic};
 
-/// Both consumers; each open lane is open in one of them.
+/// The idle and the backlog consumer. Each open lane is assigned to one of them.
 pub struct Lanes {
     calm: Reader,
     busy: Option<Reader>,
@@ -36,7 +38,7 @@ pub struct Lanes {
 }
 
 impl Lanes {
-    /// Without any open lane, for a source of so many `partitions`.
+    /// Creates the idle consumer, with no open lanes, for a source with `partitions` partitions.
     pub fn new(
         kafka: &Kafka,
         pipeline: &Arc<Pipeline>,
@@ -60,12 +62,12 @@ impl Lanes {
         })
     }
 
-    /// See [`Reader::begin`].
+    /// See `Reader::begin`.
     pub fn begin(&mut self, lanes: Vec<Begin>) -> Result<(), ClientError> {
         self.calm.begin(lanes)
     }
 
-    /// See [`Reader::fetch`].
+    /// See `Reader::fetch`.
     pub fn fetch(&mut self, id: LaneId, most: usize) -> Fetch {
         let fetch = self.reader(id).fetch(id, most);
         match &fetch {
@@ -80,7 +82,7 @@ impl Lanes {
         fetch
     }
 
-    /// See [`Reader::passed`].
+    /// See `Reader::passed`.
     pub fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Offset)>, ClientError> {
         Ok(self
             .readers()
@@ -89,25 +91,25 @@ impl Lanes {
             .concat())
     }
 
-    /// See [`Reader::position`].
+    /// See `Reader::position`.
     pub fn position(&self, id: LaneId) -> Option<(&TopicName, Offset)> {
         self.calm
             .position(id)
             .or_else(|| self.busy.as_ref()?.position(id))
     }
 
-    /// See [`Reader::begin_anew`].
+    /// See `Reader::begin_anew`.
     pub fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         self.reader(id).begin_anew(id, offset)
     }
 
-    /// See [`Reader::end`].
+    /// See `Reader::end`.
     pub fn end(&mut self, chosen: impl Fn(LaneId) -> bool) -> Result<(), ClientError> {
         self.traffic.forget(&chosen);
         self.readers().try_for_each(|reader| reader.end(&chosen))
     }
 
-    /// As [`Reader::serve`]; and lanes go to the consumer that suits them.
+    /// Polls both consumers and moves lanes between them according to their traffic.
     pub fn serve(&mut self) -> Result<(), ClientError> {
         self.readers().try_for_each(Reader::serve)?;
         while let Some(id) = self.traffic.next_starved() {
@@ -127,29 +129,30 @@ impl Lanes {
         Ok(())
     }
 
-    /// See [`Reader::take_outage`]. The consumer that may have no lane loses idle connections, which says nothing.
+    /// See `Reader::take_outage`. Ignores the backlog consumer, whose connections close when it has
+    /// no lanes.
     pub fn take_outage(&mut self) -> Option<String> {
         self.calm.take_outage()
     }
 
-    /// See [`Reader::take_sample`].
+    /// See `Reader::take_sample`.
     pub fn take_samples(&mut self) -> impl Iterator<Item = ClientSampled> {
         self.readers().filter_map(|reader| reader.take_sample())
     }
 
-    /// See [`Reader::corrupt`].
+    /// See `Reader::corrupt`.
     pub fn corrupt(&self) -> impl Iterator<Item = (LaneId, &Corrupt)> {
         std::iter::once(&self.calm)
             .chain(&self.busy)
             .flat_map(Reader::corrupt)
     }
 
-    /// See [`Reader::take_refusals`].
+    /// See `Reader::take_refusals`.
     pub fn take_refusals(&mut self) -> Vec<String> {
         self.readers().flat_map(Reader::take_refusals).collect()
     }
 
-    /// Without it records are only later.
+    /// Creates the backlog consumer. A failure only delays records.
     fn busy_reader(&self) -> Option<Reader> {
         let Self {
             kafka,

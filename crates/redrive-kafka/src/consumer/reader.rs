@@ -1,7 +1,8 @@
-//! Partitions read by hand: each has its own queue, its own pace, and is begun and ended on its own.
+//! Reads manually assigned partitions. Each has its own queue and is opened, read and closed
+//! independently.
 //!
-//! Owns one consumer and the queues of its open partitions. A partition is held by not polling its queue: pausing would
-//! throw away what is fetched.
+//! A partition is held back by not polling its queue, since pausing would discard prefetched
+//! records.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,50 +28,47 @@ use redrive_core::record::Record;
 use redrive_telemetry::event::ClientSampled;
 use redrive_topology::model::Kafka;
 
-/// Room is made at once for so many records: what is asked for with the default window.
+/// Records to reserve per fetch: the amount requested with the default window.
 const USUAL_FETCH: usize = 128;
 
-/// A corrupt batch is fetched again after this: another replica may have become the leader, or an operator may have deleted it.
+/// A corrupt batch is fetched again after this: another replica may have become the leader, or an
+/// operator may have deleted it.
 const REFETCH_CORRUPT: Duration = Duration::from_secs(5);
 
 /// One lane of one task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct LaneId {
-    /// The task.
     pub partition: Partition,
-    /// The lane.
     pub lane: Lane,
 }
 
-/// Told from the client's threads; must neither block nor call the client.
+/// Wake-up callbacks from librdkafka's threads. They must not block or call the client.
 pub trait Wake: Send + Sync + 'static {
     /// A lane that was empty has records.
     fn lane(&self, lane: LaneId);
-    /// A consumer has something to say that is not a record of an open lane.
+    /// A consumer's main queue has an event.
     fn consumer(&self);
 }
 
-/// Where to begin to read a lane.
+/// The start position of a lane.
 #[derive(Clone, Debug)]
 pub struct Begin {
-    /// The lane.
     pub id: LaneId,
-    /// Its topic.
     pub topic: TopicName,
-    /// The offset of the first record wanted.
+    /// The offset of the first record to read.
     pub offset: Offset,
 }
 
-/// What polling a lane gave.
+/// The result of polling a lane.
 #[derive(Debug)]
 pub enum Fetch {
-    /// Records, rising offsets.
+    /// Records in offset order.
     Records(Vec<Record>),
-    /// Nothing there yet; [`Wake::lane`] tells when there is.
+    /// No records yet. [`Wake::lane`] is called when some arrive.
     Empty,
-    /// The broker no longer has, or never had, the record at `next`. The lane gives nothing until it is begun anew.
+    /// The log does not contain `next`. The lane returns nothing until it is reopened.
     OutOfRange {
-        /// The offset that was asked for.
+        /// The requested offset.
         next: Offset,
     },
 }
@@ -106,12 +104,12 @@ impl fmt::Display for Corrupt {
 /// One consumer and its open lanes.
 pub(crate) struct Reader {
     client: &'static str,
-    /// Before the consumer, which they keep alive: fields are dropped in order.
+    /// Declared before the consumer, which the queues keep alive. Fields are dropped in order.
     open: BTreeMap<LaneId, OpenLane>,
     converter: Converter,
     wake: Arc<dyn Wake>,
-    /// Lanes of which a record came on the main queue.
-    astray: BTreeSet<(String, Partition)>,
+    /// Lanes to reopen, for example because a record arrived on the main queue.
+    to_reopen: BTreeSet<(String, Partition)>,
     /// Each entry stays until its lane has passed that offset or has ended.
     corrupt: BTreeMap<LaneId, Corrupt>,
     outage: Option<String>,
@@ -121,12 +119,12 @@ pub(crate) struct Reader {
 
 struct OpenLane {
     topic: TopicName,
-    /// `None` once its task was given up: what is still fetched is never read.
+    /// `None` once the task is abandoned. Prefetched records are never read.
     queue: Option<PartitionQueue<Context>>,
-    /// Behind the last record that was handed over, and behind what was passed.
+    /// The offset after the last returned record or skipped marker.
     next: Offset,
     range: Range,
-    /// Where the client stood in this partition when it was begun.
+    /// librdkafka's position in this partition when the lane was opened.
     before: Option<Offset>,
 }
 
@@ -134,7 +132,7 @@ struct OpenLane {
 enum Range {
     Inside,
     Outside,
-    /// At a corrupt batch. What the client has queued behind it is never read.
+    /// Stopped at a corrupt batch. Records queued after it are never read.
     Corrupt,
 }
 
@@ -148,7 +146,7 @@ impl fmt::Debug for Reader {
 }
 
 impl Reader {
-    /// Makes a consumer that is not subscribed to anything.
+    /// Creates a consumer without a subscription.
     pub(crate) fn new(
         client: &'static str,
         config: &ClientConfig,
@@ -169,7 +167,7 @@ impl Reader {
             open: BTreeMap::new(),
             converter,
             wake,
-            astray: BTreeSet::new(),
+            to_reopen: BTreeSet::new(),
             corrupt: BTreeMap::new(),
             outage: None,
             refusals: Vec::new(),
@@ -181,13 +179,13 @@ impl Reader {
         &self.consumer
     }
 
-    /// Has the client find the leaders of a topic that it is to read later: that may take it a second.
+    /// Makes librdkafka look up a topic's leaders in advance, which can take a second.
     pub(crate) fn introduce(&self, topic: &TopicName) {
         self.consumer.split_partition_queue(topic.as_str(), 0);
     }
 
-    /// Begins to read lanes, each at its offset. Outside of any change of the group this is no part of the group's
-    /// protocol, so it may come any time after the partitions were assigned.
+    /// Opens lanes at their offsets. Outside a rebalance this is not part of the group protocol, so
+    /// it can happen any time after the assignment.
     pub(crate) fn begin(&mut self, lanes: Vec<Begin>) -> Result<(), ClientError> {
         let mut list = TopicPartitionList::with_capacity(lanes.len());
         let positions =
@@ -206,7 +204,7 @@ impl Reader {
                 id.partition.0,
                 ClientOffset::Offset(offset.0),
             )
-            .map_err(|source| self.refused("begin a lane", source))?;
+            .map_err(|source| self.refused("assign a lane", source))?;
             let before = positions.get(&(topic.clone(), id.partition)).copied();
             self.open.insert(
                 id,
@@ -221,7 +219,7 @@ impl Reader {
         }
         self.consumer
             .incremental_assign(&list)
-            .map_err(|source| self.refused("begin a lane", source))
+            .map_err(|source| self.refused("assign a lane", source))
     }
 
     /// Takes up to `most` records of a lane, without waiting. A lane that is not open is empty.
@@ -263,7 +261,7 @@ impl Reader {
                         },
                     );
                 }
-                // The client tries again by itself; whether it cannot is asked of `fatal`.
+                // librdkafka retries. Fatal errors are detected in `listen`.
                 Some(Err(error)) => {
                     if refuses_access(&error) {
                         self.refusals
@@ -281,16 +279,16 @@ impl Reader {
         }
     }
 
-    /// How far these lanes have come that just gave nothing: those that have passed more than they handed over.
+    /// Returns the new positions of idle lanes that have advanced past their last returned record.
     ///
-    /// What is no record, such as the end of a transaction, the client takes from a lane's queue by itself and moves its own
-    /// position behind it. The end of the log is never asked for: a record that came between would be lost.
+    /// librdkafka consumes transaction markers itself and advances its position. The log end offset
+    /// is never used, because a record that arrived in between would be skipped.
     ///
-    /// 1. a lane is ended and begun anew at a lower offset,
-    /// 2. the client still tells the position from before, since one of its own threads is to clear it,
-    /// 3. records between the two are not handed over yet.
+    /// A position counts only once it differs from the position at opening, because of this race:
     ///
-    /// So a position counts only once it differs from that at the beginning.
+    /// 1. A lane is closed and reopened at a lower offset.
+    /// 2. librdkafka still reports the old position, which one of its threads clears later.
+    /// 3. The records between the two offsets have not been returned yet.
     pub(crate) fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Offset)>, ClientError> {
         let open = idle
             .iter()
@@ -314,7 +312,7 @@ impl Reader {
         Ok(passed)
     }
 
-    /// Where the client stands in partitions; those in which it has not begun are left out.
+    /// Returns librdkafka's positions. Omits partitions that have none yet.
     fn positions<'a>(
         &self,
         partitions: impl Iterator<Item = (&'a TopicName, Partition)>,
@@ -324,7 +322,7 @@ impl Reader {
             list.add_partition(topic.as_str(), partition.0);
         }
         raw::position(&self.consumer, &mut list)
-            .map_err(|source| self.refused("tell its position", source))?;
+            .map_err(|source| self.refused("return its position", source))?;
         let elements = list.elements();
         let known = elements
             .iter()
@@ -345,7 +343,7 @@ impl Reader {
         Ok(known.collect())
     }
 
-    /// The topic of an open lane and the offset of the next record that it will hand over.
+    /// Returns the topic and next offset of an open lane.
     pub(crate) fn position(&self, id: LaneId) -> Option<(&TopicName, Offset)> {
         self.open
             .get(&id)
@@ -353,7 +351,7 @@ impl Reader {
             .map(|open| (&open.topic, open.next))
     }
 
-    /// Begins an open lane anew, at another offset.
+    /// Reopens a lane at another offset.
     pub(crate) fn begin_anew(&mut self, id: LaneId, offset: Offset) -> Result<(), ClientError> {
         let Some(OpenLane {
             topic,
@@ -366,13 +364,13 @@ impl Reader {
         let topic = topic.clone();
         self.end(|open| open == id)?;
         self.begin(vec![Begin { id, topic, offset }])?;
-        // The queue may still hold what the client left over from before. It fires when it is no longer *empty*, so it
-        // must be polled once to fire again.
+        // The queue may still hold stale messages. Its callback fires only when it becomes
+        // non-empty, so it must be polled once to re-arm.
         self.wake.lane(id);
         Ok(())
     }
 
-    /// Has another reader go on with an open lane, behind the last record that this one has handed over.
+    /// Moves an open lane to another reader, which resumes after the last returned record.
     pub(crate) fn hand_over(&mut self, id: LaneId, to: &mut Self) -> Result<(), ClientError> {
         let Some(open) = self.open.get_mut(&id) else {
             return Ok(());
@@ -392,20 +390,20 @@ impl Reader {
             open.range
         };
         self.end(|open| open == id)?;
-        // What was fetched ahead is outdated now; the client frees it only when it is polled.
+        // librdkafka frees the stale prefetched records only when the queue is polled.
         while queue
             .as_ref()
             .is_some_and(|queue| queue.poll(Duration::ZERO).is_some())
         {}
         to.begin(vec![begin])?;
-        // A log that grows beyond a lost position does not make it good.
+        // An out-of-range position stays invalid even if the log grows past it.
         to.open.entry(id).and_modify(|open| open.range = range);
-        // As for a lane that is begun anew.
+        // See `begin_anew`.
         self.wake.lane(id);
         Ok(())
     }
 
-    /// Reads no further record of a task, at once; the client learns it by [`Reader::end`].
+    /// Stops reading a task immediately. [`Reader::end`] unassigns its partitions later.
     pub(crate) fn give_up(&mut self, partition: Partition) {
         for (id, open) in &mut self.open {
             if id.partition == partition {
@@ -414,7 +412,7 @@ impl Reader {
         }
     }
 
-    /// Ends the open lanes that are `chosen`.
+    /// Closes the open lanes that match `chosen`.
     pub(crate) fn end(&mut self, chosen: impl Fn(LaneId) -> bool) -> Result<(), ClientError> {
         let mut list = TopicPartitionList::new();
         self.open.retain(|id, open| {
@@ -426,27 +424,26 @@ impl Reader {
         });
         self.consumer
             .incremental_unassign(&list)
-            .map_err(|source| self.refused("end a lane", source))
+            .map_err(|source| self.refused("unassign a lane", source))
     }
 
-    /// Serves what the consumer has to say besides the records of open lanes. To be called at least every few hundred
-    /// milliseconds.
+    /// Polls the consumer's main queue. Must be called at least every few hundred milliseconds.
     pub(crate) fn serve(&mut self) -> Result<(), ClientError> {
         self.listen()?;
         self.bring_back()
     }
 
-    /// As [`Self::serve`], but for lanes that have gone astray: beginning one anew answers whatever the group asks back at
-    /// that moment.
+    /// Like [`Self::serve`], but reopens no lanes, since reopening one would acknowledge a pending
+    /// revocation.
     pub(crate) fn listen(&mut self) -> Result<(), ClientError> {
         loop {
             let served = self.consumer.context().served();
             match self.consumer.poll(Duration::ZERO) {
                 Some(Ok(record)) => {
-                    self.astray
+                    self.to_reopen
                         .insert((record.topic().to_owned(), Partition(record.partition())));
                 }
-                Some(Err(error)) => self.noted(&error),
+                Some(Err(error)) => self.record_error(&error),
                 None if self.consumer.context().served() == served => break,
                 None => {}
             }
@@ -461,18 +458,19 @@ impl Reader {
         }
     }
 
-    /// The client's statistics, if it has told any since the last call.
+    /// Takes the statistics received since the last call.
     pub(crate) fn take_sample(&self) -> Option<ClientSampled> {
         self.consumer.context().take_sample()
     }
 
-    /// The client's words, if it found all brokers gone since the last call. It does not tell when one is back.
+    /// Takes the `AllBrokersDown` error, if one occurred since the last call. librdkafka does not
+    /// report recovery.
     pub(crate) fn take_outage(&mut self) -> Option<String> {
         self.outage.take()
     }
 
-    /// What the brokers do not let us do since the last call, in the client's words. The client tells a refusal once, and
-    /// tries again by itself.
+    /// Takes the authorization errors since the last call. librdkafka reports each once and keeps
+    /// retrying.
     pub(crate) fn take_refusals(&mut self) -> Vec<String> {
         std::mem::take(&mut self.refusals)
     }
@@ -482,8 +480,8 @@ impl Reader {
         self.corrupt.iter().map(|(id, batch)| (*id, batch))
     }
 
-    /// The client tries again by itself after whatever it reports here.
-    fn noted(&mut self, error: &KafkaError) {
+    /// Records an error that librdkafka retries by itself.
+    fn record_error(&mut self, error: &KafkaError) {
         if refuses_access(error) {
             self.refusals.push(error.to_string());
         }
@@ -493,7 +491,8 @@ impl Reader {
         tracing::debug!(client = self.client, %error, "the client reports an error");
     }
 
-    /// Fetches lanes again from their position: those with a record on the main queue, and those at a corrupt batch.
+    /// Fetches lanes again from their position: those with a record on the main queue, and those at
+    /// a corrupt batch.
     pub(crate) fn bring_back(&mut self) -> Result<(), ClientError> {
         self.corrupt.retain(|id, batch| {
             let open = self
@@ -503,12 +502,12 @@ impl Reader {
             if open.is_some_and(|open| open.range == Range::Corrupt)
                 && batch.fetched.elapsed() >= REFETCH_CORRUPT
             {
-                self.astray
+                self.to_reopen
                     .insert((batch.topic.to_string(), batch.partition));
             }
             open.is_some()
         });
-        while let Some((topic, partition)) = self.astray.pop_first() {
+        while let Some((topic, partition)) = self.to_reopen.pop_first() {
             let found = self.open.iter().find(|(id, open)| {
                 id.partition == partition && open.topic.as_str() == topic && open.queue.is_some()
             });

@@ -1,9 +1,10 @@
-//! The source consumer: the member of the group, from which tasks come and whose membership fences every commit.
+//! The source consumer: the group member that receives tasks and whose membership fences every
+//! commit.
 //!
-//! Owns the subscription and the dialogue with the group. An assignment is answered at once, empty, so that the other
-//! members go on; the partitions themselves are begun by hand once their tasks are restored. A revocation is answered
-//! when the worker says so. Measured on librdkafka 2.12: it takes both, and lets partitions that were never begun go
-//! with an empty answer.
+//! An assignment is acknowledged immediately with an empty list, so that other members can
+//! continue. Each partition is assigned manually once its task is restored. A revocation is
+//! acknowledged when the worker is ready. librdkafka 2.12 was observed to accept both, and to
+//! release never-opened partitions on an empty unassign.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -33,12 +34,13 @@ use assignment::AssignmentCheck;
 
 const CLIENT: &str = "source";
 
-/// Nothing tells that it has.
-const LOOK_WHETHER_LEFT: Duration = Duration::from_millis(10);
+/// Poll interval while leaving the group. No callback signals completion.
+const LEAVE_POLL_INTERVAL: Duration = Duration::from_millis(10);
 
-/// Between two tries to join under a name that is taken; each makes a client anew.
+/// Backoff between attempts to join with an instance id that is in use. Each attempt recreates the
+/// client.
 const NAME_TAKEN_PAUSE: Duration = Duration::from_secs(1);
-/// How much later than its session the brokers may give a dead member up.
+/// How long after the session timeout the brokers may take to evict a dead member.
 const NAME_TAKEN_SLACK: Duration = Duration::from_secs(10);
 
 /// The group's member and the source partitions it reads.
@@ -48,21 +50,21 @@ pub struct Source {
     member: Member,
     topic: TopicName,
     admission: Admission,
-    /// What nobody was told of yet.
+    /// A conflict that has not been reported yet.
     name_taken: Option<NameTaken>,
-    asked_back: AskedBack,
+    pending_revocation: PendingRevocation,
     /// For a static member of a classic group, from its first assignment on.
     assignment_check: Option<AssignmentCheck>,
 }
 
-/// Whether the group waits for partitions that it has asked back.
+/// Whether a revocation is waiting to be acknowledged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AskedBack {
+enum PendingRevocation {
     Nothing,
     Some,
 }
 
-/// What it takes to become a member.
+/// The settings needed to join the group.
 struct Member {
     name: String,
     partitions: usize,
@@ -71,36 +73,35 @@ struct Member {
     wake: Arc<dyn Wake>,
 }
 
-/// Whether the group has taken the member in.
+/// Whether the member has joined the group.
 #[derive(Clone, Copy, Debug)]
 enum Admission {
-    /// Not yet.
+    /// The join is pending.
     Asked {
         since: Stopwatch,
-        /// By this client.
+        /// When the current client was created.
         last: Stopwatch,
         name: Name,
     },
-    /// It has given it partitions, or none.
+    /// The member has received an assignment, which may be empty.
     Granted,
 }
 
-/// Whether somebody else has the member's name.
+/// Whether another process uses the member's instance id.
 #[derive(Clone, Copy, Debug)]
 enum Name {
-    /// Nobody is known to.
+    /// No conflict is known.
     Free,
     Taken,
 }
 
-/// The group does not take this process in under its name: another one has it, or had it and its session goes on.
+/// The group rejected the instance id. Another process uses it, or its previous session has not
+/// expired.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NameTaken {
-    /// The name.
     pub name: String,
-    /// For how long it is asked for.
+    /// How long the join is retried.
     pub within: Duration,
-    /// The client's words.
     pub detail: String,
 }
 
@@ -154,7 +155,7 @@ impl Member {
             .transpose()
     }
 
-    fn twin(&self, detail: String) -> ClientError {
+    fn duplicate_instance(&self, detail: String) -> ClientError {
         ClientError::Twin {
             name: self.name.clone(),
             detail,
@@ -171,8 +172,8 @@ impl fmt::Debug for Member {
 }
 
 impl Source {
-    /// Makes the consumer and subscribes it to the pipeline's source and nothing else. `name` is the member's where
-    /// membership is static; the more `partitions` the source has, the less is fetched ahead of each.
+    /// Creates the consumer and subscribes it to the source. `name` is the instance id under static
+    /// membership. The prefetch per partition shrinks as `partitions` grows.
     pub fn subscribe(
         kafka: &Kafka,
         pipeline: &Pipeline,
@@ -195,13 +196,14 @@ impl Source {
             topic: pipeline.source.clone(),
             admission,
             name_taken: None,
-            asked_back: AskedBack::Nothing,
+            pending_revocation: PendingRevocation::Nothing,
             assignment_check: None,
         })
     }
 
-    /// Serves the group; to be called at least every few hundred milliseconds, and whenever the consumer wakes.
-    /// Assignments are answered here; revocations and losses wait for [`Source::answer`].
+    /// Polls for rebalances. Must be called on every wake-up and at least every few hundred
+    /// milliseconds. Assignments are acknowledged here; revocations and losses wait for
+    /// [`Source::answer`].
     pub fn serve(&mut self) -> Result<Vec<GroupChange>, ClientError> {
         match self.reader.listen() {
             Ok(()) => {}
@@ -210,14 +212,14 @@ impl Source {
                 detail,
                 ..
             }) => {
-                return Err(self.member.twin(detail));
+                return Err(self.member.duplicate_instance(detail));
             }
             Err(ClientError::Fatal {
                 code: RDKafkaErrorCode::UnreleasedInstanceId,
                 detail,
                 ..
             }) => {
-                self.ask_again(detail)?;
+                self.retry_join(detail)?;
                 return Ok(Vec::new());
             }
             Err(other) => return Err(other),
@@ -236,15 +238,17 @@ impl Source {
                         .incremental_assign(&TopicPartitionList::new());
                     answered.map_err(|source| ClientError::Call {
                         client: CLIENT,
-                        call: "answer the group",
+                        call: "acknowledge an assignment",
                         source,
                     })?;
                 }
-                GroupChange::Revoked(_) | GroupChange::Lost(_) => self.asked_back = AskedBack::Some,
+                GroupChange::Revoked(_) | GroupChange::Lost(_) => {
+                    self.pending_revocation = PendingRevocation::Some
+                }
             }
             changes.push(change);
         }
-        if self.asked_back == AskedBack::Nothing {
+        if self.pending_revocation == PendingRevocation::Nothing {
             self.reader.bring_back()?;
         }
         Ok(changes)
@@ -252,29 +256,31 @@ impl Source {
 
     /// Starts a rebalance if source partitions have no owner, and returns whether it did.
     pub fn rebalance_if_incomplete(&mut self) -> Result<bool, ClientError> {
-        let is_incomplete = self.asked_back == AskedBack::Nothing
+        let is_incomplete = self.pending_revocation == PendingRevocation::Nothing
             && self
                 .assignment_check
                 .as_ref()
                 .is_some_and(AssignmentCheck::take_incomplete);
         if is_incomplete {
-            // librdkafka has no call that requests a rebalance, and ignores an unchanged subscription.
+            // librdkafka has no call that requests a rebalance, and ignores an unchanged
+            // subscription.
             self.reader.consumer().unsubscribe();
             self.member.join(&self.reader)?;
         }
         Ok(is_incomplete)
     }
 
-    /// The name is taken (KIP-848): by the process before this one, which was killed and whose session goes on, or by one
-    /// that lives. Which of the two, time tells. A client that was turned away stays so: it is made anew.
-    fn ask_again(&mut self, detail: String) -> Result<(), ClientError> {
+    /// Retries a join after `UnreleasedInstanceId` (KIP-848). The id belongs to a killed
+    /// predecessor or to a live process, and only the session timeout tells them apart. The error
+    /// is fatal to the client, so it is recreated.
+    fn retry_join(&mut self, detail: String) -> Result<(), ClientError> {
         let Admission::Asked {
             since,
             mut last,
             name,
         } = self.admission
         else {
-            return Err(self.member.twin(detail));
+            return Err(self.member.duplicate_instance(detail));
         };
         let within = self
             .member
@@ -283,7 +289,7 @@ impl Source {
             .session_timeout
             .saturating_add(NAME_TAKEN_SLACK);
         if since.left_of(within).is_none() {
-            return Err(self.member.twin(detail));
+            return Err(self.member.duplicate_instance(detail));
         }
         match name {
             Name::Free => {
@@ -307,32 +313,32 @@ impl Source {
         Ok(())
     }
 
-    /// Takes what is to be told of a name that is taken; told once.
+    /// Takes the instance id conflict, which is reported once.
     pub fn take_name_taken(&mut self) -> Option<NameTaken> {
         self.name_taken.take()
     }
 
-    /// See [`Reader::take_outage`].
+    /// See `Reader::take_outage`.
     pub fn take_outage(&mut self) -> Option<String> {
         self.reader.take_outage()
     }
 
-    /// See [`Reader::take_refusals`].
+    /// See `Reader::take_refusals`.
     pub fn take_refusals(&mut self) -> Vec<String> {
         self.reader.take_refusals()
     }
 
-    /// See [`Reader::corrupt`].
+    /// See `Reader::corrupt`.
     pub fn corrupt(&self) -> impl Iterator<Item = (LaneId, &Corrupt)> {
         self.reader.corrupt()
     }
 
-    /// See [`Reader::take_sample`].
+    /// See `Reader::take_sample`.
     pub fn take_sample(&self) -> Option<ClientSampled> {
         self.reader.take_sample()
     }
 
-    /// Begins to read a partition.
+    /// Starts reading a partition.
     pub fn begin(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
         let id = LaneId {
             partition,
@@ -345,7 +351,7 @@ impl Source {
         }])
     }
 
-    /// See [`Reader::fetch`].
+    /// See `Reader::fetch`.
     pub fn fetch(&mut self, partition: Partition, most: usize) -> Fetch {
         self.reader.fetch(
             LaneId {
@@ -356,7 +362,7 @@ impl Source {
         )
     }
 
-    /// See [`Reader::position`].
+    /// See `Reader::position`.
     pub fn position(&self, partition: Partition) -> Option<(&TopicName, Offset)> {
         self.reader.position(LaneId {
             partition,
@@ -364,12 +370,12 @@ impl Source {
         })
     }
 
-    /// See [`Reader::passed`].
+    /// See `Reader::passed`.
     pub fn passed(&mut self, idle: &[LaneId]) -> Result<Vec<(LaneId, Offset)>, ClientError> {
         self.reader.passed(idle)
     }
 
-    /// See [`Reader::begin_anew`].
+    /// See `Reader::begin_anew`.
     pub fn begin_anew(&mut self, partition: Partition, offset: Offset) -> Result<(), ClientError> {
         self.reader.begin_anew(
             LaneId {
@@ -380,24 +386,25 @@ impl Source {
         )
     }
 
-    /// Reads no further record of a partition; it is still ours for the group.
+    /// Stops reading a partition without releasing it to the group.
     pub fn give_up(&mut self, partition: Partition) {
         self.reader.give_up(partition);
     }
 
-    /// Answers a revocation or loss: lets go what of `partitions` was begun.
+    /// Acknowledges a revocation or loss by unassigning those of `partitions` that are open.
     pub fn answer(&mut self, partitions: &BTreeSet<Partition>) -> Result<(), ClientError> {
-        self.asked_back = AskedBack::Nothing;
+        self.pending_revocation = PendingRevocation::Nothing;
         self.reader.end(|id| partitions.contains(&id.partition))
     }
 
-    /// The membership now, for the offsets of a transaction that is being formed; `None` while there is none.
+    /// Returns the group metadata for a transaction's offsets, or `None` if the consumer is not a
+    /// member.
     ///
-    /// 1. the client drops its membership on one of its own threads, at a moment that no callback has told yet;
-    /// 2. a snapshot taken then has an empty member, and the broker may take offsets of an empty member unasked.
+    /// librdkafka can drop the membership on its own thread before any callback runs. A snapshot
+    /// taken then has an empty member id, and the broker may accept its offsets unchecked.
     ///
-    /// It becomes a member again only after the loss was answered from this thread. So a snapshot is good if the client is a
-    /// member *after* it was taken.
+    /// The client rejoins only after this thread has acknowledged the loss. A snapshot is therefore
+    /// valid if the client is a member *after* it was taken.
     pub fn metadata(&self) -> Option<GroupMetadata> {
         let snapshot = self.reader.consumer().group_metadata()?;
         match raw::membership(self.reader.consumer()) {
@@ -409,19 +416,20 @@ impl Source {
         }
     }
 
-    /// Leaves the group and ends the consumer, within about `patience`. Everything must have been committed: what the
-    /// group still asks is answered at once.
+    /// Leaves the group and closes the consumer within about `patience`. Everything must be
+    /// committed already, since remaining revocations are acknowledged immediately.
     pub fn leave(mut self, patience: Duration) -> Result<(), ClientError> {
         self.reader.end(|_| true)?;
         self.reader.consumer().context().end();
         self.reader.consumer().unsubscribe();
         fail_point!(Leaving);
-        // The client leaves some time after the group's last change was served, and once it is being closed a static member does not.
+        // librdkafka leaves some time after the last rebalance is served, and a static member does
+        // not leave once it is closing.
         let (consumer, begun) = (self.reader.consumer(), Stopwatch::start());
         while matches!(raw::membership(consumer), Membership::Member(_))
             && begun.elapsed() < patience
         {
-            let _ = consumer.poll(LOOK_WHETHER_LEFT);
+            let _ = consumer.poll(LEAVE_POLL_INTERVAL);
         }
         Ok(())
     }

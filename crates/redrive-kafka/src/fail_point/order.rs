@@ -1,4 +1,4 @@
-//! What is ordered at which point, and doing it.
+//! Parses and executes fail point rules.
 
 use std::path::PathBuf;
 use std::sync::OnceLock;
@@ -10,25 +10,25 @@ use signal_hook::low_level::raise;
 
 use crate::fail_point::FailPoint;
 
-/// The environment variable that holds the orders.
+/// The environment variable that holds the fail point rules.
 pub const VARIABLE: &str = "REDRIVE_FAIL_POINT";
 
-/// Not among those that a program may handle; the same on every Linux.
+/// Cannot be handled by a program. The number is the same on every Linux.
 const SIGKILL: i32 = 9;
-/// As above.
+/// See `SIGKILL`.
 const SIGSTOP: i32 = 19;
-/// How often a parked thread looks whether it may go on.
-const LOOK_EVERY: Duration = Duration::from_millis(5);
+/// How often a parked thread checks for its file.
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
-/// What is ordered makes no sense: nothing would ever happen, and a test that waits for it would wait in vain.
+/// An invalid fail point rule. It would never trigger, and a test would wait for it forever.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum BadOrder {
     /// Not `POINT[:N]=ACTION`.
     #[error(
-        "`{VARIABLE}`: `{order}` is no order\nhint: POINT[:N]=ACTION, such as after-begin:3=kill"
+        "`{VARIABLE}`: `{order}` is not a valid rule\nhint: POINT[:N]=ACTION, such as after-begin:3=kill"
     )]
     Form {
-        /// The order.
+        /// The invalid rule.
         order: String,
     },
     /// There is no such point.
@@ -37,18 +37,20 @@ pub enum BadOrder {
         names()
     )]
     Point {
-        /// What was named.
+        /// The unknown name.
         name: String,
     },
     /// There is no such action.
-    #[error("`{VARIABLE}`: `{action}` is no action\nhint: kill, stop, panic or park(FILE)")]
+    #[error(
+        "`{VARIABLE}`: `{action}` is not a valid action\nhint: kill, stop, panic or park(FILE)"
+    )]
     Action {
-        /// What was named.
+        /// The unknown action.
         action: String,
     },
 }
 
-/// Every name, for people.
+/// Lists all names for an error message.
 fn names() -> String {
     FailPoint::ALL
         .iter()
@@ -68,7 +70,7 @@ enum Action {
 #[derive(Debug)]
 struct Order {
     point: FailPoint,
-    /// At which passing, from 1.
+    /// The hit that triggers the action, counted from 1.
     at: u32,
     action: Action,
     passed: AtomicU32,
@@ -76,11 +78,11 @@ struct Order {
 
 static ORDERS: OnceLock<Vec<Order>> = OnceLock::new();
 
-/// Takes the orders of this process's environment; to be called before anything works.
+/// Loads the rules from the environment. Must be called before any worker starts.
 pub fn arm() -> Result<(), BadOrder> {
     #[expect(
         clippy::disallowed_methods,
-        reason = "not for users: it is part of no topology and no command line"
+        reason = "a test-only variable, not part of the topology or the CLI"
     )]
     let text = std::env::var(VARIABLE).unwrap_or_default();
     let orders = parsed(&text)?;
@@ -88,7 +90,7 @@ pub fn arm() -> Result<(), BadOrder> {
     Ok(())
 }
 
-/// Passes a point: does what is ordered there, if this is the passing.
+/// Counts a hit of `point` and runs the actions that are due.
 pub fn pass(point: FailPoint) {
     for order in ORDERS
         .get()
@@ -102,24 +104,24 @@ pub fn pass(point: FailPoint) {
             .saturating_add(1)
             == order.at
         {
-            order.action.carry_out(point);
+            order.action.execute(point);
         }
     }
 }
 
 impl Action {
-    fn carry_out(&self, point: FailPoint) {
+    fn execute(&self, point: FailPoint) {
         match self {
             Self::Kill => signal(SIGKILL),
             Self::Stop => signal(SIGSTOP),
-            #[expect(clippy::panic, reason = "it was ordered")]
-            Self::Panic => panic!("ordered at the fail point `{point}`"),
+            #[expect(clippy::panic, reason = "the fail point rule requests a panic")]
+            Self::Panic => panic!("triggered by the fail point `{point}`"),
             Self::Park(file) => {
                 if let Err(error) = fs::write(file, point.name()) {
-                    tracing::error!(%error, "the file of a parked thread cannot be made");
+                    tracing::error!(%error, "cannot create the file of a parked thread");
                 }
                 while file.exists() {
-                    thread::sleep(LOOK_EVERY);
+                    thread::sleep(POLL_INTERVAL);
                 }
             }
         }
@@ -186,7 +188,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn orders_name_a_point_a_passing_and_an_action() {
+    fn rules_have_a_point_a_hit_count_and_an_action() {
         let orders =
             parsed("after-begin:3=kill, lost=stop,formed=panic,drained:1=park(a b)").unwrap();
         let read: Vec<_> = orders
@@ -206,7 +208,7 @@ mod tests {
     }
 
     #[test]
-    fn an_order_that_would_never_be_carried_out_is_refused() {
+    fn invalid_rules_are_rejected() {
         let form = |order: &str| BadOrder::Form {
             order: order.to_owned(),
         };
@@ -237,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn every_point_has_a_name_of_its_own() {
+    fn fail_point_names_are_unique() {
         let names: BTreeSet<&str> = FailPoint::ALL.iter().map(|point| point.name()).collect();
         assert_eq!(names.len(), FailPoint::ALL.len());
     }

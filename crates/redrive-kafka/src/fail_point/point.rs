@@ -1,20 +1,20 @@
-//! The closed list of the points, each with where it lies.
+//! The list of fail points and their locations.
 
 use std::fmt;
 
 macro_rules! points {
     ($($(#[doc = $place:literal])+ $point:ident = $name:literal,)+) => {
-        /// A place in a worker's work. Each is passed by some test, which has the process killed there.
+        /// A location in a worker's code. For each one, some test kills the process there.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         pub enum FailPoint {
             $($(#[doc = $place])+ $point,)+
         }
 
         impl FailPoint {
-            /// All of them, in the order of a worker's life.
+            /// All fail points, in the order of a worker's lifecycle.
             pub const ALL: &'static [Self] = &[$(Self::$point),+];
 
-            /// The name in orders.
+            /// Returns the name used in `REDRIVE_FAIL_POINT`.
             pub const fn name(self) -> &'static str {
                 match self {
                     $(Self::$point => $name,)+
@@ -25,27 +25,29 @@ macro_rules! points {
 }
 
 points! {
-    /// The first producer is initialised, and with it the past of that slot is ended; the second is not.
+    /// The first producer is initialised and has fenced its predecessor; the second is not.
     BetweenSlots = "between-slots",
     /// Both producers are initialised; the source is not subscribed.
     BeforeSubscribe = "before-subscribe",
-    /// The group gave partitions; it was answered, and the core does not know.
+    /// An assignment is acknowledged; the core has not been notified.
     Assigned = "assigned",
-    /// A task is taken over; its committed offsets are not asked for.
+    /// A task is being restored; its committed offsets have not been requested.
     BeforeCommitted = "before-committed",
-    /// The committed offsets of a task are known; what its logs hold is not, and nobody was told.
+    /// A task's committed offsets are known; its log offsets are not, and nothing is reported.
     AfterCommitted = "after-committed",
-    /// The start of a task is committed, by this process or one before it; none of its lanes is open.
+    /// The start of a task is committed, by this process or one before it; none of its lanes is
+    /// open.
     BeforeOpen = "before-open",
     /// The source lane of a task is open; its tiers are not.
     BetweenLanes = "between-lanes",
     /// All lanes of a task are open.
     AfterOpen = "after-open",
-    /// A transaction is formed, with the group's metadata; the transactor does not have it.
+    /// A transaction is built, with the group metadata; the transactor has not received it.
     Formed = "formed",
-    /// A producer is about to begin; from the second passing on, the other one has just ended a transaction.
+    /// A producer is about to begin; from the second passing on, the other one has just ended a
+    /// transaction.
     BeforeBegin = "before-begin",
-    /// A transaction has begun on this side; the broker knows nothing of it.
+    /// A transaction has begun in the client; the broker does not know of it.
     AfterBegin = "after-begin",
     /// One record of a transaction is queued.
     AfterProduce = "after-produce",
@@ -59,41 +61,41 @@ points! {
     AfterOffsets = "after-offsets",
     /// The commit is about to be sent.
     BeforeCommit = "before-commit",
-    /// The commit was sent and the coordinator has not answered within one call.
+    /// The commit was sent, and one call has timed out without a response.
     Unanswered = "unanswered",
-    /// A producer was given up with its commit in doubt; nobody was told.
+    /// A producer was discarded with its commit in doubt; the worker has not been notified.
     InDoubt = "in-doubt",
-    /// The broker said committed; the worker's thread does not know.
+    /// The broker confirmed the commit; the worker thread has not been notified.
     AfterCommit = "after-commit",
     /// The worker's thread has a transaction's result; the core does not.
     ResultArrived = "result-arrived",
-    /// The producers are sound again; the committed marks are not fetched.
+    /// The producers are usable again; the committed marks are not fetched.
     BeforeMarks = "before-marks",
     /// The committed marks are known; the core does not know.
     AfterMarks = "after-marks",
     /// A transaction is about to be aborted.
     BeforeAbort = "before-abort",
-    /// A transaction is aborted; its producer is still there.
+    /// A transaction is aborted; its producer has not been discarded.
     AfterAbort = "after-abort",
-    /// A producer was given up; the one in its place is not made.
+    /// A producer was discarded; its replacement is not created.
     BeforeRemake = "before-remake",
-    /// A producer was made anew, and with it the past of its slot is ended; nobody was told.
+    /// A producer was recreated and has fenced its predecessor; nothing is reported.
     AfterRemake = "after-remake",
-    /// The group asks for partitions back; the core does not know.
+    /// Partitions are revoked; the core has not been notified.
     Revoked = "revoked",
-    /// The core gave a task back, and nothing works for it; the group has no answer.
+    /// The core released a task and its work has stopped; the revocation is not acknowledged.
     LanesEnded = "lanes-ended",
-    /// The group has what it asked back.
+    /// The revocation is acknowledged.
     GivenBack = "given-back",
-    /// The group took partitions without asking; what works for them goes on.
+    /// Partitions were lost; their work is still running.
     Lost = "lost",
-    /// The process was told to end; the core does not know.
+    /// The process received a shutdown signal; the core has not been notified.
     Draining = "draining",
-    /// Everything settled is committed and given back; the group still has this member.
+    /// All completed work is committed and released; the member is still in the group.
     Drained = "drained",
     /// The transactor has ended; the group still has this member.
     BeforeLeave = "before-leave",
-    /// The member unsubscribed; the group's last question is not answered.
+    /// The member unsubscribed; the final revocation is not acknowledged.
     Leaving = "leaving",
 }
 

@@ -1,7 +1,7 @@
-//! The desk where operators ask: requests are written to the control lane, their answers read from the cases.
+//! Writes operator requests to the control topic and reads the responses from the cases topic.
 //!
-//! Needs nothing but Kafka: no worker on this machine, no place in the group. What is asked and what an answer means is not
-//! decided here.
+//! The client needs only Kafka: no local worker and no group membership. It does not interpret
+//! requests or responses.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -27,81 +27,63 @@ use redrive_core::position::{Offset, Partition, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// One question to the brokers. The first one also connects.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// A request is in Kafka within this, or given up.
+/// Timeout of one broker request. The first request also has to connect.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// The delivery timeout of a request.
 pub(crate) const WRITTEN_WITHIN: Duration = Duration::from_secs(10);
-/// How long a delivery report may come after that.
+/// Extra time to wait for a delivery report.
 pub(crate) const REPORT: Duration = Duration::from_secs(5);
-/// The clocks of whoever asks and of the worker that answers differ by less.
+/// The maximum assumed clock skew between the requester and the worker.
 const SKEW_MILLIS: i64 = 86_400_000;
 
-/// What became of the requests that were asked for.
+/// Responses by request id.
 pub type Answers = BTreeMap<RequestId, Result<Answer, BadAnswer>>;
 
-/// Nothing could be asked, or no answer read.
+/// An operator tool failed to read from or write to Kafka.
 #[derive(Debug, thiserror::Error)]
 pub enum DeskError {
-    /// The brokers could not be asked.
     #[error(transparent)]
     Admin(#[from] AdminError),
-    /// A topic is not there, or not for us.
+    /// A topic is missing or not accessible.
     #[error("topic `{topic}`: {detail}\nhint: `redrive topics plan` shows what is missing")]
-    Topic {
-        /// The topic.
-        topic: TopicName,
-        /// The brokers' words.
-        detail: String,
-    },
+    Topic { topic: TopicName, detail: String },
     /// It is not certain that a request was written.
     #[error(
         "`{id}` may not have been written to `{topic}`: {detail}\nhint: `redrive answer {id}` shows whether it was"
     )]
     NotWritten {
-        /// The request.
         id: RequestId,
-        /// The control lane.
         topic: TopicName,
-        /// The client's words.
         detail: String,
     },
     /// A transaction may not have been committed.
     #[error("transactional id `{id}`: {detail}")]
-    Transaction {
-        /// Whose.
-        id: String,
-        /// The client's words.
-        detail: String,
-    },
-    /// Another process writes under this id now, or the broker has given up a transaction that took too long.
+    Transaction { id: String, detail: String },
+    /// Another process uses this transactional id, or the broker aborted a transaction that timed
+    /// out.
     #[error(
-        "transactional id `{id}` is fenced: another process has taken over, or this one stood still for too long"
+        "transactional id `{id}` is fenced: another process has taken over, or this one stalled for too long"
     )]
-    Fenced {
-        /// Which.
-        id: String,
-    },
-    /// The client says of itself that it cannot go on.
-    #[error("the client cannot go on: {code}: {detail}")]
+    Fenced { id: String },
+    /// librdkafka reported a fatal error.
+    #[error("the client reported a fatal error: {code}: {detail}")]
     Fatal {
-        /// The kind of error.
         code: RDKafkaErrorCode,
-        /// The client's words.
         detail: String,
     },
 }
 
-/// A worker that runs answers well within this.
+/// A running worker responds well within this time.
 pub const PATIENCE: Duration = Duration::from_secs(10);
 
-/// Who does something, and for which ticket: as any worker takes it, and as the audit has it.
+/// The operator and ticket of a request, as workers accept them and the audit topic records them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Actor {
     pub by: String,
     pub ticket: Option<String>,
 }
 
-/// A number that nobody else draws: seeded by the system, and counted up within a process.
+/// Returns a random number. The operating system seeds it, and it differs on each call.
 pub fn random() -> u64 {
     RandomState::new().hash_one(std::process::id())
 }
@@ -109,25 +91,26 @@ pub fn random() -> u64 {
 /// How many tasks a pipeline has.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Tasks {
-    /// As many as its source has partitions.
+    /// The partition count of the source.
     pub all: usize,
-    /// The first so many can be asked; the others wait for redrive's own topics to follow a source that has grown.
+    /// The number of tasks that can receive requests. The others wait until redrive's own topics
+    /// have as many partitions as the source.
     pub(crate) reachable: usize,
 }
 
 impl Tasks {
-    /// Those that can be asked.
+    /// Returns the tasks that can receive requests.
     pub fn reachable(self) -> impl Iterator<Item = Partition> {
         (0..).take(self.reachable).map(Partition)
     }
 
-    /// Those that cannot.
+    /// Returns the tasks that cannot receive requests yet.
     pub fn unreachable(self) -> impl Iterator<Item = Partition> {
         (0..).take(self.all).skip(self.reachable).map(Partition)
     }
 }
 
-/// A connection for requests to one pipeline.
+/// Sends control requests to one pipeline.
 pub struct Desk<'a> {
     pipeline: &'a Pipeline,
     producer: Producer,
@@ -143,7 +126,7 @@ impl fmt::Debug for Desk<'_> {
 }
 
 impl<'a> Desk<'a> {
-    /// Makes the clients; nothing is asked of the brokers yet.
+    /// Creates the clients without sending a request.
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, DeskError> {
         let config = config::request_producer(kafka, pipeline);
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
@@ -158,7 +141,7 @@ impl<'a> Desk<'a> {
         })
     }
 
-    /// The tasks that there are now.
+    /// Fetches the current task counts.
     pub fn tasks(&self) -> Result<Tasks, DeskError> {
         let count = |topic: &TopicName| match self.state(topic)? {
             TopicState::Known(partitions) => Ok(partitions.len()),
@@ -170,7 +153,7 @@ impl<'a> Desk<'a> {
         let own = count(&self.pipeline.control.name)?.min(count(&self.pipeline.cases.name)?);
         let all = match self.state(&self.pipeline.source)? {
             TopicState::Known(partitions) => partitions.len(),
-            // Whoever operates a pipeline need not be allowed to see its source.
+            // An operator may lack the ACL to describe the source.
             TopicState::Refused(_) => own,
         };
         Ok(Tasks {
@@ -179,8 +162,8 @@ impl<'a> Desk<'a> {
         })
     }
 
-    /// Writes requests, each to the control lane of its task, and waits up to `patience` for their answers. Gives their ids in
-    /// their order; those that are missing among the answers have none yet.
+    /// Writes each request to its task's control lane and waits up to `patience` for responses.
+    /// Returns the request ids in order, and the responses received so far.
     pub fn ask(
         &self,
         Actor { by, ticket }: &Actor,
@@ -209,7 +192,7 @@ impl<'a> Desk<'a> {
                 requests.iter().map(|(partition, _)| *partition),
             )?;
         }
-        // No answer lies before what is there now.
+        // Responses can only appear after the current end offsets.
         let mut starts = BTreeMap::new();
         for partition in requests
             .iter()
@@ -227,7 +210,7 @@ impl<'a> Desk<'a> {
         Ok((ids, answers))
     }
 
-    /// Waits up to `patience` for the answers to requests that were written before.
+    /// Waits up to `patience` for the responses to earlier requests.
     pub fn ask_again(&self, ids: &[RequestId], patience: Duration) -> Result<Answers, DeskError> {
         let mut starts: BTreeMap<Partition, i64> = BTreeMap::new();
         for (partition, at) in ids.iter().filter_map(RequestId::asked) {
@@ -250,7 +233,7 @@ impl<'a> Desk<'a> {
         };
         for (index, (partition, request)) in requests.iter().enumerate() {
             let write = Write {
-                // The target is the core's word; this topic is none of its.
+                // The target is a placeholder. The core has none for the control topic.
                 target: Target::Cases,
                 partition: *partition,
                 timestamp: Some(request.at),
@@ -284,7 +267,8 @@ impl<'a> Desk<'a> {
         }
     }
 
-    /// Reads the cases from these offsets on until every request has its answer, or the time is over.
+    /// Reads the cases topic from `starts` until every request has a response or the timeout
+    /// expires.
     fn read<'i>(
         &self,
         starts: &BTreeMap<Partition, i64>,
@@ -330,7 +314,7 @@ impl<'a> Desk<'a> {
 
     fn state(&self, topic: &TopicName) -> Result<TopicState, DeskError> {
         self.producer
-            .topic_state(topic.as_str(), ANSWER_WITHIN)
+            .topic_state(topic.as_str(), REQUEST_TIMEOUT)
             .map_err(|error| self.unreachable(&error))
     }
 
@@ -357,18 +341,18 @@ impl<'a> Desk<'a> {
         let topic = self.pipeline.cases.name.as_str();
         let found = self
             .reader
-            .fetch_watermarks(topic, partition.0, ANSWER_WITHIN);
+            .fetch_watermarks(topic, partition.0, REQUEST_TIMEOUT);
         found.map_err(|error| self.unreachable(&error))
     }
 
-    /// Where answers to what was asked at this time can begin.
+    /// Returns the earliest offset that can hold a response to a request sent at `at`.
     fn first_since(&self, partition: Partition, at: Timestamp) -> Result<i64, DeskError> {
         let since = Timestamp::from_millis(at.as_millis().saturating_sub(SKEW_MILLIS).max(0));
         let topic = &self.pipeline.cases.name;
-        let found = start::first_since(&self.reader, topic, partition, since, ANSWER_WITHIN);
+        let found = start::first_since(&self.reader, topic, partition, since, REQUEST_TIMEOUT);
         match found.map_err(|error| self.unreachable(&error))? {
             Some(Offset(offset)) => Ok(offset),
-            // Nothing is that young.
+            // All records are older.
             None => self.watermarks(partition).map(|(_, end)| end),
         }
     }
@@ -393,7 +377,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_id_says_which_task_was_asked_and_when_and_no_two_are_alike() {
+    fn request_ids_are_unique_and_encode_task_and_time() {
         let at = Timestamp::from_millis(1_700_000_000_000);
         let (one, two) = (draw(Partition(7), at), draw(Partition(7), at));
         assert_ne!(one, two);

@@ -1,4 +1,5 @@
-//! The topic by which workers tell whoever looks how they are. No transaction writes it, and no record waits for it.
+//! The topic on which workers publish their status. Writes are not transactional and never delay a
+//! record.
 
 use std::collections::VecDeque;
 use std::fmt;
@@ -20,30 +21,32 @@ use redrive_core::position::TopicName;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::Topology;
 
-/// The skew is that of the quickest of so many bulletins: the way to the broker looks like a clock that is behind.
-const SKEWS: usize = 10;
+/// Clock skew is taken from the fastest of this many heartbeats, since network latency looks like a
+/// slow clock.
+const SKEW_SAMPLES: usize = 10;
 
-/// The last bulletin of a process is waited for so long. Without it others see its end ten seconds later.
-const FAREWELL: Duration = Duration::from_millis(500);
+/// Flush timeout for the final heartbeat. Without that heartbeat, readers notice the shutdown ten
+/// seconds later.
+const FLUSH_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// Writes the bulletins of a process.
+/// Writes the heartbeats of a process.
 pub struct Publisher {
     topic: TopicName,
-    producer: Moored<BaseProducer<Receipts>>,
+    producer: Moored<BaseProducer<HeartbeatContext>>,
 }
 
 impl Publisher {
     pub fn open(topology: &Topology) -> Result<Self, SettingsError> {
         let config = config::bulletin_producer(&topology.kafka, &topology.app);
-        let producer = config::create(&config, Receipts::default(), &topology.kafka)?;
+        let producer = config::create(&config, HeartbeatContext::default(), &topology.kafka)?;
         Ok(Self {
             topic: topology.bulletins.name.clone(),
             producer,
         })
     }
 
-    /// Queues one, or the end of a worker, and never waits. Tells what became of the last ones: how many milliseconds our
-    /// clock is ahead of the broker's, or why they were not written.
+    /// Queues a heartbeat, or a tombstone for a stopped worker, without blocking. Returns how many
+    /// milliseconds the local clock is ahead of the broker's, or the latest delivery error.
     pub fn publish(
         &self,
         key: &str,
@@ -61,14 +64,14 @@ impl Publisher {
                 ..record
             })
             .err();
-        let told = self.producer.context().told();
+        let state = self.producer.context().state();
         match refused
             .as_ref()
             .map(|(error, _)| error)
-            .or(told.failure.as_ref())
+            .or(state.failure.as_ref())
         {
             Some(error) => Err(format!("topic `{}`: {error}", self.topic)),
-            None => Ok(told.skews.iter().max().copied()),
+            None => Ok(state.skews.iter().max().copied()),
         }
     }
 }
@@ -83,60 +86,62 @@ impl fmt::Debug for Publisher {
 
 impl Drop for Publisher {
     fn drop(&mut self) {
-        let _ = self.producer.flush(FAREWELL);
+        let _ = self.producer.flush(FLUSH_TIMEOUT);
     }
 }
 
 #[derive(Default)]
-struct Receipts(Mutex<Told>);
+struct HeartbeatContext(Mutex<DeliveryState>);
 
 #[derive(Default)]
-struct Told {
+struct DeliveryState {
     skews: VecDeque<i64>,
     failure: Option<KafkaError>,
 }
 
-impl Receipts {
-    fn told(&self) -> MutexGuard<'_, Told> {
+impl HeartbeatContext {
+    fn state(&self) -> MutexGuard<'_, DeliveryState> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// The workers' own clients tell of the brokers.
-impl ClientContext for Receipts {
+/// Silent, because the workers' own clients already log broker errors.
+impl ClientContext for HeartbeatContext {
     fn log(&self, _: RDKafkaLogLevel, _: &str, _: &str) {}
 
     fn error(&self, _: KafkaError, _: &str) {}
 }
 
-impl ProducerContext for Receipts {
+impl ProducerContext for HeartbeatContext {
     /// When it was sent.
     type DeliveryOpaque = Box<Timestamp>;
 
     fn delivery(&self, result: &DeliveryResult<'_>, sent: Box<Timestamp>) {
-        let mut told = self.told();
-        told.failure = result.as_ref().err().map(|(error, _)| error.clone());
+        let mut state = self.state();
+        state.failure = result.as_ref().err().map(|(error, _)| error.clone());
         if let Ok(rdkafka::Timestamp::LogAppendTime(appended)) =
             result.as_ref().map(Message::timestamp)
         {
-            told.skews
+            state
+                .skews
                 .push_front(sent.as_millis().saturating_sub(appended));
-            told.skews.truncate(SKEWS);
+            state.skews.truncate(SKEW_SAMPLES);
         }
     }
 }
 
-/// Reads the bulletins that are written from now on, so that no clock decides which are fresh.
+/// Reads only new heartbeats, so that freshness does not depend on a clock.
 pub struct Subscriber {
     topic: TopicName,
     consumer: Moored<BaseConsumer<Refusals>>,
-    /// Behind what was read; `None` until it has begun.
+    /// The next offset to read. `None` until the partition is assigned.
     next: Option<i64>,
-    /// Whether the topic ended elsewhere at the last [`Self::begin`], and nothing has come since.
+    /// Whether the end offset differed from `next` at the last [`Self::begin`], with no record
+    /// since.
     is_behind: bool,
-    /// Whether nothing has come since the last [`Self::begin`].
+    /// Whether no record has arrived since the last [`Self::begin`].
     is_silent: bool,
-    /// Why the partition did not answer then.
+    /// The error of the last offset request.
     unanswered: Option<KafkaError>,
     trouble: Option<KafkaError>,
 }
@@ -160,7 +165,8 @@ impl Subscriber {
         })
     }
 
-    /// Begins to read, or makes sure that a silence is that of the workers. Blocks for some seconds where it cannot.
+    /// Starts reading, or checks that silence is not a read failure. Blocks for a few seconds if
+    /// the broker is unreachable.
     pub fn begin(&mut self) {
         if self.next.is_none() || self.is_silent {
             self.unanswered = self.catch_up().err();
@@ -168,7 +174,8 @@ impl Subscriber {
         self.is_silent = true;
     }
 
-    /// Begins at the end; anew where the topic has gone on and nothing has come.
+    /// Assigns the partition at its end. Reassigns it if the log has advanced but no record has
+    /// arrived.
     fn catch_up(&mut self) -> KafkaResult<()> {
         let topic = self.topic.as_str();
         let (_, end) = self.consumer.fetch_watermarks(topic, 0, WITHIN)?;
@@ -183,11 +190,11 @@ impl Subscriber {
         list.add_partition_offset(topic, 0, Offset::Offset(end))?;
         self.consumer.assign(&list)?;
         (self.next, self.is_behind) = (Some(end), false);
-        // By itself the client may look for the leader only a second later.
+        // Otherwise librdkafka may take a second to look up the leader.
         self.consumer.fetch_metadata(Some(topic), WITHIN).map(drop)
     }
 
-    /// Hands over key and value of what has come, without waiting.
+    /// Passes the key and value of each available record to `each`, without blocking.
     pub fn read(&mut self, mut each: impl FnMut(&[u8], Option<&[u8]>)) {
         use RDKafkaErrorCode::{
             TopicAuthorizationFailed, UnknownPartition, UnknownTopicOrPartition,
@@ -206,13 +213,13 @@ impl Subscriber {
                         TopicAuthorizationFailed | UnknownPartition | UnknownTopicOrPartition,
                     ),
                 ) => self.trouble = Some(error),
-                // The client tries again by itself.
+                // librdkafka retries.
                 Err(_) => {}
             }
         }
     }
 
-    /// Why silence says nothing of the workers.
+    /// Returns the error that prevents reading heartbeats, if any.
     pub fn trouble(&self) -> Option<String> {
         self.trouble
             .as_ref()

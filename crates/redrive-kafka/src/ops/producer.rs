@@ -1,4 +1,4 @@
-//! What an operator's process writes: copies for the replay lane, the state of its job, lines of the audit.
+//! The producer of the operator tools. It writes replay copies, job state and audit records.
 
 use std::{fmt, thread};
 
@@ -14,25 +14,27 @@ use redrive_core::position::{Partition, TopicName};
 use redrive_core::record::Record;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// Every replay topic takes batches of this size: it is its room for headers.
+/// Every replay topic accepts batches of this size, which is its allowance for headers.
 const BATCH_BYTES: usize = 64 * 1024;
 
-/// What the client reports for the records of a transaction that meets a gap in the sequence numbers.
+/// What the client reports for the records of a transaction that meets a gap in the sequence
+/// numbers.
 const SEQUENCE_GAP: [RDKafkaErrorCode; 3] = [
     RDKafkaErrorCode::OutOfOrderSequenceNumber,
     RDKafkaErrorCode::PurgeQueue,
     RDKafkaErrorCode::PurgeInflight,
 ];
 
-/// One record to write, and where; its offset does not count.
+/// A record and its destination. The record's offset is ignored.
 pub type Line<'a> = (&'a TopicName, Partition, Record);
 
 /// Why records were not written.
 #[derive(Debug)]
 pub enum WriteError {
-    /// A topic refuses one of the records as too large or invalid. Nothing was committed, and the scribe is still usable.
+    /// A topic rejected a record as too large or invalid. Nothing was committed, and the producer
+    /// is still usable.
     Refused { topic: TopicName, detail: String },
-    /// The outcome is unknown, and the scribe is unusable.
+    /// The outcome is unknown, and the producer is unusable.
     Failed(DeskError),
 }
 
@@ -45,22 +47,23 @@ impl From<WriteError> for DeskError {
     }
 }
 
-/// A producer.
+/// A blocking producer, optionally transactional.
 pub struct Scribe {
     producer: Producer,
-    /// Its transactional id, where it has one.
+    /// The transactional id.
     id: Option<String>,
 }
 
 impl Scribe {
-    /// For single records, which are there at once.
+    /// Creates a non-transactional producer.
     pub fn plain(kafka: &Kafka, pipeline: &Pipeline) -> Result<Self, DeskError> {
         let producer = Producer::make(&config::request_producer(kafka, pipeline), kafka)
             .map_err(AdminError::from)?;
         Ok(Self { producer, id: None })
     }
 
-    /// For transactions. Fences every other scribe of this id, and ends the transaction that one has left open.
+    /// Creates a transactional producer. Fences other producers with this id and ends their open
+    /// transaction.
     pub fn transactional(
         kafka: &Kafka,
         pipeline: &Pipeline,
@@ -84,7 +87,8 @@ impl Scribe {
         })
     }
 
-    /// Writes records; in a transaction, all or none. After an error nobody knows which, and the scribe is of no more use.
+    /// Writes records, atomically if the producer is transactional. After an error, the outcome is
+    /// unknown and the producer is unusable.
     pub fn write(&self, lines: Vec<Line<'_>>) -> Result<(), DeskError> {
         Ok(self.try_write(&lines)?)
     }
@@ -111,8 +115,9 @@ impl Scribe {
             let Err(undelivered) = self.send(lines) else {
                 return self.producer.commit(WITHIN).map_err(failed);
             };
-            // A refused batch leaves a gap in the sequence numbers of its partition, which fails the next transaction
-            // there. The client starts new sequences when that transaction is aborted.
+            // A refused batch leaves a gap in the sequence numbers of its partition, which fails
+            // the next transaction there. The client starts new sequences when that transaction is
+            // aborted.
             let has_gap =
                 matches!(undelivered, Undelivered::Record(_, code) if SEQUENCE_GAP.contains(&code));
             let bound = if matches!(undelivered, Undelivered::Record(..)) {
@@ -120,7 +125,7 @@ impl Scribe {
             } else {
                 REPORT
             };
-            // What is open would hold back the workers until the broker gives it up.
+            // An open transaction would block the workers until it times out.
             match self.producer.abort(bound) {
                 Ok(()) if has_gap && !is_retry => is_retry = true,
                 Ok(()) => return Err(undelivered.into_error()),
@@ -139,7 +144,7 @@ impl Scribe {
                 headers,
                 ..
             } = record.clone();
-            // The target is the core's word for what a worker writes; the topic is named here.
+            // The target is a placeholder, since the topic is passed explicitly.
             let write = Write {
                 target: Target::Replay,
                 partition: *partition,
@@ -172,7 +177,7 @@ impl Scribe {
 /// Why not all records were delivered.
 enum Undelivered<'a> {
     Record(&'a TopicName, RDKafkaErrorCode),
-    /// So many have no delivery report.
+    /// The number of records without a delivery report.
     NoReport(i32),
 }
 

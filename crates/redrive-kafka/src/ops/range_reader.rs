@@ -1,6 +1,6 @@
-//! Ranges of any topic, read by whoever wants to know.
+//! Reads offset ranges of any topic.
 //!
-//! Owns one consumer, which joins no group and commits nothing, and reads one set of ranges at a time.
+//! The consumer joins no group, commits nothing and reads one set of ranges at a time.
 
 use std::cell::{OnceCell, RefCell};
 use std::collections::BTreeMap;
@@ -32,16 +32,16 @@ use redrive_core::record::Record;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// Between two records, or the last one and the end.
-const RECORD_WITHIN: Duration = Duration::from_secs(30);
+/// Timeout for the next record or the end of the partition.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Longer than a transaction of a killed writer stays open by default.
+/// Exceeds the default time that a killed producer's transaction stays open.
 const SETTLED_WITHIN: Duration = Duration::from_secs(60);
 
 /// Longer than a transaction of a running worker stays open. One that outlasts this is reported.
 const COMMITTED_WITHIN: Duration = Duration::from_secs(1);
 
-/// Between two looks at what is waited for.
+/// The polling interval.
 const PAUSE: Duration = Duration::from_millis(20);
 
 type Client = Moored<BaseConsumer<Refusals>>;
@@ -49,19 +49,19 @@ type Client = Moored<BaseConsumer<Refusals>>;
 /// A reader for the topics of a pipeline, and any other of its cluster.
 pub struct Logs {
     consumer: Client,
-    /// Asks for ends behind open transactions; made when it is first needed.
-    impatient: OnceCell<Client>,
+    /// A `read_uncommitted` client for high watermarks, created on demand.
+    uncommitted: OnceCell<Client>,
     /// The offsets that open transactions have kept from being read.
     hidden: RefCell<BTreeMap<(TopicName, Partition), OffsetRange>>,
     kafka: Kafka,
     pipeline: Pipeline,
-    /// For one question to the brokers. The first one also connects.
+    /// Timeout of one request. The first request also has to connect.
     patience: Duration,
     ending: Ending,
 }
 
 impl Logs {
-    /// Makes the client; nothing is asked of the brokers yet.
+    /// Creates the client without sending a request.
     pub fn open(
         kafka: &Kafka,
         pipeline: &Pipeline,
@@ -71,7 +71,7 @@ impl Logs {
         let (kafka, pipeline) = (kafka.clone(), pipeline.clone());
         Ok(Self {
             consumer,
-            impatient: OnceCell::new(),
+            uncommitted: OnceCell::new(),
             hidden: RefCell::default(),
             kafka,
             pipeline,
@@ -80,7 +80,7 @@ impl Logs {
         })
     }
 
-    /// No call waits longer than `patience` once `ending` has begun.
+    /// Limits every call to `patience` once `ending` is set.
     pub(crate) fn until(self, ending: Ending, patience: Duration) -> Self {
         Self {
             ending,
@@ -89,7 +89,7 @@ impl Logs {
         }
     }
 
-    /// How many partitions a topic has; `None` where there is no such topic.
+    /// Returns a topic's partition count, or `None` if the topic does not exist.
     pub fn partitions(&self, topic: &TopicName) -> Result<Option<usize>, DeskError> {
         let found = raw::topics(&self.consumer, &[topic], self.patience)
             .map_err(|error| self.failed(topic, &error))?;
@@ -99,18 +99,20 @@ impl Logs {
         })
     }
 
-    /// What can be read of each partition of a topic, in their order. Waits briefly for open transactions, and adds the offsets
-    /// behind those that stay open to [`Self::hidden`].
+    /// Returns the readable range of each partition, in order. Waits briefly for open transactions,
+    /// and adds the offsets that remain blocked to [`Self::hidden`].
     pub fn ranges(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
         self.committed_ranges(topic, &self.all_partitions(topic)?)
     }
 
-    /// The log start offset and last stable offset of each partition, without waiting and without adding to [`Self::hidden`].
+    /// The log start offset and last stable offset of each partition, without waiting and without
+    /// adding to [`Self::hidden`].
     pub fn bounds(&self, topic: &TopicName) -> Result<Vec<OffsetRange>, DeskError> {
         self.ranges_of(topic, &self.all_partitions(topic)?)
     }
 
-    /// The offsets that were left out of results because of open transactions, since the last [`Self::clear_hidden`].
+    /// The offsets that were left out of results because of open transactions, since the last
+    /// [`Self::clear_hidden`].
     pub fn hidden(&self) -> Vec<OffsetRange> {
         self.hidden.borrow().values().cloned().collect()
     }
@@ -125,7 +127,7 @@ impl Logs {
         self.hidden.take();
     }
 
-    /// What can be read of these partitions once all that is written to them now is committed or aborted.
+    /// Returns the readable ranges after all currently open transactions have ended.
     pub fn settled(
         &self,
         topic: &TopicName,
@@ -145,7 +147,8 @@ impl Logs {
         })
     }
 
-    /// These ranges of one topic from their first record on that is of `time` or later.
+    /// Narrows ranges of one topic to start at the first record with a timestamp of `time` or
+    /// later.
     pub fn since(
         &self,
         mut ranges: Vec<OffsetRange>,
@@ -170,7 +173,7 @@ impl Logs {
         Ok(ranges)
     }
 
-    /// Where the pipeline's group stands in these partitions of a topic, with the marks that it has there.
+    /// Fetches the group's committed offsets and commit marks for these partitions.
     pub fn committed(
         &self,
         topic: &TopicName,
@@ -197,10 +200,11 @@ impl Logs {
             };
             Ok(found(&list)?.into_iter().map(marked).collect())
         };
-        ask(self.impatient()?).map_err(|error| self.failed(topic, &error))
+        ask(self.uncommitted()?).map_err(|error| self.failed(topic, &error))
     }
 
-    /// Hands over the records of these ranges of one topic, each partition in its order, until `each` has had enough.
+    /// Passes the records in these ranges of one topic to `each`, in order per partition, until it
+    /// breaks.
     pub fn read(
         &self,
         ranges: &[OffsetRange],
@@ -245,12 +249,12 @@ impl Logs {
                 if open.is_empty() {
                     break Ok(());
                 }
-                // Or all that stands behind its range would be fetched.
+                // Otherwise the rest of the partition would be fetched.
                 let _ = listed(topic, [(partition, ClientOffset::Invalid)].into_iter())
                     .map(|list| self.consumer.incremental_unassign(&list));
             }
             if self.ending.has_begun()
-                || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_WITHIN).is_none())
+                || silent.is_some_and(|since: Stopwatch| since.left_of(RECORD_TIMEOUT).is_none())
             {
                 break Err(self.failed(
                     topic,
@@ -262,7 +266,7 @@ impl Logs {
         result
     }
 
-    /// The record at one place, where there is one.
+    /// Reads the record at an offset, if it exists.
     pub fn record(
         &self,
         topic: &TopicName,
@@ -284,7 +288,7 @@ impl Logs {
         Ok(found)
     }
 
-    /// Begins to read partitions of a topic from these offsets on, without an end; see [`Self::hear`].
+    /// Starts tailing partitions from these offsets. See [`Self::hear`].
     pub fn follow(
         &self,
         topic: &TopicName,
@@ -298,7 +302,8 @@ impl Logs {
             .map_err(|error| self.failed(topic, &error))
     }
 
-    /// Hands over what has come of the topic that is followed; waits up to `wait` for the first.
+    /// Passes the available records of the tailed topic to `each`. Waits up to `wait` for the first
+    /// one.
     pub fn hear(
         &self,
         topic: &TopicName,
@@ -306,7 +311,7 @@ impl Logs {
         mut each: impl FnMut(Record),
     ) -> Result<(), DeskError> {
         let (mut converter, clock) = (Converter::default(), Stopwatch::start());
-        // Whoever follows has other things to do, however much comes.
+        // Return to the caller even if records keep arriving.
         while clock.left_of(wait + PAUSE * 5).is_some() {
             match self.next(topic, &mut converter, std::mem::take(&mut wait))? {
                 Polled::Record(_, record) => each(record),
@@ -317,7 +322,7 @@ impl Logs {
         Ok(())
     }
 
-    /// Reads no further. What was fetched is outdated by that, ends of partitions included, and is never handed over.
+    /// Unassigns all partitions and discards prefetched records and EOF events.
     pub fn leave(&self) {
         let _ = self.consumer.unassign();
         while self.consumer.poll(Duration::ZERO).is_some() {}
@@ -346,7 +351,7 @@ impl Logs {
                     detail,
                 });
             }
-            Some(Err(error)) => tracing::debug!(%topic, %error, "it is read on"),
+            Some(Err(error)) => tracing::debug!(%topic, %error, "consumer error, continuing"),
             Some(Ok(_)) | None => {}
         }
         self.consumer
@@ -360,7 +365,7 @@ impl Logs {
     fn all_partitions(&self, topic: &TopicName) -> Result<Vec<Partition>, DeskError> {
         let missing = || DeskError::Topic {
             topic: topic.clone(),
-            detail: "it is not there".to_owned(),
+            detail: "the topic does not exist".to_owned(),
         };
         Ok((0..)
             .take(self.partitions(topic)?.ok_or_else(missing)?)
@@ -389,7 +394,8 @@ impl Logs {
         Ok(ranges)
     }
 
-    /// Waits for the transactions that are open now. Returns the readable ranges, and those that are still hidden after `wait`.
+    /// Waits for the transactions that are open now. Returns the readable ranges, and those that
+    /// are still hidden after `wait`.
     fn await_transactions(
         &self,
         topic: &TopicName,
@@ -400,7 +406,7 @@ impl Logs {
             .iter()
             .map(|partition| (*partition, ClientOffset::End));
         let (ends, clock) = (
-            self.offsets(self.impatient()?, topic, ends)?,
+            self.offsets(self.uncommitted()?, topic, ends)?,
             Stopwatch::start(),
         );
         let behind = |range: &OffsetRange| {
@@ -440,7 +446,7 @@ impl Logs {
                 .zip(ends.get(partition))
                 .ok_or_else(|| DeskError::Topic {
                     topic: topic.clone(),
-                    detail: format!("partition `{partition}` tells no offsets"),
+                    detail: format!("partition `{partition}` returned no offsets"),
                 })?;
             Ok(OffsetRange {
                 topic: topic.clone(),
@@ -452,7 +458,7 @@ impl Logs {
         partitions.iter().map(range).collect()
     }
 
-    /// One `ListOffsets` to each leader; asked again while one is just moving.
+    /// Sends one `ListOffsets` request to each leader. Retries while a leader is moving.
     fn offsets(
         &self,
         client: &Client,
@@ -474,14 +480,14 @@ impl Logs {
         Ok(BTreeMap::new())
     }
 
-    fn impatient(&self) -> Result<&Client, DeskError> {
-        if let Some(client) = self.impatient.get() {
-            // Serves its logs.
+    fn uncommitted(&self) -> Result<&Client, DeskError> {
+        if let Some(client) = self.uncommitted.get() {
+            // Serves log events.
             let _ = client.poll(Duration::ZERO);
             return Ok(client);
         }
         let made = client(&self.kafka, &self.pipeline, Isolation::Uncommitted)?;
-        Ok(self.impatient.get_or_init(|| made))
+        Ok(self.uncommitted.get_or_init(|| made))
     }
 
     fn is_over(&self, since: Stopwatch, bound: Duration) -> bool {
@@ -509,7 +515,7 @@ impl fmt::Debug for Logs {
 
 enum Polled {
     Record(Partition, Record),
-    /// Behind everything that can be read now.
+    /// The end of the partition was reached.
     End(Partition),
     Nothing,
 }

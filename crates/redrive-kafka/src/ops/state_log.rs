@@ -1,7 +1,6 @@
-//! The state topic of a pipeline, read by whoever wants to know: every partition from its start to its end.
+//! Reads every partition of a pipeline's state topic from start to end.
 //!
-//! Needs no place in the group, and disturbs no owner of a task. What is read is committed; what an open transaction writes is
-//! not part of it.
+//! The reader joins no group and does not affect task owners. It returns only committed records.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,24 +24,19 @@ use redrive_core::record::Header;
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// One question to the brokers. The first one also connects.
-const ANSWER_WITHIN: Duration = Duration::from_secs(15);
-/// Between two records, or the last one and the end.
-const RECORD_WITHIN: Duration = Duration::from_secs(30);
+/// Timeout of one request. The first request also has to connect.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for the next record or the end of the partition.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// One record of the state topic.
 pub struct Logged<'a> {
-    /// Where it stands.
     pub partition: Partition,
-    /// Its offset there.
     pub offset: Offset,
-    /// When it was written.
     pub at: Timestamp,
-    /// Its key.
     pub key: Option<&'a [u8]>,
-    /// Its value.
     pub value: Option<&'a [u8]>,
-    /// Copies its headers.
+    /// Copies the record's headers.
     pub headers: &'a dyn Fn() -> Vec<Header>,
 }
 
@@ -71,12 +65,12 @@ impl fmt::Debug for StateLog<'_> {
 }
 
 impl<'a> StateLog<'a> {
-    /// Makes the client; nothing is asked of the brokers yet.
+    /// Creates the client without sending a request.
     pub fn open(kafka: &Kafka, pipeline: &'a Pipeline) -> Result<Self, DeskError> {
         Self::of(kafka, pipeline, &pipeline.state.name)
     }
 
-    /// The same for another topic of the pipeline.
+    /// Creates a reader for another topic of the pipeline.
     pub fn of(
         kafka: &Kafka,
         pipeline: &'a Pipeline,
@@ -92,10 +86,11 @@ impl<'a> StateLog<'a> {
         })
     }
 
-    /// Hands over everything that is committed when this is called, each partition in its order. May be called again.
+    /// Passes every record that is committed at the time of the call to `each`, in order per
+    /// partition. Can be called repeatedly.
     ///
     /// # Errors
-    /// Where a partition cannot be read to its end.
+    /// Fails if a partition cannot be read to its end.
     pub fn read(&self, each: impl FnMut(&Logged<'_>)) -> Result<(), DeskError> {
         self.read_from(|_| None, each)
     }
@@ -111,7 +106,7 @@ impl<'a> StateLog<'a> {
             .ok_or_else(|| self.cannot("a transaction that writes it is open".to_owned()))
     }
 
-    /// As [`Self::read`], each partition from an offset where its log has that.
+    /// Like [`Self::read`], but starts each partition at `from` if the log contains that offset.
     pub fn read_from(
         &self,
         from: impl Fn(Partition) -> Option<Offset>,
@@ -151,17 +146,19 @@ impl<'a> StateLog<'a> {
                         ends.remove(&partition);
                     }
                 }
-                // Behind everything that was committed when it was asked for.
+                // EOF is past everything that was committed when the read began.
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     ends.remove(&Partition(partition));
                 }
                 Some(Err(error)) if ends_reading(&error) || is_refusal(&error) => {
                     return Err(self.cannot(read_failure(&self.consumer, &error)));
                 }
-                Some(Err(error)) => tracing::debug!(%error, "the state topic is read on"),
+                Some(Err(error)) => {
+                    tracing::debug!(%error, "consumer error on the state topic, continuing")
+                }
                 None => {}
             }
-            if waited.left_of(RECORD_WITHIN).is_none() {
+            if waited.left_of(RECORD_TIMEOUT).is_none() {
                 let source = KafkaError::MessageConsumption(RDKafkaErrorCode::OperationTimedOut);
                 return Err(self.unreachable(&source));
             }
@@ -169,13 +166,13 @@ impl<'a> StateLog<'a> {
         Ok(())
     }
 
-    /// Where what is committed starts and ends, of each partition that holds anything.
+    /// Returns the log start offset and last stable offset of each non-empty partition.
     fn ends(&self) -> Result<BTreeMap<Partition, (Offset, Offset)>, DeskError> {
         let topic = self.topic.as_str();
-        let metadata = self.consumer.fetch_metadata(Some(topic), ANSWER_WITHIN);
+        let metadata = self.consumer.fetch_metadata(Some(topic), REQUEST_TIMEOUT);
         let metadata = metadata.map_err(|error| self.unreachable(&error))?;
         let found = metadata.topics().iter().find(|found| found.name() == topic);
-        let found = found.ok_or_else(|| self.cannot("it is not there".to_owned()))?;
+        let found = found.ok_or_else(|| self.cannot("the topic does not exist".to_owned()))?;
         if let Some(error) = found.error() {
             return Err(self.cannot(RDKafkaErrorCode::from(error).to_string()));
         }
@@ -183,7 +180,7 @@ impl<'a> StateLog<'a> {
         for partition in found.partitions() {
             let range = self
                 .consumer
-                .fetch_watermarks(topic, partition.id(), ANSWER_WITHIN);
+                .fetch_watermarks(topic, partition.id(), REQUEST_TIMEOUT);
             let (start, end) = range.map_err(|error| self.unreachable(&error))?;
             if start < end {
                 ends.insert(Partition(partition.id()), (Offset(start), Offset(end)));
@@ -216,7 +213,7 @@ fn hand_over(found: &BorrowedMessage<'_>, each: &mut impl FnMut(&Logged<'_>)) {
     });
 }
 
-/// Whether the brokers do not let us read.
+/// Returns whether this is an authorization error.
 pub(crate) fn is_refusal(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
     matches!(

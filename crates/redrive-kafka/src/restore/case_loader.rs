@@ -1,6 +1,7 @@
-//! What a worker reads beside its lanes: the cases of the tasks that it takes over, and single records that wait in tiers.
+//! Loads the cases of newly assigned tasks, and single records from tiers.
 //!
-//! Owns a thread, so that neither a take-over nor a record waits for this, and clients for as long as there is something to read.
+//! A dedicated thread does this, so that it delays neither restores nor records. Its clients exist
+//! only while there is work.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -23,14 +24,14 @@ use redrive_core::event::Event;
 use redrive_core::position::{Epoch, Partition};
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// Clients that have had nothing to read for so long are ended: tasks, and requests, come in bursts.
+/// Idle clients are closed after this time. Assignments and requests come in bursts.
 const IDLE: Duration = Duration::from_secs(1);
 
-/// The thread that reads.
+/// The handle of the loader thread.
 #[derive(Debug)]
 pub struct Archivist(SideThread<Wanted>);
 
-/// What is to be read, for as long as the epoch is current.
+/// A load request. It is dropped when its epoch is no longer current.
 #[derive(Clone, Copy, Debug)]
 pub enum Wanted {
     /// Answered by [`Event::Cases`].
@@ -77,7 +78,7 @@ impl Archivist {
         })
     }
 
-    /// Has something read.
+    /// Queues a load request.
     pub fn read(&self, wanted: Wanted) {
         self.0.order(wanted);
     }
@@ -109,7 +110,7 @@ impl Work {
                 failing = None;
                 continue;
             };
-            tracing::debug!(%error, "not read yet, trying again");
+            tracing::debug!(%error, "read failed, retrying");
             if failing.get_or_insert_with(Stopwatch::start).elapsed() >= LONG {
                 failing = Some(Stopwatch::start());
                 let waiting = self
@@ -118,7 +119,9 @@ impl Work {
                     .copied()
                     .chain(self.records.iter().map(|at| at.partition))
                     .next();
-                let detail = format!("dead letters, replays and requests about them wait: {error}");
+                let detail = format!(
+                    "cannot load cases; dead letters, replays and their requests are delayed: {error}"
+                );
                 waiting.into_iter().for_each(|partition| {
                     answer(Found::Waits {
                         partition,
@@ -152,9 +155,10 @@ impl Work {
         }
         let topic = &self.pipeline.cases.name;
         let mut dockets: BTreeMap<Partition, Box<CaseIndex>> = BTreeMap::new();
-        // A topic that is gone has no cases when it is back.
+        // A deleted topic has no cases once it is recreated.
         if !self.cases.is_empty() && logs.partitions(topic)?.is_some() {
-            // The group's offsets were fetched stable before: whatever an earlier owner has committed is below these ends.
+            // Stable group offsets were fetched earlier, so all commits of previous owners are
+            // below these end offsets.
             let ranges = logs.settled(topic, &self.cases.keys().copied().collect::<Vec<_>>())?;
             logs.read(&ranges, |partition, record| {
                 if let Some(step) = record

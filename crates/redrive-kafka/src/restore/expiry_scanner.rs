@@ -1,7 +1,7 @@
-//! Reads the state topic for keys to forget.
+//! Scans the state topic for expired keys.
 //!
-//! Owns a thread, so that neither a take-over nor a release waits for a sweep, and consumers for the length of one pass. What is old
-//! is decided by the [`ExpiryFilter`].
+//! A dedicated thread does this, so that it delays neither restores nor releases. Its consumers
+//! exist for one pass. [`ExpiryFilter`] decides which keys have expired.
 
 use std::ops::ControlFlow;
 use std::sync::Arc;
@@ -23,14 +23,14 @@ use redrive_core::position::{Offset, TopicName};
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// The old keys of one pass: some 150,000 of the length of a UUID.
-const ROOM: usize = 16 << 20;
-/// One question to the brokers; the end of the worker may wait for it.
-const ANSWER_WITHIN: Duration = Duration::from_secs(5);
-/// A pass that is given nothing for so long is given up: longer than transactions usually stay open.
-const SILENT: Duration = Duration::from_secs(90);
+/// Memory limit for the expired keys of one pass: about 150,000 UUID-sized keys.
+const MAX_KEY_BYTES: usize = 16 << 20;
+/// Timeout of one request. It can delay the worker's shutdown.
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(5);
+/// A pass fails after this long without a record. Transactions usually end sooner.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(90);
 
-/// The thread that sweeps.
+/// The handle of the scanner thread.
 #[derive(Debug)]
 pub struct Sweeper(SideThread<ExpiryScan>);
 
@@ -66,7 +66,7 @@ impl Sweeper {
         })
     }
 
-    /// Has one pass made, for as long as its epoch is current. Answered by [`Found::Swept`].
+    /// Queues one pass, which runs while its epoch is current. The result is [`Found::Swept`].
     pub fn sweep(&self, sweep: ExpiryScan) {
         self.0.order(sweep);
     }
@@ -74,8 +74,8 @@ impl Sweeper {
 
 struct Pass<'a> {
     reader: Client,
-    /// Knows the true ends: the last stable offset may still stand before a transaction whose commit was answered.
-    asker: Client,
+    /// Fetches high watermarks. The last stable offset can lag behind an acknowledged commit.
+    uncommitted: Client,
     partition: i32,
     wanted: &'a dyn Fn() -> bool,
 }
@@ -94,7 +94,7 @@ impl<'a> Pass<'a> {
         );
         let pass = Self {
             reader,
-            asker: client(config::impatient_consumer(kafka, pipeline))?,
+            uncommitted: client(config::impatient_consumer(kafka, pipeline))?,
             partition,
             wanted,
         };
@@ -109,19 +109,20 @@ impl<'a> Pass<'a> {
             });
             read.map_err(|error| failed(topic, error))?;
         }
-        let (mut sieve, topic) = (
-            ExpiryFilter::new(sweep, &backlog, ROOM),
+        let (mut expiry_filter, topic) = (
+            ExpiryFilter::new(sweep, &backlog, MAX_KEY_BYTES),
             &pipeline.state.name,
         );
         let read = pass.read(topic, sweep.from, |entry| {
-            sieve.take(Offset(entry.offset()), entry.key(), entry.payload());
+            expiry_filter.take(Offset(entry.offset()), entry.key(), entry.payload());
             ControlFlow::Continue(())
         });
-        read.map(|()| sieve.end())
+        read.map(|()| expiry_filter.end())
             .map_err(|error| failed(topic, error))
     }
 
-    /// Hands over the committed records from an offset on, at least to the end that the partition has now.
+    /// Passes committed records to `each`, from `from` to at least the current end of the
+    /// partition.
     fn read(
         &self,
         topic: &TopicName,
@@ -130,9 +131,9 @@ impl<'a> Pass<'a> {
     ) -> KafkaResult<()> {
         let Client(reader) = &self.reader;
         let (start, end) =
-            self.asker
+            self.uncommitted
                 .0
-                .fetch_watermarks(topic.as_str(), self.partition, ANSWER_WITHIN)?;
+                .fetch_watermarks(topic.as_str(), self.partition, REQUEST_TIMEOUT)?;
         let from = from.0.max(start);
         if from >= end {
             return Ok(());
@@ -164,7 +165,7 @@ impl<'a> Pass<'a> {
                 return Ok(());
             }
             if ends_reading(&error)
-                || silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT
+                || silent.get_or_insert_with(Stopwatch::start).elapsed() >= RECORD_TIMEOUT
             {
                 return Err(error);
             }

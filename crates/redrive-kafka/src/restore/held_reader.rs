@@ -1,6 +1,7 @@
-//! Entries of the state topic that are read again by their offsets: held records that memory had no room for.
+//! Re-reads held records that were evicted from memory, by their offsets in the state topic.
 //!
-//! Owns a thread, so that a release waits for no take-over, and a consumer for as long as there is something to read.
+//! A dedicated thread does this, so that a release does not wait for a restore. Its consumer exists
+//! only while there is work.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -23,16 +24,17 @@ use redrive_core::position::{Epoch, Offset, Partition};
 use redrive_core::record::Record;
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// A consumer that has had nothing to read for so long is ended.
+/// An idle consumer is closed after this time.
 const IDLE: Duration = Duration::from_secs(60);
-/// A partition that gives nothing for so long lets the others have their turn.
-const SILENT: Duration = Duration::from_secs(5);
-/// Beyond so many offsets to the next entry it is cheaper to begin anew there than to read on: a few fetches of small entries.
+/// After this long without a record, a partition yields to the others.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(5);
+/// For a larger offset gap, seeking is cheaper than reading on. This equals a few fetches of small
+/// entries.
 const FAR: i64 = 20_000;
-/// The same in bytes that were passed over, where entries are large.
+/// The same limit in skipped bytes, for large entries.
 const FAR_BYTES: usize = 1 << 20;
 
-/// The thread that reads.
+/// The handle of the reader thread.
 #[derive(Debug)]
 pub struct Recaller(SideThread<Job>);
 
@@ -42,8 +44,8 @@ struct Job {
     epoch: Epoch,
     left: VecDeque<Offset>,
     entries: Vec<Record>,
-    /// Since when it is open, until people are told that it takes long.
-    untold: Option<Stopwatch>,
+    /// The job's age. `None` once its delay has been reported.
+    unreported: Option<Stopwatch>,
 }
 
 impl Recaller {
@@ -72,14 +74,15 @@ impl Recaller {
         })
     }
 
-    /// Has the entries at these rising offsets read, for as long as the epoch is current. Answered by [`Found::Entries`].
+    /// Queues a read of these ascending offsets, which runs while the epoch is current. The result
+    /// is [`Found::Entries`].
     pub fn recall(&self, partition: Partition, epoch: Epoch, offsets: Vec<Offset>) {
         let job = Job {
             partition,
             epoch,
             left: offsets.into(),
             entries: Vec::new(),
-            untold: Some(Stopwatch::start()),
+            unreported: Some(Stopwatch::start()),
         };
         self.0.order(job);
     }
@@ -97,7 +100,7 @@ impl Work {
     fn run(&mut self, answer: &impl Fn(Found)) -> Result<(), ClientError> {
         let mut kept = None;
         let mut pause = Duration::ZERO;
-        while self.hears(if self.jobs.is_empty() {
+        while self.receive_job(if self.jobs.is_empty() {
             IDLE
         } else {
             std::mem::take(&mut pause)
@@ -123,7 +126,7 @@ impl Work {
                 Err(error) => {
                     pause = TRY;
                     if job
-                        .untold
+                        .unreported
                         .take_if(|since| since.elapsed() >= LONG)
                         .is_some()
                     {
@@ -148,8 +151,8 @@ impl Work {
         Ok(())
     }
 
-    /// Takes in a job that comes within this time; whether the worker is still there.
-    fn hears(&mut self, within: Duration) -> bool {
+    /// Waits up to `within` for a new job. Returns `false` if the worker has stopped.
+    fn receive_job(&mut self, within: Duration) -> bool {
         let heard = self
             .inbox
             .recv_timeout(within)
@@ -157,7 +160,7 @@ impl Work {
         heard != Err(RecvTimeoutError::Disconnected)
     }
 
-    /// Reads the next entries of a job that stand near each other, for one try. The job ends at one that is not there.
+    /// Reads a job's next run of nearby entries, for one time slice. A missing entry ends the job.
     fn read(&mut self, Client(consumer): &Client, job: &mut Job) -> Result<(), KafkaError> {
         let pipeline = Arc::clone(&self.pipeline);
         let (topic, partition) = (pipeline.state.name.as_str(), job.partition.0);
@@ -197,8 +200,9 @@ impl Work {
                 None => KafkaError::NoMessageReceived,
             };
             if ends_reading(&error) || matches!(error, KafkaError::PartitionEOF(_)) {
-                // Either may be left over from the last reading: the broker and the position say whether it is true.
-                let (start, end) = consumer.fetch_watermarks(topic, partition, SILENT)?;
+                // Either error may be left over from the previous read. Confirm it with the
+                // watermarks and the position.
+                let (start, end) = consumer.fetch_watermarks(topic, partition, RECORD_TIMEOUT)?;
                 let position = consumer
                     .position()?
                     .elements()
@@ -209,8 +213,8 @@ impl Work {
                     return Ok(());
                 }
             }
-            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= SILENT
-                || !self.hears(Duration::ZERO)
+            if silent.get_or_insert_with(Stopwatch::start).elapsed() >= RECORD_TIMEOUT
+                || !self.receive_job(Duration::ZERO)
             {
                 return Err(error);
             }
@@ -227,7 +231,7 @@ mod tests {
     use redrive_testkit::kafka as broker;
 
     #[test]
-    fn entries_are_read_near_and_far_up_to_the_first_that_is_not_there() {
+    fn entries_are_read_across_gaps_until_one_is_missing() {
         let kafka = broker::Kafka::shared();
         let topology =
             fixture::topology(kafka.bootstrap(), fixture::pipeline(&kafka.name("recall")));

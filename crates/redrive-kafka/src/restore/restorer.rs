@@ -1,8 +1,8 @@
-//! Questions to the broker that may take long, asked beside the worker's loop: where a task goes on, where a log begins.
+//! Runs slow broker requests off the worker's loop, such as finding the resume offsets of a task.
 //!
-//! Owns one thread and a consumer of the group that never joins it. Committed offsets are fetched stable, so the answer
-//! waits for transactions that are still open; each question is therefore asked in short tries, in turn with the others,
-//! until it is answered or forgotten.
+//! The module owns one thread and a consumer that never joins its group. Fetching stable offsets
+//! waits for open transactions. Requests therefore take turns in short attempts until they complete
+//! or are cancelled.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
@@ -39,22 +39,22 @@ pub(crate) use states::{Client, ends_reading};
 use states::{States, TELL_EVERY};
 use topic::Watched;
 
-/// How long one question may hold up the others.
+/// How long one attempt may block other requests.
 pub(crate) const TRY: Duration = Duration::from_millis(500);
-/// Between two rounds of tries that gave nothing.
+/// Backoff after a round without progress.
 const PAUSE: Duration = Duration::from_millis(100);
-/// Between two readings of a state that no task can go by: each reads all of it.
-const READ_ANEW_AFTER: Duration = Duration::from_secs(5);
-/// People are told of a question that is open for so long: a take-over waits for one pending transaction at most, 10 s
-/// where the topology says nothing else, and for the broker's own check of it.
+/// Backoff before an unusable state partition is read again. Each attempt reads all of it.
+const REREAD_BACKOFF: Duration = Duration::from_secs(5);
+/// A request that is pending for this long is reported. A restore waits for at most one open
+/// transaction (10 s by default) plus the broker's timeout check.
 pub(crate) const LONG: Duration = Duration::from_secs(30);
 
-/// The thread that asks.
+/// The handle of the restorer thread.
 #[derive(Debug)]
 pub struct Lookup(SideThread<Order>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Question {
+enum RestoreRequest {
     Task {
         partition: Partition,
         epoch: Epoch,
@@ -75,13 +75,13 @@ enum Question {
 
 #[derive(Debug)]
 enum Order {
-    Ask(Question),
+    Ask(RestoreRequest),
     Forget(Partition),
 }
 
-/// What a question is about; a new one takes the place of the old.
+/// Identifies a request. A new request replaces a pending one with the same key.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum About {
+enum RequestKey {
     Broker,
     StartOffsets,
     Task(Partition),
@@ -89,7 +89,7 @@ enum About {
     End(LaneId),
 }
 
-impl About {
+impl RequestKey {
     fn is_of(self, partition: Partition) -> bool {
         match self {
             Self::Broker | Self::StartOffsets => false,
@@ -99,7 +99,7 @@ impl About {
         }
     }
 
-    /// What people are told of a question that has been open for long; an outage is told on its own.
+    /// Builds the report for a slow request. Outages are reported separately.
     fn waits(self, detail: String) -> Option<Found> {
         match self {
             Self::Broker | Self::StartOffsets => None,
@@ -140,15 +140,15 @@ impl Lookup {
         })
     }
 
-    /// Asks where the lanes of a task go on.
+    /// Requests the resume offsets of a task's lanes.
     pub fn restore(&self, partition: Partition, epoch: Epoch) {
         self.0
-            .order(Order::Ask(Question::Task { partition, epoch }));
+            .order(Order::Ask(RestoreRequest::Task { partition, epoch }));
     }
 
-    /// Asks where a lane goes on that found nothing at `next`.
+    /// Requests the resume offset of a lane whose position `next` is out of range.
     pub fn lost_position(&self, id: LaneId, topic: TopicName, next: Offset, epoch: Epoch) {
-        self.0.order(Order::Ask(Question::Position {
+        self.0.order(Order::Ask(RestoreRequest::Position {
             id,
             topic,
             next,
@@ -156,22 +156,23 @@ impl Lookup {
         }));
     }
 
-    /// Asks where a lane ends now, records of open transactions included.
+    /// Requests the high watermark of a lane.
     pub fn find_end(&self, id: LaneId, epoch: Epoch) {
-        self.0.order(Order::Ask(Question::End { id, epoch }));
+        self.0.order(Order::Ask(RestoreRequest::End { id, epoch }));
     }
 
-    /// Asks for any answer of a broker.
+    /// Requests a notification once any broker responds.
     pub fn reach(&self) {
-        self.0.order(Order::Ask(Question::Reach));
+        self.0.order(Order::Ask(RestoreRequest::Reach));
     }
 
-    /// Asks to be notified once the start offsets of all source partitions are committed, by any worker.
+    /// Asks to be notified once the start offsets of all source partitions are committed, by any
+    /// worker.
     pub fn await_start_offsets(&self) {
-        self.0.order(Order::Ask(Question::StartOffsets));
+        self.0.order(Order::Ask(RestoreRequest::StartOffsets));
     }
 
-    /// Drops all questions about a task.
+    /// Cancels all requests for a task.
     pub fn forget(&self, partition: Partition) {
         self.0.order(Order::Forget(partition));
     }
@@ -181,33 +182,33 @@ struct Asker {
     consumer: Moored<BaseConsumer<Context>>,
     kafka: Kafka,
     pipeline: Pipeline,
-    /// Of the keys whose versions are read.
+    /// Hashes the keys whose versions are restored.
     hasher: KeyHasher,
     founding: Cell<Option<InitialPartitionCount>>,
-    /// Asks for ends without regard to open transactions; made when it is first needed.
+    /// A `read_uncommitted` client for high watermarks, created on demand.
     impatient: RefCell<Option<Client>>,
     /// The state partitions that are being read.
     states: RefCell<States>,
-    /// The topics of the lanes, as they were when they were last looked at.
+    /// The lane topics as of the last check.
     watched: RefCell<Watched>,
 }
 
-type Open = BTreeMap<About, Asked>;
+type Open = BTreeMap<RequestKey, PendingRequest>;
 
-struct Asked {
-    question: Question,
+struct PendingRequest {
+    request: RestoreRequest,
     since: Stopwatch,
-    /// Since when its state was found unusable.
-    rests: Option<Stopwatch>,
-    /// What people were told last of why there is no answer yet.
-    told: Option<(Discriminant<Found>, Option<String>)>,
+    /// The time since the task's state was found unusable.
+    unusable_since: Option<Stopwatch>,
+    /// The last reported reason for the delay.
+    reported: Option<(Discriminant<Found>, Option<String>)>,
 }
 
 enum Tried {
     Answered(Found),
-    /// The question stays open, and people should know why.
+    /// The request stays pending, and the reason must be reported.
     Stuck(Found),
-    /// The question stays open, with the client's words.
+    /// The request stays pending. Holds the client's error.
     NotYet(String),
 }
 
@@ -223,14 +224,15 @@ impl Asker {
                 }
             }
             self.watch(answer);
-            // Serves the client's logs; this consumer is given no records.
+            // Serves log events. This consumer receives no records.
             let _ = self.consumer.poll(Duration::ZERO);
             let _ = self.impatient.borrow().as_ref().map(Client::serve);
             self.read_states(answer);
-            let round: Vec<About> = open.keys().copied().collect();
+            let round: Vec<RequestKey> = open.keys().copied().collect();
             let mut answered = 0_usize;
             for about in round {
-                // While brokers are away a round takes long: meanwhile questions are forgotten, and all of them at the end.
+                // A round is slow while brokers are unreachable, so check for cancellation and
+                // shutdown between requests.
                 loop {
                     match inbox.try_recv() {
                         Ok(order) => self.take(&mut open, order),
@@ -253,7 +255,7 @@ impl Asker {
         self.consumer.context().end();
     }
 
-    /// Reads the state topic on, and tells how far it is where that takes long.
+    /// Continues reading the state topic and reports the progress of slow restores.
     fn read_states(&self, answer: &impl Fn(Found)) {
         let mut states = self.states.borrow_mut();
         states.read_on(self.pipeline.state.name.as_str());
@@ -264,8 +266,8 @@ impl Asker {
     }
 
     fn take(&self, open: &mut Open, order: Order) {
-        let question = match order {
-            Order::Ask(question) => question,
+        let request = match order {
+            Order::Ask(request) => request,
             Order::Forget(partition) => {
                 self.states
                     .borrow_mut()
@@ -273,45 +275,52 @@ impl Asker {
                 return open.retain(|about, _| !about.is_of(partition));
             }
         };
-        let about = match &question {
-            Question::Reach => About::Broker,
-            Question::StartOffsets => About::StartOffsets,
-            Question::Task { partition, .. } => About::Task(*partition),
-            Question::Position { id, .. } => About::Lane(*id),
-            Question::End { id, .. } => About::End(*id),
+        let about = match &request {
+            RestoreRequest::Reach => RequestKey::Broker,
+            RestoreRequest::StartOffsets => RequestKey::StartOffsets,
+            RestoreRequest::Task { partition, .. } => RequestKey::Task(*partition),
+            RestoreRequest::Position { id, .. } => RequestKey::Lane(*id),
+            RestoreRequest::End { id, .. } => RequestKey::End(*id),
         };
-        // The same question again is as old, and has been told already.
+        // A repeated request keeps its age and is not reported again.
         if open
             .get(&about)
-            .is_none_or(|asked| asked.question != question)
+            .is_none_or(|asked| asked.request != request)
         {
             open.insert(
                 about,
-                Asked {
-                    question,
+                PendingRequest {
+                    request,
                     since: Stopwatch::start(),
-                    rests: None,
-                    told: None,
+                    unusable_since: None,
+                    reported: None,
                 },
             );
         }
     }
 
-    /// Tries once; gives the question back where it stays open.
-    fn ask(&self, about: About, mut asked: Asked, answer: &impl Fn(Found)) -> Option<Asked> {
+    /// Makes one attempt. Returns the request if it is still pending.
+    fn ask(
+        &self,
+        about: RequestKey,
+        mut asked: PendingRequest,
+        answer: &impl Fn(Found),
+    ) -> Option<PendingRequest> {
         if asked
-            .rests
-            .is_some_and(|since| since.elapsed() < READ_ANEW_AFTER)
+            .unusable_since
+            .is_some_and(|since| since.elapsed() < REREAD_BACKOFF)
         {
             return Some(asked);
         }
-        let why = match self.attempt(&asked.question) {
+        let why = match self.attempt(&asked.request) {
             Ok(Tried::Answered(found)) => {
                 answer(found);
                 return None;
             }
             Ok(Tried::Stuck(found)) => Some(found),
-            Ok(Tried::NotYet(detail)) if asked.told.is_none() && asked.since.elapsed() >= LONG => {
+            Ok(Tried::NotYet(detail))
+                if asked.reported.is_none() && asked.since.elapsed() >= LONG =>
+            {
                 about.waits(detail)
             }
             Ok(Tried::NotYet(_)) => None,
@@ -320,18 +329,18 @@ impl Asker {
                 return None;
             }
         };
-        asked.rests = matches!(why, Some(Found::Unusable { .. })).then(Stopwatch::start);
-        if let Some(why) = why.filter(|why| asked.told != Some(gist(why))) {
-            asked.told = Some(gist(&why));
+        asked.unusable_since = matches!(why, Some(Found::Unusable { .. })).then(Stopwatch::start);
+        if let Some(why) = why.filter(|why| asked.reported != Some(report_key(why))) {
+            asked.reported = Some(report_key(&why));
             answer(why);
         }
         Some(asked)
     }
 
-    fn attempt(&self, question: &Question) -> Result<Tried, ClientError> {
-        match question {
-            Question::Task { partition, epoch } => self.task(*partition, *epoch),
-            Question::Position {
+    fn attempt(&self, request: &RestoreRequest) -> Result<Tried, ClientError> {
+        match request {
+            RestoreRequest::Task { partition, epoch } => self.task(*partition, *epoch),
+            RestoreRequest::Position {
                 id,
                 topic,
                 next,
@@ -355,7 +364,7 @@ impl Asker {
                 }
                 Err(error) => not_yet(&error),
             }),
-            Question::End { id, epoch } => self.ask_impatiently(|client| {
+            RestoreRequest::End { id, epoch } => self.with_uncommitted(|client| {
                 let end = client.end(self.pipeline.lane_topic(id.lane).as_str(), id.partition)?;
                 Ok(Tried::Answered(Found::End {
                     id: *id,
@@ -363,14 +372,14 @@ impl Asker {
                     end,
                 }))
             }),
-            Question::StartOffsets => self.ask_impatiently(|Client(client)| {
+            RestoreRequest::StartOffsets => self.with_uncommitted(|Client(client)| {
                 Ok(if start::is_committed(client, &self.pipeline, TRY)? {
                     Tried::Answered(Found::StartOffsets)
                 } else {
                     Tried::NotYet("a start offset is not committed".to_owned())
                 })
             }),
-            Question::Reach => Ok(
+            RestoreRequest::Reach => Ok(
                 match self
                     .consumer
                     .fetch_metadata(Some(self.pipeline.source.as_str()), TRY)
@@ -382,8 +391,8 @@ impl Asker {
         }
     }
 
-    /// Asks with a client that does not wait for open transactions.
-    fn ask_impatiently(
+    /// Runs `ask` with the `read_uncommitted` client.
+    fn with_uncommitted(
         &self,
         ask: impl FnOnce(&Client) -> Result<Tried, KafkaError>,
     ) -> Result<Tried, ClientError> {
@@ -398,7 +407,8 @@ impl Asker {
         Ok(ask(impatient).unwrap_or_else(|error| not_yet(&error)))
     }
 
-    /// Asked for once: it never changes while the group has offsets, and what appears after this was asked is new.
+    /// Cached, since the value never changes while the group has offsets. Partitions that appear
+    /// later are new.
     fn founding(&self) -> Result<InitialPartitionCount, ClientError> {
         if let Some(founding) = self.founding.get() {
             return Ok(founding);
@@ -435,8 +445,8 @@ impl Asker {
     }
 }
 
-/// What must change for people to be told again why a question is open.
-fn gist(why: &Found) -> (Discriminant<Found>, Option<String>) {
+/// Returns the key that deduplicates reports about a pending request.
+fn report_key(why: &Found) -> (Discriminant<Found>, Option<String>) {
     let detail = if let Found::Unusable { detail, .. } = why {
         Some(detail.clone())
     } else {
@@ -446,6 +456,6 @@ fn gist(why: &Found) -> (Discriminant<Found>, Option<String>) {
 }
 
 fn not_yet(error: &KafkaError) -> Tried {
-    tracing::debug!(%error, "not known yet, asking again");
+    tracing::debug!(%error, "request incomplete, retrying");
     Tried::NotYet(error.to_string())
 }

@@ -1,4 +1,4 @@
-//! Where a lane begins that the group has no offset for, resolved once to a number.
+//! Resolves the start offset of a lane that has no committed offset.
 
 use std::time::Duration;
 
@@ -14,12 +14,12 @@ use redrive_core::position::{CommitMark, InitialPartitionCount, Offset, Partitio
 use redrive_core::time::Timestamp;
 use redrive_topology::model::{Kafka, Pipeline, Start};
 
-/// Where the log of a partition begins and ends for a reader of committed records.
+/// A partition's offset range under `read_committed`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LogRange {
-    /// The offset of the oldest record.
+    /// The log start offset.
     pub(crate) start: Offset,
-    /// Behind the newest record that is not part of an open transaction.
+    /// The last stable offset.
     pub(crate) end: Offset,
 }
 
@@ -33,20 +33,20 @@ pub(crate) struct Resolver<'a> {
 }
 
 impl Resolver<'_> {
-    /// The offset to start at; may lie outside of `log` where another group's offset does.
+    /// Returns the start offset. One taken from another group may lie outside `log`.
     pub(crate) fn resolve(
         &self,
         partition: Partition,
         log: LogRange,
     ) -> Result<Offset, ClientError> {
-        // It has appeared since the pipeline first started: everything in it is new.
+        // The partition was added after the pipeline first started, so all its records are new.
         if self.founding != InitialPartitionCount::default() && !self.founding.includes(partition) {
             return Ok(log.start);
         }
         match &self.pipeline.start {
             Start::Earliest => Ok(log.start),
             Start::Latest if self.founding.includes(partition) => Ok(log.end),
-            // A tool has given the group its offsets, and none for this one.
+            // A tool set the group's offsets, but none for this partition.
             Start::Latest => Ok(log.start),
             Start::At(time) => self.at(partition, *time, log),
             Start::Group(group) => self.of_group(group, partition, log),
@@ -61,7 +61,7 @@ impl Resolver<'_> {
     ) -> Result<Offset, ClientError> {
         let topic = &self.pipeline.source;
         let found = first_since(self.consumer, topic, partition, time, self.patience);
-        // No record is that young.
+        // If all records are older, start at the end.
         found
             .map(|offset| offset.unwrap_or(log.end))
             .map_err(|source| refused("find an offset by time", source))
@@ -82,9 +82,9 @@ impl Resolver<'_> {
         let found = other
             .committed_offsets(list, self.patience)
             .and_then(|found| first(&found));
-        match found.map_err(|source| refused("tell another group's offset", source))? {
+        match found.map_err(|source| refused("fetch another group's offset", source))? {
             ClientOffset::Offset(offset) => Ok(Offset(offset)),
-            // That group never stood in this partition: everything in it is new.
+            // That group has no offset for this partition, so all its records are new.
             ClientOffset::Beginning
             | ClientOffset::End
             | ClientOffset::Stored
@@ -94,8 +94,9 @@ impl Resolver<'_> {
     }
 }
 
-/// What the group was founded on: what its marks say, and where it has committed nothing yet, what there is now. Offsets
-/// without a mark, as a tool writes them, found it on nothing: what has no offset is new.
+/// Returns the source's partition count at the group's first start. It comes from the commit marks,
+/// or is the current count if nothing is committed. Offsets without a mark, as tools write them,
+/// give the default: every partition without an offset is new.
 pub(crate) fn founding(
     kafka: &Kafka,
     pipeline: &Pipeline,
@@ -107,11 +108,12 @@ pub(crate) fn founding(
     let found = group_offsets(&consumer, pipeline, patience);
     found
         .map(|found| found.founding)
-        .map_err(|source| refused("tell the group's offsets", source))
+        .map_err(|source| refused("fetch the group's offsets", source))
 }
 
-/// Whether the group has an offset for every partition that it was founded on. Until then a crash resolves `start` again, and
-/// skips what was produced in between. The consumer must not wait for open transactions.
+/// Returns whether the group has an offset for every initial partition. Until then, a crash
+/// resolves `start` again and skips the records produced in between. The consumer must use
+/// `read_uncommitted`.
 pub(crate) fn is_committed(
     consumer: &BaseConsumer<Context>,
     pipeline: &Pipeline,
@@ -167,7 +169,7 @@ fn group_offsets(
     Ok(GroupOffsets { founding, missing })
 }
 
-/// The first offset of a partition whose record carries this time or a later one; `None` where no record is that young.
+/// Returns the first offset with a timestamp of `time` or later, if any.
 pub(crate) fn first_since(
     consumer: &BaseConsumer<Context>,
     topic: &TopicName,

@@ -1,4 +1,5 @@
-//! One transaction, whole: begin, produce, wait, check epochs, send offsets, commit; and what an error does to it.
+//! Executes one transaction and handles its errors: begin, produce, flush, check epochs, send
+//! offsets, commit.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
@@ -23,15 +24,15 @@ use redrive_core::event::{
 use redrive_core::position::{Lane, LaneMark, Partition, TopicName};
 use redrive_telemetry::event::RemakeCause;
 
-/// One call to the coordinator; repeated where the transaction leaves time.
+/// Timeout of one coordinator call. The call is retried while the transaction has time left.
 const CALL: Duration = Duration::from_secs(5);
-/// One question about a topic.
+/// Timeout of one metadata request.
 const LOOK: Duration = Duration::from_secs(5);
-/// Delivery reports of records that timed out come this much later at most.
+/// Extra time to wait for the delivery reports of timed-out records.
 const REPORT: Duration = Duration::from_secs(5);
 
 impl Work {
-    /// Carries out one transaction. Blocks until its result is certain, or certainly unknown.
+    /// Executes one transaction. Blocks until it is committed, aborted or known to be in doubt.
     pub(super) fn carry_out(
         &mut self,
         transaction: &Transaction,
@@ -46,7 +47,7 @@ impl Work {
         let slot = self.slots.take_turn();
         let clock = Stopwatch::start();
         let Some(producer) = self.slots.producer(slot) else {
-            return Ok(passing("the producer is gone".to_owned()));
+            return Ok(passing("the producer was discarded".to_owned()));
         };
         if let Some(cause) = transaction
             .probe
@@ -81,10 +82,13 @@ impl Work {
         producer.begin()?;
         fail_point!(AfterBegin);
         self.produce(producer, transaction)?;
-        // Between the forming of this transaction and now the group may have taken a task away.
+        // A partition may have been lost since the transaction was built.
         for task in &transaction.tasks {
             if !self.epochs.is_current(task.partition, task.epoch) {
-                let detail = format!("task `{}` is no longer ours", task.partition);
+                let detail = format!(
+                    "task `{}` is no longer assigned to this worker",
+                    task.partition
+                );
                 return Err(Fault::Abort(AbortCause::Passing { detail }, Wear::Sound));
             }
         }
@@ -115,7 +119,8 @@ impl Work {
                     // The client would commit without this record.
                     Err(SendError::Failed(code)) => {
                         if producer.transaction_error().is_some() {
-                            // It was doomed meanwhile: what it has taken before tells by whom.
+                            // The transaction has already failed. The delivery reports of earlier
+                            // records show the cause.
                             self.settle(producer, transaction, bound)?;
                         }
                         let cause = self.cause(producer, transaction, (index, write), code);
@@ -131,7 +136,7 @@ impl Work {
         Ok(())
     }
 
-    /// Waits until nothing is in flight and looks at what became of it.
+    /// Waits for all in-flight records and checks their delivery reports.
     fn settle(
         &self,
         producer: &Producer,
@@ -147,14 +152,17 @@ impl Work {
         let Some(failure) = producer.delivery_failure() else {
             return Ok(());
         };
-        let doom = match producer.transaction_error() {
+        let abort_code = match producer.transaction_error() {
             Some(dead @ (Trouble::Fenced(_) | Trouble::Broken(_))) => return Err(dead.into()),
             Some(Trouble::Abort { code, .. }) => Some(code),
             Some(Trouble::Again(_)) | None => None,
         };
-        let cause = match (transaction.writes.get(failure.index), doom) {
-            // The coordinator refused one partition and with it all others, whose records only ran out of time.
-            (Some(write), Some(doom)) if refuses_a_topic(doom) && ran_out_of_time(failure.code) => {
+        let cause = match (transaction.writes.get(failure.index), abort_code) {
+            // The coordinator rejected one partition and therefore the whole request. The other
+            // records only timed out.
+            (Some(write), Some(abort_code))
+                if refuses_a_topic(abort_code) && ran_out_of_time(failure.code) =>
+            {
                 let (target, obstacle) = self
                     .not_added(producer, transaction)
                     .map(|target| (target, String::new()))
@@ -165,7 +173,7 @@ impl Work {
                     .unwrap_or((write.target, String::new()));
                 AbortCause::Unwritable {
                     target,
-                    detail: format!("{doom}{obstacle}"),
+                    detail: format!("{abort_code}{obstacle}"),
                 }
             }
             (Some(write), Some(_) | None) => {
@@ -178,7 +186,7 @@ impl Work {
         Err(Fault::Abort(cause, Wear::Worn))
     }
 
-    /// Who is to blame for a record's error.
+    /// Determines the abort cause from a record's error.
     fn cause(
         &self,
         producer: &Producer,
@@ -190,7 +198,7 @@ impl Work {
         match fault::blame(code) {
             Blame::Record(flaw) => {
                 let mut places = producer.refused(code);
-                // One topic at a time: what another refused as well it refuses again.
+                // Handle one topic at a time. Other topics will reject their records again.
                 places.retain(|place| {
                     transaction
                         .writes
@@ -198,7 +206,7 @@ impl Work {
                         .is_some_and(|write| write.target == target)
                 });
                 if !places.contains(&place) {
-                    // The client's own refusal, which has no delivery report.
+                    // librdkafka rejected the record locally, so it has no delivery report.
                     places = vec![place];
                 }
                 let suspects = suspects(places, flaw, transaction, self.settings.batch_bytes);
@@ -233,7 +241,8 @@ impl Work {
         }
     }
 
-    /// The target of a transaction that the coordinator did not take into it, where the client said which.
+    /// Returns the target that the coordinator refused to add to the transaction, if librdkafka
+    /// logged it.
     fn not_added(&self, producer: &Producer, transaction: &Transaction) -> Option<Target> {
         let refused = producer.not_added();
         let mut targets = transaction.writes.iter().map(|write| write.target);
@@ -243,7 +252,8 @@ impl Work {
         })
     }
 
-    /// The first target of a transaction that plainly cannot be written, and why; none where the brokers do not answer.
+    /// Returns the first target that the metadata shows to be unwritable, and why. `None` if the
+    /// brokers do not respond.
     fn obstacle(&self, producer: &Producer, transaction: &Transaction) -> Option<(Target, String)> {
         let mut states = BTreeMap::new();
         for write in &transaction.writes {
@@ -261,7 +271,8 @@ impl Work {
         None
     }
 
-    /// Whether what was wrong with a target still is; without an answer it is tried.
+    /// Checks whether a target is still unwritable. If the brokers do not respond, the write is
+    /// attempted.
     fn probe(
         &self,
         producer: &Producer,
@@ -303,8 +314,8 @@ impl Work {
         Ok(list)
     }
 
-    /// Commits. The call is repeated on the same producer for as long as the brokers may be deciding; after that, and
-    /// after any error, only the committed marks know.
+    /// Commits, retrying on the same producer while the brokers may still be deciding. After that,
+    /// or after any error, only the committed marks show the outcome.
     fn commit(&mut self, slot: Slot) -> TransactionResult {
         let bound = self.settings.pipeline.policy.flow.transaction_timeout * 2;
         let clock = Stopwatch::start();
@@ -324,7 +335,8 @@ impl Work {
                 Err(trouble) => break Some(trouble),
             }
         };
-        // It must not speak again: a late request could end a later transaction (no epoch is raised per transaction).
+        // Discard the producer. The epoch is not bumped per transaction, so a late request could
+        // end a later transaction.
         let detail = trouble.map(Trouble::into_detail).unwrap_or_default();
         self.slots.discard(slot, RemakeCause::Unknown, detail);
         fail_point!(InDoubt);
@@ -376,13 +388,14 @@ impl Work {
         if let Some((cause, detail)) = worn {
             self.slots.discard(slot, cause, detail);
             if cause == RemakeCause::Fenced {
-                // Whoever took the id, or the broker, has ended what was open. The id is taken back only where work goes on.
+                // The other producer or the broker has ended the open transaction. The id is
+                // reclaimed only if work continues.
                 return result;
             }
-            // Now rather than before the next transaction: what is open holds back every reader. Where it fails now it
-            // is done then.
+            // Recreate the producer now, because its open transaction blocks all readers. A failure
+            // is retried before the next transaction.
             if let Err(error) = self.slots.heal(&self.ending) {
-                tracing::debug!(?error, "a producer could not be made anew yet");
+                tracing::debug!(?error, "cannot recreate a producer yet");
             }
         }
         result
@@ -396,7 +409,8 @@ impl Work {
             match producer.abort(CALL) {
                 Ok(()) => {
                     fail_point!(AfterAbort);
-                    // What was dropped is reported, too; none of it may be counted for the next transaction.
+                    // Purged records also get delivery reports, which must not count towards the
+                    // next transaction.
                     return producer.wait_for_deliveries(REPORT).map_err(|left| {
                         Trouble::Broken(format!("`{}` records without a report", left.0))
                     });
@@ -408,7 +422,8 @@ impl Work {
         Ok(())
     }
 
-    /// Whether a call may be repeated. Not once the worker has ended: then whoever comes next ends what is open.
+    /// Returns whether a call may be retried. After shutdown it may not, and the successor ends the
+    /// open transaction.
     fn may_wait(&self, clock: Stopwatch, bound: Duration) -> bool {
         clock.left_of(bound).is_some() && !self.ending.has_begun()
     }
@@ -438,26 +453,27 @@ impl Work {
     }
 }
 
-/// A retry copy or dead letter keeps its partition for life; output goes where its key belongs.
+/// Retry copies and dead letters keep their partition. Output is partitioned by key.
 fn explicit_partition(write: &Write) -> Option<Partition> {
     match write.target {
         Target::Output | Target::Named(_) | Target::StaleOutput => None,
         Target::Tier(_) | Target::Replay | Target::DeadLetter | Target::State | Target::Cases => {
             Some(write.partition)
         }
-        // It has one.
+        // The audit topic has one partition.
         Target::Audit => Some(Partition(0)),
     }
 }
 
-/// Which of the records that met an error are to blame for it.
+/// Narrows the failed records down to those that may have caused the error.
 fn suspects(
     places: Vec<usize>,
     flaw: RecordDefect,
     transaction: &Transaction,
     batch_bytes: usize,
 ) -> Suspects {
-    // The client puts a record that is larger than a batch into one of its own (`rd_kafka_msgset_writer_write_msgq`).
+    // The client puts a record that is larger than a batch into one of its own
+    // (`rd_kafka_msgset_writer_write_msgq`).
     let is_alone = |place: &usize| {
         transaction
             .writes
@@ -475,7 +491,7 @@ fn suspects(
     }
 }
 
-/// What a record takes on the way, at least.
+/// Returns a lower bound of a record's encoded size.
 fn bytes_of(write: &Write) -> usize {
     let size = |bytes: &Option<bytes::Bytes>| bytes.as_ref().map_or(0, bytes::Bytes::len);
     let headers = write
@@ -485,8 +501,8 @@ fn bytes_of(write: &Write) -> usize {
     size(&write.key) + size(&write.value) + headers.sum::<usize>()
 }
 
-fn refuses_a_topic(doom: RDKafkaErrorCode) -> bool {
-    fault::blame(doom) == Blame::Topic
+fn refuses_a_topic(abort_code: RDKafkaErrorCode) -> bool {
+    fault::blame(abort_code) == Blame::Topic
 }
 
 fn ran_out_of_time(code: RDKafkaErrorCode) -> bool {

@@ -1,41 +1,38 @@
-//! Why a transaction is given up, and what that does to its producer.
+//! Why a transaction failed, and the effect on its producer.
 
 use rdkafka::error::RDKafkaErrorCode;
 
 use crate::transaction::producer::{Trouble, flaw_of};
 use redrive_core::event::{AbortCause, RecordDefect};
 
-/// Why a transaction is given up before its commit was sent.
+/// A failure before the commit was sent.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Fault {
-    /// It is to be aborted.
     Abort(AbortCause, Wear),
-    /// The producer was fenced.
     Fenced(String),
-    /// The producer is dead, or nobody knows.
+    /// The producer has failed or is in an unknown state.
     Broken(String),
 }
 
-/// What is left of a producer after an abort.
+/// The state of a producer after an abort.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Wear {
-    /// It can go on.
+    /// The producer is reusable.
     Sound,
-    /// Its sequence numbers have a gap: its next transaction on that partition would fail, too, through no fault of the
-    /// records in it.
+    /// The sequence numbers have a gap, so the next transaction on that partition would also fail.
     Worn,
 }
 
-/// What an error says about the record or the topic that met it.
+/// What a delivery error is attributed to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Blame {
-    /// The record is refused as it is, or one of its batch is.
+    /// The broker rejected this record or another one in its batch.
     Record(RecordDefect),
     /// The topic cannot be written.
     Topic,
-    /// No answer in time; the topic's metadata may show why.
+    /// The delivery timed out. The topic's metadata may show why.
     Unanswered,
-    /// Neither.
+    /// Neither the record nor the topic.
     Nobody,
 }
 
@@ -52,14 +49,14 @@ impl From<Trouble> for Fault {
     }
 }
 
-/// Sorts an error of a record.
+/// Classifies a delivery error.
 pub(super) fn blame(code: RDKafkaErrorCode) -> Blame {
     if let Some(flaw) = flaw_of(code) {
         return Blame::Record(flaw);
     }
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the client's list of errors grows; only these name somebody"
+        reason = "librdkafka adds error codes; only these identify a cause"
     )]
     match code {
         RDKafkaErrorCode::UnknownTopic

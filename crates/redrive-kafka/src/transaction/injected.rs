@@ -1,11 +1,11 @@
-//! Every error that brokers may answer a transaction with, injected by the client's mock cluster, and what follows from it.
+//! Injects each broker error of a transaction with librdkafka's mock cluster.
 //!
-//! The mock answers the calls of a transaction and keeps none of its promises: aborted records are visible, offsets are not
-//! kept, nobody is fenced. So only the branch is asserted that the recipe takes, and that the transaction after it is
-//! committed. What a branch is worth is proved on a real Kafka.
+//! The mock has no transactional semantics: aborted records are visible, offsets are not stored and
+//! nothing is fenced. These tests only assert which branch is taken and that the next transaction
+//! commits. Tests on a real Kafka verify the guarantees.
 #![expect(
     unsafe_code,
-    reason = "the safe interface neither delays one answer nor tells whether an error was given"
+    reason = "the safe API cannot delay one response or count unused injected errors"
 )]
 
 use std::sync::Mutex;
@@ -37,27 +37,27 @@ use table::{Ends, LISTED, Occasion, Row, rows};
 const TASK: Partition = Partition(1);
 const EPOCH: Epoch = Epoch(1);
 const TIER: Target = Target::Tier(TierIndex(0));
-/// Ten times what the slowest row takes on a machine that is busy.
+/// Ten times the duration of the slowest row on a busy machine.
 const PATIENCE: Duration = Duration::from_secs(120);
-/// So many answers that the client's own patience ends first.
+/// Enough errors to outlast the client's retries.
 const FOR_EVER: usize = 1_000;
-/// Rows wait most of their time.
+/// Rows run concurrently, since they mostly wait.
 const AT_ONCE: usize = 12;
 
-/// The one that the errors come from.
+/// The broker that returns the errors.
 const BROKER: i32 = 1;
 
-/// Brokers that answer as they are told, and a pipeline's topics on them.
+/// A mock cluster with a pipeline's topics.
 struct Rig {
     bootstrap: String,
     pipeline: Arc<Pipeline>,
     epochs: Arc<Epochs>,
-    /// Owns the brokers. Of the group, and no member of it.
+    /// Owns the mock cluster. Has the group id but is not a member.
     outsider: Moored<BaseConsumer<DefaultConsumerContext>>,
     metrics: Metrics,
 }
 
-/// A transactor, and what it answers.
+/// A transactor and its results.
 struct Running {
     transactor: Transactor,
     answers: Receiver<Answer>,
@@ -138,15 +138,16 @@ impl Rig {
         }
     }
 
-    /// What was injected for ever ends.
+    /// Clears the injected errors.
     fn heal(&self, request: RDKafkaApiKey) {
         self.cluster().clear_request_errors(request);
     }
 
-    /// Has the next such request answered like this, after this long.
+    /// Makes the next such request return `error` after a delay.
     fn answer(&self, request: RDKafkaApiKey, error: RDKafkaRespErr, after: Duration) {
         let after = i32::try_from(after.as_millis()).unwrap();
-        // SAFETY: the brokers live as long as the client that owns them; one error and its delay follow, as announced.
+        // SAFETY: the brokers live as long as the client that owns them; one error and its delay
+        // follow, as announced.
         let pushed = unsafe {
             let cluster =
                 bindings::rd_kafka_handle_mock_cluster(self.outsider.client().native_ptr());
@@ -162,7 +163,7 @@ impl Rig {
         assert_eq!(pushed, RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR);
     }
 
-    /// How many of the answers to such requests were not given yet.
+    /// Returns how many injected responses are still unused.
     fn not_given(&self, request: RDKafkaApiKey) -> usize {
         let mut count = 0;
         // SAFETY: as above; `count` outlives the call.
@@ -191,7 +192,7 @@ impl Rig {
         running.answers.recv_timeout(PATIENCE).unwrap()
     }
 
-    /// How many producers were made anew, for any cause.
+    /// Returns how many producers were recreated.
     fn remade(&self) -> u64 {
         let told = self.metrics.text();
         let counts = told
@@ -242,7 +243,7 @@ fn transaction(number: u64, values: &[&[u8]]) -> Transaction {
     }
 }
 
-/// How a row of the table ended.
+/// Runs one row of the table and returns its outcome.
 fn ending(rig: &Rig, row: &Row) -> Ends {
     let Row {
         request,
@@ -289,10 +290,14 @@ fn ending(rig: &Rig, row: &Row) -> Ends {
         (Answer::Transacted { result, .. }, _) => ends(rig, &running, result, request),
         (other, _) => panic!("{row:?}: {other:?}"),
     };
-    assert_eq!(rig.not_given(request), 0, "{row:?}: the error was not met");
+    assert_eq!(
+        rig.not_given(request),
+        0,
+        "{row:?}: the injected error was not consumed"
+    );
     rig.heal(request);
     rig.epochs.set(TASK, EPOCH);
-    // Both producers are to work.
+    // Both producers must still work.
     for number in 2..=3 {
         let answer = rig.transact(&running, number, written);
         let Answer::Transacted {
@@ -335,7 +340,7 @@ fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafk
                 Ends::RefusedAndRemade
             }
         }
-        // Whoever was fenced takes its identity back only for the next transaction.
+        // A fenced producer is recreated only for the next transaction.
         (TransactionResult::Fenced { .. }, 0) => Ends::Fenced,
         (TransactionResult::Unknown, 0) => {
             rig.heal(request);
@@ -345,12 +350,12 @@ fn ends(rig: &Rig, running: &Running, result: TransactionResult, request: RDKafk
             assert_eq!(rig.remade(), 1, "before its marks are read");
             Ends::UnknownAndReadBack
         }
-        (other, made) => panic!("{other:?} with {made} producers made anew"),
+        (other, made) => panic!("{other:?} with {made} producers recreated"),
     }
 }
 
 #[test]
-fn every_injected_error_ends_in_its_branch_of_the_recipe() {
+fn every_injected_error_has_the_expected_outcome() {
     let open = Mutex::new(rows());
     let wrong = Mutex::new(Vec::new());
     thread::scope(|scope| {

@@ -1,4 +1,5 @@
-//! The committed marks of tasks: what tells, after a commit without a verdict, whether it took place.
+//! Reads the committed marks of tasks. They show whether a commit with an unknown outcome
+//! succeeded.
 
 use std::time::Duration;
 
@@ -13,7 +14,7 @@ use crate::fail_point;
 use crate::transaction::TransactorSettings;
 use redrive_core::position::{CommitMark, Partition, TopicName};
 
-/// The fetch waits at the client for pending transactions to end.
+/// Timeout of the fetch, which waits for pending transactions.
 const FETCH_WITHIN: Duration = Duration::from_secs(10);
 
 /// Reads the group's committed offsets without being a member.
@@ -26,9 +27,9 @@ pub(super) struct Marks {
 /// The marks could not be read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum MarksError {
-    /// Not now.
+    /// A transient error.
     Again(String),
-    /// The group's offset carries metadata that is not redrive's: somebody else commits for it.
+    /// The offset metadata is not redrive's, so another application commits for this group.
     Foreign(String),
 }
 
@@ -45,7 +46,8 @@ impl Marks {
         })
     }
 
-    /// The mark at the committed source offset of each task, after every pending transaction has ended.
+    /// The mark at the committed source offset of each task, after every pending transaction has
+    /// ended.
     pub(super) fn committed(
         &self,
         partitions: &[Partition],
@@ -68,7 +70,6 @@ impl Marks {
                 element.error().map_err(|error| MarksError::Again(error.to_string()))?;
                 match element.offset() {
                     ClientOffset::Offset(_) => {}
-                    // Nothing is committed.
                     ClientOffset::Invalid
                     | ClientOffset::Beginning
                     | ClientOffset::End
@@ -77,7 +78,7 @@ impl Marks {
                 }
                 let mark = element.metadata().parse::<CommitMark>().map_err(|error| {
                     MarksError::Foreign(format!(
-                        "the offset of group `{}` for `{}/{partition}` was committed by somebody else: {error}",
+                        "the offset of group `{}` for `{}/{partition}` was committed by another application: {error}",
                         self.group, self.source
                     ))
                 })?;

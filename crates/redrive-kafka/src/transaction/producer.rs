@@ -1,4 +1,4 @@
-//! One transactional producer: the client's calls, with their errors sorted by what has to follow.
+//! Wraps one producer and classifies its errors by the required reaction.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -26,31 +26,29 @@ use delivery_reports::Ledger;
 pub(crate) use delivery_reports::{DeliveryFailure, flaw_of};
 pub(crate) use topic::TopicState;
 
-/// A transactional producer, or one for records outside of transactions. Dropped with an open transaction, it leaves that to the next one of the same id.
+/// A transactional or plain producer. If it is dropped with an open transaction, the next producer
+/// with the same id ends that transaction.
 pub(crate) struct Producer {
     client: Moored<ThreadedProducer<Ledger>>,
 }
 
-/// Why a call of a transaction failed, by what has to follow.
+/// The error of a transactional call, classified by the required reaction.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Trouble {
-    /// No answer yet: the same call may be repeated on this producer.
+    /// The call can be retried on this producer.
     Again(String),
-    /// The transaction must be aborted; the producer lives.
+    /// The transaction must be aborted. The producer stays usable.
     Abort {
-        /// The kind of error.
         code: RDKafkaErrorCode,
-        /// The client's words.
         detail: String,
     },
-    /// Another producer has this id, or the broker gave the transaction up. The producer is dead.
+    /// Another producer has this id, or the transaction timed out. The producer is unusable.
     Fenced(String),
-    /// The producer is dead, or nobody knows.
+    /// The producer has failed or is in an unknown state.
     Broken(String),
 }
 
 impl Trouble {
-    /// The client's words.
     pub(crate) fn into_detail(self) -> String {
         match self {
             Self::Again(detail)
@@ -61,34 +59,34 @@ impl Trouble {
     }
 }
 
-/// Why a record could not even be queued. The transaction could be committed without it, and must not be.
+/// A record could not be queued. librdkafka would commit without it, so the caller must not commit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum SendError {
-    /// The queue is full: no refusal, room comes when records are delivered.
+    /// The queue is full. Retry after deliveries.
     QueueFull,
-    /// The client refuses it.
+    /// librdkafka rejected the record.
     Failed(RDKafkaErrorCode),
 }
 
-/// Records were still in flight when the time was over.
+/// The number of records still in flight at the timeout.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct StillInFlight(pub(crate) i32);
 
 /// Why a producer could not be initialised.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum InitError {
-    /// No broker answered in time, or a coordinator is on the move: the same call may be repeated on this producer.
+    /// The call timed out or the coordinator is moving. It can be retried on this producer.
     Unanswered(String),
     /// Try again with another producer.
     Again(String),
-    /// The brokers refuse who we say we are.
+    /// Authentication failed.
     Authentication(String),
-    /// It will never work as configured: a right is missing, a timeout is above the broker's limit.
+    /// A permanent error, such as a missing ACL or a timeout above the broker's limit.
     Never(String),
 }
 
 impl Producer {
-    /// Makes one. It must be initialised before its first transaction.
+    /// Creates a producer. It must be initialised before its first transaction.
     pub(crate) fn make(config: &ClientConfig, kafka: &Kafka) -> Result<Self, SettingsError> {
         Ok(Self {
             client: config::create(config, Ledger::default(), kafka)?,
@@ -103,7 +101,7 @@ impl Producer {
         self
     }
 
-    /// From now on its statistics are told, under the name `client`.
+    /// Reports the producer's statistics under the name `client`.
     pub(crate) fn sampled(self, telemetry: &Arc<Telemetry>, client: &'static str) -> Self {
         self.client
             .context()
@@ -128,19 +126,20 @@ impl Producer {
         };
         match fatal {
             None if retriable => Err(InitError::Unanswered(detail)),
-            // Fenced: somebody else was initialised at the same time.
+            // Fenced means that another producer was initialised concurrently.
             None | Some(RDKafkaErrorCode::Fenced) => Err(InitError::Again(detail)),
             Some(_) => Err(InitError::Never(detail)),
         }
     }
 
-    /// Begins a transaction and forgets what became of the records of the last one.
+    /// Begins a transaction and clears the previous delivery reports.
     pub(crate) fn begin(&self) -> Result<(), Trouble> {
         self.client.context().reset();
-        self.sorted(self.client.begin_transaction())
+        self.classify(self.client.begin_transaction())
     }
 
-    /// Queues one record; `index` is its place in the transaction and comes back with a failure.
+    /// Queues one record. `index` is its position in the transaction and identifies it in a
+    /// failure.
     pub(crate) fn send(
         &self,
         topic: &str,
@@ -148,7 +147,8 @@ impl Producer {
         index: usize,
         write: &Write,
     ) -> Result<(), SendError> {
-        // Entries of the state topic have none, and there are as many of them as outputs.
+        // Skip the allocation for state entries, which have no headers and are as frequent as
+        // outputs.
         let headers = (!write.headers.is_empty()).then(|| {
             let headers = OwnedHeaders::new_with_capacity(write.headers.len());
             write.headers.iter().fold(headers, |headers, (key, value)| {
@@ -184,68 +184,69 @@ impl Producer {
         }
     }
 
-    /// Where the entries of held records of this transaction stand, by their places in it.
+    /// Takes the write index and offset of each held record in this transaction.
     pub(crate) fn take_stored(&self) -> Vec<(usize, Offset)> {
         self.client.context().take_stored()
     }
 
-    /// The failure that says most about the records of this transaction.
+    /// Returns the most specific delivery failure of this transaction.
     pub(crate) fn delivery_failure(&self) -> Option<DeliveryFailure> {
         self.client.context().failure()
     }
 
-    /// The places of all records of this transaction that were refused as they are with this code.
+    /// Returns the indexes of this transaction's records that were rejected with `code`.
     pub(crate) fn refused(&self, code: RDKafkaErrorCode) -> Vec<usize> {
         self.client.context().refused(code)
     }
 
-    /// The topics that the coordinator did not take into this transaction; none where the client did not say.
+    /// Returns the topics that the coordinator refused to add to this transaction, if librdkafka
+    /// logged them.
     pub(crate) fn not_added(&self) -> Vec<String> {
         self.client.context().not_added()
     }
 
-    /// Why the brokers refuse who we say we are, where they do.
+    /// Returns the authentication error, if any.
     pub(crate) fn authentication_failure(&self) -> Option<String> {
         self.client.context().authentication_failure()
     }
 
-    /// Why the producer is dead, or why the open transaction can only be aborted; for a failed delivery often says no
-    /// more than that it failed.
+    /// Returns the producer's fatal or abortable error. A delivery report often lacks the cause.
     pub(crate) fn transaction_error(&self) -> Option<Trouble> {
         if let Some(dead) = self.fatal_error() {
             return Some(dead);
         }
-        // With a transaction open, begin refuses either with the error that dooms it, or since it is open.
-        match self.sorted(self.client.begin_transaction()) {
+        // During a transaction, `begin_transaction` fails with the abortable error if there is one,
+        // and with a state error otherwise.
+        match self.classify(self.client.begin_transaction()) {
             Err(abort @ Trouble::Abort { .. }) => Some(abort),
             Ok(()) | Err(Trouble::Again(_) | Trouble::Fenced(_) | Trouble::Broken(_)) => None,
         }
     }
 
-    /// Adds offsets to the transaction in the name of the group's member.
+    /// Adds offsets to the transaction on behalf of the group member.
     pub(crate) fn send_offsets(
         &self,
         offsets: &TopicPartitionList,
         group: &GroupMetadata,
         bound: Duration,
     ) -> Result<(), Trouble> {
-        self.sorted(
+        self.classify(
             self.client
                 .send_offsets_to_transaction(offsets, &group.snapshot, bound),
         )
     }
 
-    /// Commits. After any error but [`Trouble::Again`] nobody knows whether it took place.
+    /// Commits. After any error except [`Trouble::Again`], the outcome is unknown.
     pub(crate) fn commit(&self, bound: Duration) -> Result<(), Trouble> {
-        self.sorted(self.client.commit_transaction(bound))
+        self.classify(self.client.commit_transaction(bound))
     }
 
     /// Aborts, dropping what is still queued.
     pub(crate) fn abort(&self, bound: Duration) -> Result<(), Trouble> {
-        self.sorted(self.client.abort_transaction(bound))
+        self.classify(self.client.abort_transaction(bound))
     }
 
-    /// What the brokers say about a topic.
+    /// Fetches a topic's metadata.
     pub(crate) fn topic_state(
         &self,
         topic: &str,
@@ -263,9 +264,9 @@ impl Producer {
 
     #[expect(
         clippy::wildcard_enum_match_arm,
-        reason = "the client's list of errors is open"
+        reason = "librdkafka adds error codes over time"
     )]
-    fn sorted(&self, result: Result<(), KafkaError>) -> Result<(), Trouble> {
+    fn classify(&self, result: Result<(), KafkaError>) -> Result<(), Trouble> {
         let error = match result {
             Ok(()) => return Ok(()),
             Err(error) => error,
@@ -287,7 +288,7 @@ impl Producer {
             {
                 Trouble::Again(detail)
             }
-            // Errors with no flag at all are fatal (the client's own advice).
+            // librdkafka recommends treating errors without a flag as fatal.
             _ => Trouble::Broken(detail),
         })
     }
@@ -295,7 +296,7 @@ impl Producer {
 
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the client's list of errors is open"
+    reason = "librdkafka adds error codes over time"
 )]
 fn dead(code: RDKafkaErrorCode, detail: String) -> Trouble {
     match code {

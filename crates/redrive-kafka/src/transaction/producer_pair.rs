@@ -1,4 +1,4 @@
-//! The two producers of a worker, and making them anew.
+//! Creates and recreates the two producers of a worker.
 
 use std::sync::Arc;
 use std::thread;
@@ -14,43 +14,43 @@ use redrive_core::event::Slot;
 use redrive_telemetry::Telemetry;
 use redrive_telemetry::event::{ProducerRemade, RemakeCause};
 
-/// The worker waits for the answer, and asks again.
-const HEAL_WITHIN: Duration = Duration::from_secs(10);
-/// One try of many: whoever waits may have to end.
+/// Timeout for recreating a producer. The worker waits for the result and retries.
+const REINIT_TIMEOUT: Duration = Duration::from_secs(10);
+/// Timeout of one attempt. It is short, so that the caller can shut down.
 const TRY: Duration = Duration::from_millis(500);
 
-/// Between two tries of which the first failed at once.
+/// Backoff after an attempt that failed immediately.
 const PAUSE: Duration = Duration::from_millis(100);
 
-/// Whether a producer that no broker has initialised yet is still wanted.
+/// Whether to keep trying to initialise a producer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Patience {
     TryAgain,
     GiveUp,
 }
 
-/// A producer cannot be made anew.
+/// A producer could not be recreated.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum HealError {
-    /// Not now.
+    /// A transient error.
     Again(String),
-    /// Not ever.
+    /// A permanent error.
     Never(String),
 }
 
-/// Both producers and whose turn it is. A producer that is missing is made anew before anything begins, with the other
-/// one too: its open transaction would hold back every reader.
+/// Two producers that are used alternately. A discarded producer is recreated before either one
+/// begins a transaction, because its open transaction would block all readers.
 pub(super) struct Slots {
     settings: Arc<TransactorSettings>,
     telemetry: Arc<Telemetry>,
-    first: Place,
-    second: Place,
+    first: SlotState,
+    second: SlotState,
     turn: Slot,
 }
 
-enum Place {
-    Living(Producer),
-    /// Given up, and why.
+enum SlotState {
+    Active(Producer),
+    /// The producer was discarded.
     Empty {
         cause: RemakeCause,
         detail: String,
@@ -63,9 +63,9 @@ impl Slots {
         telemetry: Arc<Telemetry>,
         waits: &mut dyn FnMut(&str) -> Patience,
     ) -> Result<Self, TransactorError> {
-        let first = Place::Living(make(&settings, &telemetry, Slot::First, waits)?);
+        let first = SlotState::Active(make(&settings, &telemetry, Slot::First, waits)?);
         fail_point!(BetweenSlots);
-        let second = Place::Living(make(&settings, &telemetry, Slot::Second, waits)?);
+        let second = SlotState::Active(make(&settings, &telemetry, Slot::Second, waits)?);
         Ok(Self {
             settings,
             telemetry,
@@ -75,7 +75,7 @@ impl Slots {
         })
     }
 
-    /// Whose turn it is, changing it.
+    /// Returns the slot to use and switches to the other one.
     pub(super) fn take_turn(&mut self) -> Slot {
         let turn = self.turn;
         self.turn = match turn {
@@ -85,24 +85,24 @@ impl Slots {
         turn
     }
 
-    /// The producer of a slot, if it lives.
+    /// Returns a slot's producer, unless it was discarded.
     pub(super) fn producer(&self, slot: Slot) -> Option<&Producer> {
         let place = match slot {
             Slot::First => &self.first,
             Slot::Second => &self.second,
         };
         match place {
-            Place::Living(producer) => Some(producer),
-            Place::Empty { .. } => None,
+            SlotState::Active(producer) => Some(producer),
+            SlotState::Empty { .. } => None,
         }
     }
 
-    /// Gives a producer up: nobody knows what it would still do.
+    /// Discards a producer whose state is unknown.
     pub(super) fn discard(&mut self, slot: Slot, cause: RemakeCause, detail: String) {
-        *self.place(slot) = Place::Empty { cause, detail };
+        *self.place(slot) = SlotState::Empty { cause, detail };
     }
 
-    /// Makes the missing producers anew, which ends the transactions that they left open.
+    /// Recreates discarded producers, which ends their open transactions.
     pub(super) fn heal(&mut self, ending: &Ending) -> Result<(), HealError> {
         for slot in [Slot::First, Slot::Second] {
             if self.producer(slot).is_some() {
@@ -110,7 +110,7 @@ impl Slots {
             }
             fail_point!(BeforeRemake);
             let clock = Stopwatch::start();
-            let mut waits = |_: &str| match clock.left_of(HEAL_WITHIN) {
+            let mut waits = |_: &str| match clock.left_of(REINIT_TIMEOUT) {
                 Some(_) if !ending.has_begun() => Patience::TryAgain,
                 Some(_) | None => Patience::GiveUp,
             };
@@ -125,20 +125,20 @@ impl Slots {
                 },
             )?;
             fail_point!(AfterRemake);
-            match std::mem::replace(self.place(slot), Place::Living(made)) {
-                Place::Empty { cause, detail } => {
+            match std::mem::replace(self.place(slot), SlotState::Active(made)) {
+                SlotState::Empty { cause, detail } => {
                     self.telemetry.emit(ProducerRemade {
                         cause,
                         detail: &detail,
                     });
                 }
-                Place::Living(_) => {}
+                SlotState::Active(_) => {}
             }
         }
         Ok(())
     }
 
-    fn place(&mut self, slot: Slot) -> &mut Place {
+    fn place(&mut self, slot: Slot) -> &mut SlotState {
         match slot {
             Slot::First => &mut self.first,
             Slot::Second => &mut self.second,
@@ -146,7 +146,8 @@ impl Slots {
     }
 }
 
-/// Makes the producer of a slot and fences its past; `waits` is asked every [`TRY`] whether it is still wanted.
+/// Creates a slot's producer and fences its predecessor. Calls `waits` every [`TRY`] to decide
+/// whether to continue.
 fn make(
     settings: &TransactorSettings,
     telemetry: &Arc<Telemetry>,
@@ -180,7 +181,7 @@ fn make(
                 return Err(TransactorError::Authentication { detail });
             }
             Err(InitError::Never(detail)) => return Err(TransactorError::Refused { id, detail }),
-            // The same call goes on where it stands.
+            // Repeating the call resumes the initialisation.
             Err(InitError::Unanswered(detail)) => detail,
             Err(InitError::Again(detail)) => {
                 thread::sleep(PAUSE);

@@ -126,7 +126,7 @@ impl Rig {
         }
     }
 
-    /// The values that a reader of committed records finds.
+    /// Returns the values visible under `read_committed`.
     fn values(&self, target: Target) -> Vec<String> {
         texts(self.broker.read(self.topic(target)))
     }
@@ -145,7 +145,7 @@ fn member(kafka: &Kafka, pipeline: &Pipeline) -> BaseConsumer<DefaultConsumerCon
     let member: BaseConsumer<_> = config.create_with_context(DefaultConsumerContext).unwrap();
     member.subscribe(&[pipeline.source.as_str()]).unwrap();
     while member.assignment().unwrap().count() == 0 {
-        // Nothing is committed, and the lost position is told as an error.
+        // Nothing is committed, so the poll reports an offset reset error.
         let _ = member.poll(Duration::from_millis(100));
     }
     member

@@ -1,4 +1,4 @@
-//! The time of one record, where no worker tells it.
+//! Fetches the timestamp of a single record when no worker reports it.
 
 use std::collections::BTreeMap;
 use std::thread;
@@ -14,21 +14,22 @@ use crate::consumer::reader::LaneId;
 use redrive_core::position::Offset;
 use redrive_core::time::Timestamp;
 
-/// What has not come by then is asked for at the next refresh. Each lane gets half of what is left, so that one
-/// partition that does not answer hides no other lane.
+/// Overall timeout; the rest is retried at the next refresh. Each lane gets half of the remaining
+/// time, so that one unresponsive partition does not block other lanes.
 const WITHIN: Duration = Duration::from_secs(6);
 
-/// A client keeps kilobytes for every partition of a topic that it has ever read: one with more gets a client of its own.
+/// Topics with more partitions get a temporary client. librdkafka keeps kilobytes for every
+/// partition of each topic that it has read.
 const MANY: usize = 1_000;
 
-/// Which records are seen.
+/// The consumer's `isolation.level`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Isolation {
     Committed,
     Uncommitted,
 }
 
-/// Asks for the first record from an offset on.
+/// A request for the first record at or after an offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Peek {
     pub id: LaneId,
@@ -36,14 +37,15 @@ pub struct Peek {
     pub isolation: Isolation,
 }
 
-/// Its offset and timestamp; `None` where only ends of transactions and aborted records follow.
+/// The record's offset and timestamp. `None` if only transaction markers and aborted records
+/// follow.
 pub type Peeked = Option<(Offset, Timestamp)>;
 
 impl Gauge {
-    /// The answers that came in time, of a pipeline with so many `tasks`.
+    /// Returns the results that arrive in time. `tasks` is the pipeline's partition count.
     pub fn peek(&self, mut wanted: Vec<Peek>, tasks: usize) -> BTreeMap<Peek, Peeked> {
         let (clock, mut found) = (Stopwatch::start(), BTreeMap::new());
-        // The client tells the end of a partition without its topic.
+        // librdkafka's partition EOF does not name the topic.
         let kind = |peek: &Peek| (peek.id.lane, peek.isolation);
         wanted.sort_by_key(kind);
         for alike in wanted.chunk_by(|one, next| kind(one) == kind(next)) {
@@ -62,9 +64,10 @@ impl Gauge {
                 .fetch(client, topic, alike, left / 2, &mut found)
                 .and(client.unassign())
             {
-                tracing::debug!(topic, %error, "the time of a record is not known yet");
+                tracing::debug!(topic, %error, "cannot fetch a record's timestamp");
             }
-            // No report waits for its end. Where there is no thread for that, it ends here.
+            // Close the client in the background, so that it delays no report. If the spawn fails,
+            // it closes here.
             drop(passing.map(|client| thread::Builder::new().spawn(|| drop(client))));
         }
         found
@@ -91,7 +94,7 @@ impl Gauge {
             .collect();
         let clock = Stopwatch::start();
         client.incremental_assign(&listed(wanted)?)?;
-        // By itself the client may look for the leaders only a second later.
+        // Otherwise librdkafka may take a second to look up the leaders.
         client.fetch_metadata(Some(topic), within)?;
         while let Some(left) = clock.left_of(within).filter(|_| !open.is_empty()) {
             let (partition, peeked) = match client.poll(left) {

@@ -1,24 +1,26 @@
-//! In which portions the client is asked for offsets.
+//! Splits a `ListOffsets` call into batches.
 //!
-//! It searches its whole question for each partition, twice (librdkafka 2.12): a question takes the square of its size, half a
-//! second of a core at 8,000. Cut between leaders, it costs the brokers no further request.
+//! librdkafka 2.12 scans the whole request twice for each partition, so the cost is quadratic: half
+//! a second of CPU for 8,000 partitions. Splitting by leader adds no broker requests.
 
 use std::collections::BTreeMap;
 
-/// The partitions of several leaders are one portion up to so many: beyond that a further thread costs less.
-const TOGETHER: usize = 2_000;
+/// Partitions of several leaders share a batch up to this size. Above it, another thread is
+/// cheaper.
+const MAX_SHARED_BATCH: usize = 2_000;
 
-/// A broker that leads more gets a request for each so many, or the client would use up its time to wait before it has sent one.
-const OF_ONE_LEADER: usize = 8_000;
+/// Maximum partitions per request to one leader. With more, librdkafka would time out before it
+/// sends the request.
+const MAX_LEADER_BATCH: usize = 8_000;
 
-/// Cuts what is `asked`, each with the id of its leader. No portion is empty.
+/// Splits pairs of leader id and item into non-empty batches.
 pub(super) fn of<T: Copy>(asked: impl Iterator<Item = (i32, T)>) -> Vec<Vec<T>> {
     let mut led: BTreeMap<_, Vec<T>> = BTreeMap::new();
     asked.for_each(|(leader, it)| led.entry(leader).or_default().push(it));
     let mut portions: Vec<Vec<T>> = Vec::new();
-    for some in led.values().flat_map(|all| all.chunks(OF_ONE_LEADER)) {
+    for some in led.values().flat_map(|all| all.chunks(MAX_LEADER_BATCH)) {
         match portions.last_mut() {
-            Some(last) if last.len() + some.len() <= TOGETHER => last.extend(some),
+            Some(last) if last.len() + some.len() <= MAX_SHARED_BATCH => last.extend(some),
             _ => portions.push(some.to_vec()),
         }
     }
@@ -29,7 +31,7 @@ pub(super) fn of<T: Copy>(asked: impl Iterator<Item = (i32, T)>) -> Vec<Vec<T>> 
 mod tests {
     use super::*;
 
-    /// Of so many partitions that are led in turn.
+    /// Returns the batch sizes for partitions that are assigned to `leaders` round-robin.
     fn sizes(partitions: usize, leaders: &[i32]) -> Vec<usize> {
         let portions = of(leaders.iter().copied().cycle().zip(0..partitions));
         let mut all = portions.concat();
@@ -39,19 +41,19 @@ mod tests {
     }
 
     #[test]
-    fn few_partitions_are_one_question_whoever_leads_them() {
+    fn few_partitions_form_one_batch() {
         assert_eq!(sizes(2_000, &[1, 2, 3]), [2_000]);
         assert!(sizes(0, &[1]).is_empty());
     }
 
     #[test]
-    fn many_are_cut_between_their_leaders() {
+    fn many_partitions_are_split_by_leader() {
         assert_eq!(sizes(9_000, &[1, 2, 3]), [3_000; 3]);
         assert_eq!(sizes(4_500, &[1, 2, 3, 4, 5]), [1_800, 1_800, 900]);
     }
 
     #[test]
-    fn those_of_one_leader_are_cut_only_beyond_eight_thousand() {
+    fn one_leader_is_split_only_above_eight_thousand_partitions() {
         assert_eq!(sizes(8_000, &[1]), [8_000]);
         assert_eq!(sizes(20_000, &[1]), [8_000, 8_000, 4_000]);
     }

@@ -1,4 +1,4 @@
-//! For how long the topics of lanes keep their records.
+//! The retention settings of lane topics.
 
 use std::time::Duration;
 
@@ -14,16 +14,16 @@ use redrive_topology::model::{Kafka, Pipeline};
 /// When retention deletes a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Retention {
-    /// At this age, unless `retention.bytes` does before.
+    /// At this age, unless `retention.bytes` applies first.
     Age(Duration),
     /// When the log is too large.
     Size,
     Never,
 }
 
-/// Of those lanes of which the brokers tell it.
+/// Fetches the retention of each lane. Omits lanes whose configuration is unavailable.
 pub(super) fn of(kafka: &Kafka, pipeline: &Pipeline) -> Vec<(Lane, Retention)> {
-    // Not kept: an admin client has a thread that polls.
+    // The admin client is temporary, because it runs a polling thread.
     let made = config::create(
         &config::admin(kafka, &pipeline.group),
         Refusals::default(),

@@ -1,4 +1,4 @@
-//! What a topic of our own must be like, made new or found.
+//! The required settings of redrive's own topics, new or existing.
 
 use std::collections::BTreeMap;
 
@@ -7,7 +7,7 @@ use crate::admin::wanted::{BROKERS_OWN_MAX_MESSAGE_BYTES, ROOM_FOR_HEADERS, SMAL
 use redrive_core::position::TopicName;
 use redrive_topology::model::{Cleanup, TopicSettings};
 
-/// What is to be done with one of our topics, given the source that its shape follows.
+/// Plans the change for one of redrive's own topics, given the source that it follows.
 pub(super) fn own(
     shape: &Shape,
     source: Option<(&TopicName, &Found)>,
@@ -32,7 +32,7 @@ pub(super) fn own(
         Some((source, Found::Missing | Found::Hidden { .. })) => {
             return Change::Refuse(vec![Problem {
                 text: format!(
-                    "has as many partitions as its source `{source}`, which is not there"
+                    "needs the partition count of its source `{source}`, which is missing or not accessible"
                 ),
                 hint: None,
             }]);
@@ -59,7 +59,7 @@ pub(super) fn own(
                         needed.partitions
                     ),
                     hint: Some(format!(
-                        "records there would wait for ever; grow `{source}` to `{partitions}`"
+                        "records in the extra partitions would never be read; grow `{source}` to `{partitions}`"
                     )),
                 });
             }
@@ -124,7 +124,7 @@ const HIGHEST_MAX_MESSAGE_BYTES: usize = (1 << 31) - 1;
 const SEGMENT_BYTES: i128 = 64 << 20;
 const HOUR_MS: i128 = 60 * 60 * 1000;
 
-/// The settings of a state topic made by somebody else that let history pile up, each in words.
+/// Returns a warning for each setting that delays compaction of an externally created state topic.
 pub(super) fn slow_compaction(config: &BTreeMap<String, String>) -> impl Iterator<Item = String> {
     let bounds = [
         ("segment.bytes", SEGMENT_BYTES),
@@ -133,7 +133,7 @@ pub(super) fn slow_compaction(config: &BTreeMap<String, String>) -> impl Iterato
     ];
     bounds.into_iter().filter_map(|(name, most)| {
         let found = number(config, name).filter(|found| *found > most)?;
-        Some(format!("`{name}` is `{found}`: every take-over reads what is not compacted yet; set it to `{most}` or less"))
+        Some(format!("`{name}` is `{found}`: every restore reads all uncompacted records; set it to `{most}` or less"))
     })
 }
 
@@ -144,17 +144,14 @@ struct Needed {
 }
 
 impl Needed {
-    /// Its `message.timestamp.type`, and why.
+    /// Returns the required `message.timestamp.type` and the reason for it.
     const fn stamps(&self) -> (&'static str, &'static str) {
         if self.fleeting {
-            (
-                "LogAppendTime",
-                "workers compare their clocks with the broker's by it",
-            )
+            ("LogAppendTime", "workers use it to measure clock skew")
         } else {
             (
                 "CreateTime",
-                "the wait in a tier counts from the writer's time",
+                "a tier's delay counts from the producer's timestamp",
             )
         }
     }
@@ -173,8 +170,9 @@ impl Needed {
             }
             Cleanup::Compact => {
                 config.insert("cleanup.policy", "compact".to_owned());
-                // It is read whole at every take-over, and only closed segments are compacted: what a take-over reads stays in
-                // proportion to the keys, not to what was written since Kafka's own day of 1 GiB and a week.
+                // Every restore reads the whole topic, and only closed segments are compacted.
+                // Small segments keep a restore proportional to the number of keys. Kafka's
+                // defaults are 1 GiB and one week.
                 config.insert("segment.bytes", SEGMENT_BYTES.to_string());
                 config.insert("segment.ms", HOUR_MS.to_string());
                 config.insert("min.cleanable.dirty.ratio", "0.2".to_owned());
@@ -214,14 +212,14 @@ impl Needed {
                 must(
                     "cleanup.policy",
                     "`delete`",
-                    "compaction would remove records that wait for their time",
+                    "compaction would remove records that are not due yet",
                 );
             }
             Cleanup::Compact if !is("cleanup.policy", "compact") => {
                 must(
                     "cleanup.policy",
                     "`compact`",
-                    "deletion would forget what is still valid",
+                    "deletion would remove valid state",
                 );
             }
             Cleanup::CompactDelete(_)
@@ -231,7 +229,7 @@ impl Needed {
                 must(
                     "cleanup.policy",
                     "`compact,delete`",
-                    "what is old goes, and of each key the newest stays",
+                    "old records must expire, and the latest record per key must be kept",
                 );
             }
             Cleanup::Delete(_) | Cleanup::Compact | Cleanup::CompactDelete(_) => {}

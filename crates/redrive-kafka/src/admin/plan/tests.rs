@@ -18,7 +18,7 @@ fn foreign_topic(partitions: usize) -> Found {
     }
 }
 
-/// The topics of the fixture's pipeline as redrive would have made them for a source of three partitions.
+/// The fixture's topics as redrive would create them for a source with three partitions.
 fn as_planned() -> BTreeMap<TopicName, Found> {
     let mut found = BTreeMap::from([
         (TopicName::new("p.in"), foreign_topic(3)),
@@ -59,7 +59,7 @@ fn change_of(topic: &str, found: &BTreeMap<TopicName, Found>) -> Change {
         .change
 }
 
-/// What is said of a topic when one of its settings is changed.
+/// Returns the problems that are reported after one setting of a topic is changed.
 fn problems_with(topic: &str, name: &str, value: &str) -> Vec<String> {
     let mut found = as_planned();
     let Some(Found::Present { config, .. }) = found.get_mut(&TopicName::new(topic)) else {
@@ -108,7 +108,7 @@ fn missing_topics_of_our_own_are_created_like_their_source() {
 }
 
 #[test]
-fn what_redrive_made_is_kept() {
+fn topics_created_by_redrive_are_kept() {
     let plan = plan(&as_planned());
     assert_eq!(plan.verdict(), Verdict::Nothing);
     assert_eq!(plan.warnings(), []);
@@ -156,7 +156,7 @@ fn a_missing_stale_output_is_refused_and_one_that_is_there_is_kept() {
 }
 
 #[test]
-fn a_source_that_grew_takes_its_topics_along_and_one_that_shrank_is_refused() {
+fn topics_grow_with_the_source_and_a_smaller_source_is_refused() {
     let mut found = as_planned();
     found.insert(TopicName::new("p.in"), foreign_topic(5));
     assert_eq!(
@@ -263,7 +263,7 @@ fn fewer_than_three_replicas_are_warned_of() {
 }
 
 #[test]
-fn a_topic_that_may_not_be_seen_is_refused() {
+fn an_unauthorized_topic_is_refused() {
     let mut found = as_planned();
     found.insert(
         TopicName::new("t.p.dlq"),

@@ -11,7 +11,7 @@ use super::*;
 use crate::fixture;
 use redrive_topology::model::Text;
 
-/// No call to the mock takes longer.
+/// Timeout for calls to the mock cluster.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn with(property: &str, value: &str, shown: Shown) -> Kafka {
@@ -27,7 +27,7 @@ fn with(property: &str, value: &str, shown: Shown) -> Kafka {
 }
 
 #[test]
-fn the_client_takes_the_settings_of_every_kind() {
+fn librdkafka_accepts_each_configuration() {
     let (kafka, pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     for config in [
         source_consumer(&kafka, &pipeline, "t.p.0.0", 1),
@@ -59,7 +59,7 @@ fn the_receive_limit_yields_to_a_higher_fetch_size() {
 }
 
 #[test]
-fn users_overrule_defaults_and_never_what_carries_a_guarantee() {
+fn user_properties_override_defaults_but_not_enforced_properties() {
     let pipeline = fixture::pipeline("p");
 
     let kafka = with("fetch.wait.max.ms", "7", Shown::Plain);
@@ -88,7 +88,7 @@ fn users_overrule_defaults_and_never_what_carries_a_guarantee() {
 }
 
 #[test]
-fn another_name_of_our_property_is_no_way_around_it() {
+fn an_alias_cannot_override_an_enforced_property() {
     let (kafka, pipeline) = (
         with("queue.buffering.max.ms", "500", Shown::Plain),
         fixture::pipeline("p"),
@@ -127,7 +127,7 @@ fn an_unknown_property_is_named_and_a_secret_is_hidden() {
 }
 
 #[test]
-fn transactions_take_as_long_as_the_topology_says_and_records_less() {
+fn the_message_timeout_is_below_the_configured_transaction_timeout() {
     let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     pipeline.policy.flow.transaction_timeout = Duration::from_secs(40);
     let config = transactional_producer(&kafka, &pipeline, "id", 1000);
@@ -136,7 +136,7 @@ fn transactions_take_as_long_as_the_topology_says_and_records_less() {
 }
 
 #[test]
-fn the_client_takes_the_longest_session() {
+fn librdkafka_accepts_the_longest_session_timeout() {
     let (kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
     pipeline.workers.session_timeout = Duration::from_secs(30 * 60);
     let made: Result<Moored<BaseConsumer<_>>, _> = create(
@@ -148,7 +148,7 @@ fn the_client_takes_the_longest_session() {
 }
 
 #[test]
-fn the_client_takes_every_protocol_with_either_membership() {
+fn librdkafka_accepts_every_protocol_and_membership() {
     for protocol in [Protocol::Classic, Protocol::Consumer] {
         for membership in [Membership::Dynamic, Membership::Static] {
             let (mut kafka, mut pipeline) = (fixture::kafka("127.0.0.1:1"), fixture::pipeline("p"));
@@ -164,7 +164,7 @@ fn the_client_takes_every_protocol_with_either_membership() {
 }
 
 #[test]
-fn offsets_reach_a_coordinator_that_was_nowhere_to_be_found_for_a_while() {
+fn sending_offsets_recovers_from_failed_coordinator_lookups() {
     let (mut pipeline, unused) = (fixture::pipeline("mock"), fixture::kafka("127.0.0.1:1"));
     pipeline.policy.flow.transaction_timeout = Duration::from_millis(2_500);
     let mut config = lane_consumer(&unused, &pipeline);
@@ -177,7 +177,7 @@ fn offsets_reach_a_coordinator_that_was_nowhere_to_be_found_for_a_while() {
     offsets
         .add_partition_offset("mock.in", 0, Offset::Offset(1))
         .unwrap();
-    // From here on it asks for no coordinator, and leaves the errors to the producer.
+    // After this the consumer has its coordinator, so the injected errors go to the producer.
     consumer
         .committed_offsets(offsets.clone(), PATIENCE)
         .unwrap();
@@ -188,7 +188,7 @@ fn offsets_reach_a_coordinator_that_was_nowhere_to_be_found_for_a_while() {
     producer.init_transactions(PATIENCE).unwrap();
     producer.begin_transaction().unwrap();
 
-    // One more than the client asks again by itself.
+    // One more error than librdkafka retries.
     let nowhere = RDKafkaRespErr::RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE;
     cluster.request_errors(RDKafkaApiKey::FindCoordinator, &[nowhere; 3]);
     let (group, (sender, receiver)) = (consumer.group_metadata().unwrap(), channel());
@@ -209,7 +209,7 @@ fn the_topology_knows_the_property_names_of_the_linked_client() {
     let (_, version) = rdkafka::util::get_rdkafka_version();
     assert_eq!(
         version, "2.12.1",
-        "add the new names in rdkafka_conf.c to src/topology/kafka/properties.txt"
+        "add the new names in rdkafka_conf.c to crates/redrive-topology/src/kafka/properties.txt"
     );
     let set = |name: &str| {
         ClientConfig::new()

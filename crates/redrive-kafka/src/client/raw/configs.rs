@@ -1,7 +1,8 @@
 //! Reads and changes the configuration of a topic, broker or group.
 //!
-//! rdkafka 0.39 drops the error of each resource, so a denied `DescribeConfigs` looks like an empty configuration. It also
-//! lacks `IncrementalAlterConfigs`, and `AlterConfigs` resets every setting that the request does not name.
+//! rdkafka 0.39 drops the error of each resource, so a denied `DescribeConfigs` looks like an empty
+//! configuration. It also lacks `IncrementalAlterConfigs`, and `AlterConfigs` resets every setting
+//! that the request does not name.
 
 use std::collections::BTreeMap;
 use std::ffi::{CStr, CString, c_char, c_int};
@@ -13,7 +14,6 @@ use rdkafka::client::{Client, ClientContext};
 use rdkafka::error::{KafkaError, KafkaResult, RDKafkaErrorCode};
 use rdkafka::types::RDKafkaRespErr::RD_KAFKA_RESP_ERR_NO_ERROR as NO_ERROR;
 
-/// What has a configuration.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Resource<'a> {
     Topic(&'a str),
@@ -21,7 +21,6 @@ pub(crate) enum Resource<'a> {
     Broker(i32),
 }
 
-/// A request about one resource.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum Request<'a> {
     Describe,
@@ -33,7 +32,8 @@ pub(crate) enum Request<'a> {
     },
 }
 
-/// The settings of a resource, or the broker's error for it. The response to [`Request::Set`] has no settings.
+/// The settings of a resource, or the broker's error for it. The response to [`Request::Set`] has
+/// no settings.
 pub(crate) type Response = Result<BTreeMap<String, String>, RDKafkaErrorCode>;
 
 /// Sends a request and waits for the response. The outer error means that no broker responded.
@@ -73,8 +73,8 @@ pub(crate) fn request<C: ClientContext>(
         client.native_ptr(),
         c_int::try_from(within.as_millis()).unwrap_or(c_int::MAX),
     );
-    // SAFETY: the client is borrowed and copies the strings. Every object that is created here is destroyed here, once, after
-    // its last use. The response is read while its event lives.
+    // SAFETY: the client is borrowed and copies the strings. Every object that is created here is
+    // destroyed here, once, after its last use. The response is read while its event lives.
     unsafe {
         let mut resource = c::rd_kafka_ConfigResource_new(kind, name.as_ptr());
         if resource.is_null() {

@@ -32,7 +32,8 @@ fn serve_until(lanes: &mut Lanes, mut holds: impl FnMut(&mut Lanes) -> bool) {
     }
 }
 
-/// Takes these offsets, each once and in order. Says whether the lane was busy meanwhile.
+/// Asserts that these offsets arrive once and in order. Returns whether the lane was busy
+/// meanwhile.
 fn take(lanes: &mut Lanes, mut offsets: Range<i64>) -> bool {
     let mut was_busy = false;
     serve_until(lanes, |lanes| {
@@ -54,7 +55,7 @@ fn take(lanes: &mut Lanes, mut offsets: Range<i64>) -> bool {
 }
 
 #[test]
-fn a_lane_gives_each_record_once_however_often_it_changes_its_consumer() {
+fn a_lane_returns_each_record_once_across_consumer_changes() {
     let broker = broker::Kafka::shared();
     let (topic, value) = (broker.topic("lanes", 1), [0; 1024]);
     broker.produce(&topic, None, &vec![(None, Some(value.as_slice())); 20_000]);
@@ -66,7 +67,7 @@ fn a_lane_gives_each_record_once_however_often_it_changes_its_consumer() {
         Arc::new(Nobody),
     )
     .unwrap();
-    // The second time as a task that was lost and comes back.
+    // The second round simulates a task that was lost and reassigned.
     for _ in 0..2 {
         lanes
             .begin(vec![Begin {

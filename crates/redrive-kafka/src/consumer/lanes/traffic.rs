@@ -1,26 +1,27 @@
-//! Which lanes are busy, by what was taken from them lately.
+//! Classifies lanes as busy or idle by their recent traffic.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use crate::consumer::reader::LaneId;
 
-/// What is taken is counted over this long.
+/// The measurement window.
 pub(super) const PERIOD: Duration = Duration::from_secs(2);
 
-/// A lane that runs dry after so many records of a period is busy: less than one fetch of small copies brings.
+/// A lane that runs empty after this many records in a period is busy. This is less than one fetch
+/// of small records.
 const BUSY_FROM: usize = 500;
 
-/// With fewer in a period it is calm again. Far below, so that no lane goes back and forth.
-const CALM_BELOW: usize = 100;
+/// A lane with fewer records in a period is idle again. The gap to `BUSY_FROM` prevents flapping.
+const IDLE_BELOW: usize = 100;
 
-/// Each busy lane may have some megabytes fetched ahead, and so many keep a worker at work by themselves.
-const MOST_BUSY: usize = 32;
+/// Each busy lane may prefetch megabytes, and this many lanes saturate a worker.
+const MAX_BUSY_LANES: usize = 32;
 
-/// So many bytes of a value count as one more record: a fetch is bounded by bytes.
+/// This many value bytes count as one more record, since fetches are limited in bytes.
 const BYTES_PER_RECORD: usize = 1024;
 
-/// Of the lanes of one worker.
+/// The traffic of one worker's lanes.
 #[derive(Debug, Default)]
 pub(super) struct Traffic {
     taken: BTreeMap<LaneId, usize>,
@@ -33,31 +34,31 @@ impl Traffic {
         *self.taken.entry(id).or_default() += records + bytes / BYTES_PER_RECORD;
     }
 
-    /// Records were wanted of a lane that had none. Says whether it has become starved by that.
+    /// Records an empty fetch. Returns whether the lane has just become starved.
     pub(super) fn ran_dry(&mut self, id: LaneId) -> bool {
-        let has_room = self.busy.len() + self.starved.len() < MOST_BUSY;
+        let has_room = self.busy.len() + self.starved.len() < MAX_BUSY_LANES;
         has_room
             && self.taken.get(&id) >= Some(&BUSY_FROM)
             && !self.busy.contains(&id)
             && self.starved.insert(id)
     }
 
-    /// A lane that is busy from now on.
+    /// Takes a starved lane and marks it busy.
     pub(super) fn next_starved(&mut self) -> Option<LaneId> {
         let id = self.starved.pop_first()?;
         self.busy.insert(id);
         Some(id)
     }
 
-    /// The lanes that are calm from now on.
+    /// Ends the period and returns the lanes that have become idle.
     pub(super) fn end_period(&mut self) -> Vec<LaneId> {
         let taken = std::mem::take(&mut self.taken);
         self.busy
-            .extract_if(.., |id| taken.get(id) < Some(&CALM_BELOW))
+            .extract_if(.., |id| taken.get(id) < Some(&IDLE_BELOW))
             .collect()
     }
 
-    /// These lanes are ended.
+    /// Removes closed lanes.
     pub(super) fn forget(&mut self, chosen: impl Fn(LaneId) -> bool) {
         self.taken.retain(|id, _| !chosen(*id));
         self.starved.retain(|id| !chosen(*id));
@@ -78,30 +79,34 @@ mod tests {
     }
 
     #[test]
-    fn a_lane_is_busy_from_when_it_runs_dry_behind_many_records_until_a_period_has_few() {
+    fn a_starved_lane_is_busy_until_a_quiet_period() {
         let mut traffic = Traffic::default();
         traffic.took(lane(0), BUSY_FROM - 1, 0);
         assert!(!traffic.ran_dry(lane(0)));
         traffic.took(lane(0), 1, 0);
-        assert_eq!(traffic.next_starved(), None, "it may hold what waits");
+        assert_eq!(
+            traffic.next_starved(),
+            None,
+            "the lane has not run empty yet"
+        );
         assert!(traffic.ran_dry(lane(0)));
         assert_eq!(traffic.next_starved(), Some(lane(0)));
         assert!(!traffic.ran_dry(lane(0)), "it is busy already");
         assert_eq!(traffic.end_period(), []);
-        traffic.took(lane(0), CALM_BELOW, 0);
+        traffic.took(lane(0), IDLE_BELOW, 0);
         assert_eq!(traffic.end_period(), []);
         assert_eq!(traffic.end_period(), [lane(0)]);
     }
 
     #[test]
-    fn large_records_make_lanes_busy_as_far_as_there_is_room() {
+    fn large_records_make_lanes_busy_up_to_the_limit() {
         let mut traffic = Traffic::default();
         (0..100).for_each(|partition| traffic.took(lane(partition), 1, 1 << 20));
         assert_eq!(
             (0..100)
                 .filter(|partition| traffic.ran_dry(lane(*partition)))
                 .count(),
-            MOST_BUSY
+            MAX_BUSY_LANES
         );
         traffic.forget(|id| id == lane(0));
         assert!(traffic.ran_dry(lane(99)));

@@ -1,13 +1,14 @@
 //! Detects source partitions that no group member owns.
 //!
-//! Under the classic protocol, a static member that restarts receives its previous assignment without a rebalance (KIP-345).
-//! That can leave a cooperative rebalance unfinished:
+//! Under the classic protocol, a static member that restarts receives its previous assignment
+//! without a rebalance (KIP-345). That can leave a cooperative rebalance unfinished:
 //!
 //! 1. the first round revokes partitions from member A and assigns them to no member;
 //! 2. A crashes before it rejoins, which would have started the second round;
 //! 3. A restarts within its session. The group is stable, and those partitions stay unassigned.
 //!
-//! Only a restart causes this, so each static member checks the group after it joins, until every partition has an owner.
+//! Only a restart causes this, so each static member checks the group after it joins, until every
+//! partition has an owner.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -28,7 +29,8 @@ use redrive_topology::model::{Kafka, Pipeline};
 /// The interval between two checks, and the timeout of each.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// The check ends if the brokers do not describe a stable group for this long. Not every Kafka service lists groups.
+/// The check ends if the brokers do not describe a stable group for this long. Not every Kafka
+/// service lists groups.
 const GIVE_UP_AFTER: Duration = Duration::from_secs(3_600);
 
 /// Checks the group's assignment in the background.
@@ -103,7 +105,8 @@ fn assigned(Client(client): &Client, group: &str) -> Option<usize> {
         .sum()
 }
 
-/// Reads a `ConsumerProtocolAssignment`: a version, then topics, each with a name and its partitions.
+/// Reads a `ConsumerProtocolAssignment`: a version, then topics, each with a name and its
+/// partitions.
 fn partition_count(mut assignment: &[u8]) -> Option<usize> {
     if assignment.is_empty() {
         return Some(0);

@@ -25,7 +25,7 @@ fn member(kafka: &Kafka, pipeline: &Pipeline) -> (Source, Receiver<()>) {
     )
 }
 
-/// Serves both until the first has such a change.
+/// Polls both members until the first one sees a matching rebalance event.
 fn serve_until(
     first: &mut (Source, Receiver<()>),
     mut second: Option<&mut (Source, Receiver<()>)>,
@@ -45,12 +45,12 @@ fn serve_until(
 }
 
 #[test]
-fn a_member_that_owes_the_group_an_answer_can_be_dropped() {
+fn a_member_with_a_pending_revocation_can_be_dropped() {
     owes(Protocol::Classic);
 }
 
 #[test]
-fn a_member_of_the_protocol_consumer_that_owes_an_answer_can_be_dropped() {
+fn a_kip_848_member_with_a_pending_revocation_can_be_dropped() {
     owes(Protocol::Consumer);
 }
 

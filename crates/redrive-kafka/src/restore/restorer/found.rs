@@ -1,4 +1,4 @@
-//! What the threads beside a worker's loop have found out for it.
+//! The results that background threads send to the worker's loop.
 
 use crate::client::error::ClientError;
 use crate::consumer::reader::LaneId;
@@ -8,127 +8,99 @@ use redrive_core::expiry::ExpiryScanResult;
 use redrive_core::position::{Epoch, Lane, Offset, Partition};
 use redrive_core::record::Record;
 
-/// What a lookup found.
+/// A result or report from a background thread.
 #[derive(Debug)]
 pub enum Found {
-    /// A pass of a sweep has ended.
+    /// An expiry scan has finished.
     Swept {
-        /// The task.
         partition: Partition,
-        /// The epoch of the question.
         epoch: Epoch,
-        /// The old keys, or why they are not known.
+        /// The expired keys, or the error.
         found: Result<ExpiryScanResult, String>,
     },
     /// Answer to [`super::Lookup::restore`].
     Task {
-        /// The task.
         partition: Partition,
-        /// The epoch of the question.
         epoch: Epoch,
-        /// Where its lanes go on.
+        /// The resume offsets and restored state.
         found: Box<Restored>,
-        /// What retention deleted before it was read.
+        /// Offsets that retention deleted before they were read.
         losses: Vec<Loss>,
-        /// Lanes whose topics were made anew, with the offset at which the old one was left.
+        /// Lanes whose topics were recreated, with the last position in the old topic.
         remade: Vec<(LaneId, Offset)>,
     },
-    /// Answer to [`super::Lookup::lost_position`]: the lane goes on at `loss.to`.
+    /// Answer to [`super::Lookup::lost_position`]. The lane resumes at `loss.to`.
     Position {
-        /// The epoch of the question.
         epoch: Epoch,
-        /// What is missing; nothing where `from` and `to` are the same.
+        /// The deleted range. Empty if `from` equals `to`.
         loss: Loss,
     },
     /// Answer to [`super::Lookup::find_end`].
     End {
-        /// The lane.
         id: LaneId,
-        /// The epoch of the question.
         epoch: Epoch,
-        /// Its end.
         end: Offset,
     },
     /// Answer to [`crate::restore::held_reader::Recaller::recall`].
     Entries {
-        /// The task.
         partition: Partition,
-        /// The epoch of the question.
         epoch: Epoch,
-        /// Up to the first that is not there.
+        /// The entries before the first missing one.
         entries: Vec<Record>,
     },
-    /// Answer of the [`crate::restore::case_loader::Archivist`], for the core as it is.
+    /// An event for the core from the [`crate::restore::case_loader::Archivist`].
     Read(Event),
-    /// The source has grown, and topics of redrive's own have not followed: the task cannot begin. Told once, while the
-    /// question stays open.
+    /// The task cannot start, because redrive's own topics have fewer partitions than the source.
+    /// Reported once; the request stays pending.
     TooFewPartitions {
-        /// The task.
         partition: Partition,
-        /// Which topics, with the partitions that they have.
+        /// The affected topics and their partition counts.
         detail: String,
     },
-    /// A task cannot go by its state. Told once, while the question stays open.
+    /// A task's state is unusable. Reported once; the request stays pending.
     Unusable {
-        /// The task.
         partition: Partition,
-        /// Why, and what to do.
+        /// The cause and the remedy.
         detail: String,
     },
-    /// A lane stands behind the end of its log: the topic was made anew, or has lost its end. Going on at the start would
-    /// repeat, going on at the end would lose; a person knows. Told once, while the question stays open.
+    /// A lane's position is past the end of its log, so the topic was recreated or truncated.
+    /// Resuming at the start would duplicate records and resuming at the end would lose some, so an
+    /// operator must decide. Reported once; the request stays pending.
     BehindEnd {
-        /// The lane.
         id: LaneId,
-        /// Where it stands.
+        /// The lane's position.
         next: Offset,
-        /// The end of the log.
         end: Offset,
     },
-    /// The source as it is now. Told every few seconds, also to a worker without tasks.
-    Source {
-        /// How many partitions it has.
-        partitions: usize,
-    },
-    /// The topic of a lane is not there any more.
-    Vanished {
-        /// The lane.
-        lane: Lane,
-    },
-    /// It is there again.
-    Back {
-        /// The lane.
-        lane: Lane,
-    },
-    /// The topic of a lane was made anew: every offset of it is of the one before.
-    Remade {
-        /// The lane.
-        lane: Lane,
-    },
-    /// The state of a task is being read for long, so far to here. Told every few seconds.
+    /// The source's partition count. Sent every few seconds, even to a worker without tasks.
+    Source { partitions: usize },
+    /// A lane's topic was deleted.
+    Vanished { lane: Lane },
+    /// A lane's topic exists again.
+    Back { lane: Lane },
+    /// A lane's topic was recreated. All known offsets refer to the old topic.
+    Remade { lane: Lane },
+    /// The progress of a slow state restore. Sent every few seconds.
     Restores(Progress),
-    /// What a task must know to go on has been asked for long. Told once, while the question stays open.
+    /// A request that blocks a task is slow. Reported once; the request stays pending.
     Waits {
-        /// The task.
         partition: Partition,
-        /// The client's words.
         detail: String,
     },
     /// Answer to [`super::Lookup::reach`]: a broker answers.
     Broker,
     /// Answer to [`super::Lookup::await_start_offsets`]: they are committed.
     StartOffsets,
-    /// The lookup thread cannot go on.
+    /// The background thread has failed permanently.
     Failed(ClientError),
 }
 
 /// Offsets that were deleted before they were read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Loss {
-    /// The lane.
     pub id: LaneId,
-    /// The first that is missing.
+    /// The first missing offset.
     pub from: Offset,
-    /// Where it goes on.
+    /// The offset at which the lane resumes.
     pub to: Offset,
 }

@@ -1,4 +1,4 @@
-//! What a task's partition of the state topic holds: positions of lanes, versions of keys.
+//! The contents of a task's state partition: lane positions and key versions.
 
 use std::collections::BTreeMap;
 
@@ -14,14 +14,14 @@ use redrive_core::position::Offset;
 use redrive_core::repartition::Barrier;
 use redrive_core::state::{BadStateEntry, Keys, LanePosition, Pause, StateEntry, Withdrawn};
 
-/// The newest position of each lane, by the lane's word.
+/// The latest position of each lane, keyed by the lane's stored name.
 pub(super) type Positions = BTreeMap<String, LanePosition>;
 
-/// What one partition of the state topic says of its task.
+/// A task's state, restored from one partition of the state topic.
 #[derive(Debug, Default)]
 pub(super) struct State {
     pub(super) positions: Positions,
-    /// What is known of keys; only where the pipeline has a guard or parks.
+    /// Per-key state. Present only if the pipeline has a guard or holds records.
     pub(super) keys: Option<Box<Keys>>,
     pub(super) gate: Barrier,
     pub(super) pause: Option<Pause>,
@@ -31,11 +31,11 @@ pub(super) struct State {
 /// Why the positions are not known yet.
 #[derive(Debug)]
 pub(super) enum NotRead {
-    /// Not all of it is read.
+    /// The partition has not been read completely.
     Yet(String),
-    /// It is read, and the task cannot go by it until a person has done what this says.
+    /// The state is unusable until an operator follows this message.
     Unusable(String),
-    /// The client cannot go on.
+    /// The client has failed permanently.
     Never(ClientError),
 }
 
@@ -51,7 +51,7 @@ impl From<KafkaError> for NotRead {
     }
 }
 
-/// The newest entries of what is read so far.
+/// The latest entries read so far.
 pub(super) struct Entries {
     positions: BTreeMap<String, Result<LanePosition, BadStateEntry>>,
     keys: Box<Keys>,
@@ -61,7 +61,6 @@ pub(super) struct Entries {
 }
 
 impl Entries {
-    /// Nothing.
     pub(super) fn new((hasher, order): &(KeyHasher, OrderPolicy)) -> Self {
         Self {
             positions: BTreeMap::new(),
@@ -72,7 +71,7 @@ impl Entries {
         }
     }
 
-    /// Why no task can go by them, and what to do.
+    /// Returns the cause and the remedy if the state is unusable.
     pub(super) fn unusable(&self) -> Option<String> {
         if self.gate.is_closed {
             return Some(format!(
@@ -83,10 +82,11 @@ impl Entries {
             .positions
             .values()
             .filter_map(|position| position.as_ref().err());
-        // Without its position a lane would begin somewhere without a word, and without its version a key with anything.
+        // Without its position, a lane would silently start at the wrong offset. Without its
+        // version, a key would accept any record.
         if let Some(bad) = positions.next().or(self.keys.unreadable()) {
             return Some(format!(
-                "{bad}; a newer redrive may have written it: run that, or write the entry of this key anew"
+                "{bad}; a newer redrive may have written it: run that, or rewrite the entry for this key"
             ));
         }
         let misfits = self.keys.misfits();
@@ -96,7 +96,7 @@ impl Entries {
         ))
     }
 
-    /// Takes in one record.
+    /// Applies one record.
     pub(super) fn take(&mut self, found: &BorrowedMessage<'_>) {
         let (key, value) = (found.key(), found.payload());
         self.gate.take(key, value);
@@ -126,7 +126,7 @@ impl Entries {
         }
     }
 
-    /// What they say, those that cannot be read left out.
+    /// Builds the state, omitting unreadable entries.
     pub(super) fn into_state(self, order: &OrderPolicy) -> State {
         let positions = self.positions.into_iter();
         let positions = positions

@@ -1,4 +1,5 @@
-//! Where the lanes of a task go on: the group's offsets first, then the state topic, then `start`.
+//! Determines where a task's lanes resume: from the group's offsets, else the state topic, else
+//! `start`.
 
 use std::collections::BTreeMap;
 
@@ -21,17 +22,17 @@ use redrive_core::position::{
 };
 use redrive_core::state::{LanePosition, Standing};
 
-/// Where a lane stood, as far as anybody knows.
-struct Stood {
+/// The last known position of a lane.
+struct LastPosition {
     offset: Offset,
-    known: Known,
-    /// The id of the topic that the offset is of.
+    known: PositionOrigin,
+    /// The id of the topic that the offset refers to.
     id: Option<TopicId>,
 }
 
-/// Who knows it.
-enum Known {
-    /// The group has the offset.
+/// The origin of a position.
+enum PositionOrigin {
+    /// The group's committed offset.
     Committed,
     /// The state topic.
     Noted(Standing),
@@ -42,7 +43,7 @@ impl Asker {
         match self.restored(partition, epoch) {
             Ok(tried) => Ok(tried),
             Err(NotRead::Yet(detail)) => {
-                tracing::debug!(%partition, detail, "not known yet, asking again");
+                tracing::debug!(%partition, detail, "request incomplete, retrying");
                 Ok(Tried::NotYet(detail))
             }
             Err(NotRead::Unusable(detail)) => {
@@ -67,7 +68,8 @@ impl Asker {
         fail_point!(AfterCommitted);
         let mark = committed.mark;
         if mark.is_some_and(|mark| mark.going == ResumeState::Stale) {
-            // What was committed while the task waited for a person says only how far its requests are obeyed.
+            // Offsets committed while the task waited for an operator are valid only for the
+            // control lane.
             committed.stood.retain(|lane, _| *lane == Lane::Control);
         }
         let lanes: Vec<Lane> = self.pipeline.policy.lanes().collect();
@@ -108,7 +110,8 @@ impl Asker {
             (None, None) => self.founding().map_err(NotRead::Never)?,
         };
         let policy = &self.pipeline.policy;
-        // A group whose offsets a tool has set is founded on nothing: it has the partitions that it was given offsets for.
+        // If a tool set the group's offsets, there is no initial partition count. The partitions
+        // that have offsets count as the initial ones.
         let is_given = founding == InitialPartitionCount::default()
             && committed.stood.contains_key(&Lane::Source);
         let is_new =
@@ -151,7 +154,11 @@ impl Asker {
             let note = notes
                 .get(&self.pipeline.policy.word(lane))
                 .filter(|note| note.topic == *topic);
-            let Some(stood) = committed.stood.remove(&lane).or_else(|| note.map(stood_by)) else {
+            let Some(stood) = committed
+                .stood
+                .remove(&lane)
+                .or_else(|| note.map(position_from_state))
+            else {
                 let start = match lane {
                     Lane::Source => self
                         .resolver(founding)
@@ -178,11 +185,11 @@ impl Asker {
             let lost = loss(at, stood.offset, log);
             let from = stood.offset.max(log.start);
             task.lanes.push(match stood.known {
-                Known::Committed if lost.is_none() => LaneStart::Committed(from),
-                // Committed at once, or the next owner would count the same loss again.
-                Known::Committed => LaneStart::Fresh(from),
-                Known::Noted(Standing::Exact) => LaneStart::Fresh(from),
-                Known::Noted(Standing::AtLeast) => LaneStart::Stale { from, to: log.end },
+                PositionOrigin::Committed if lost.is_none() => LaneStart::Committed(from),
+                // Commit immediately, or the next owner would count the same loss again.
+                PositionOrigin::Committed => LaneStart::Fresh(from),
+                PositionOrigin::Noted(Standing::Exact) => LaneStart::Fresh(from),
+                PositionOrigin::Noted(Standing::AtLeast) => LaneStart::Stale { from, to: log.end },
             });
             losses.extend(lost);
         }
@@ -222,7 +229,7 @@ impl Asker {
             let ClientOffset::Offset(offset) = found.offset() else {
                 continue;
             };
-            // A mark that is not ours, such as that of a tool that moved the offset, is none.
+            // Foreign metadata, such as from an offset reset tool, counts as no mark.
             let id = match lane {
                 Lane::Source => {
                     committed.mark = found.metadata().parse().ok();
@@ -234,9 +241,9 @@ impl Asker {
             };
             committed.stood.insert(
                 lane,
-                Stood {
+                LastPosition {
                     offset: Offset(offset),
-                    known: Known::Committed,
+                    known: PositionOrigin::Committed,
                     id,
                 },
             );
@@ -247,18 +254,18 @@ impl Asker {
 
 struct Committed {
     mark: Option<CommitMark>,
-    stood: BTreeMap<Lane, Stood>,
+    stood: BTreeMap<Lane, LastPosition>,
 }
 
-fn stood_by(note: &LanePosition) -> Stood {
-    Stood {
+fn position_from_state(note: &LanePosition) -> LastPosition {
+    LastPosition {
         offset: note.offset,
-        known: Known::Noted(note.standing),
+        known: PositionOrigin::Noted(note.standing),
         id: note.id,
     }
 }
 
-/// What is missing between where a lane stood and the beginning of its log.
+/// Returns the gap between a lane's position and its log start offset.
 fn loss(id: LaneId, from: Offset, log: LogRange) -> Option<Loss> {
     (from < log.start).then_some(Loss {
         id,

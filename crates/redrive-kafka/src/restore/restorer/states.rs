@@ -1,9 +1,10 @@
-//! The partitions of the state topic that are being read, all of a worker's side by side.
+//! Reads all state partitions of a worker concurrently.
 //!
-//! Owns the clients for that, while anything is read: what they hold ready counts for all partitions together.
+//! The clients exist only while a partition is being read. All partitions share their prefetch
+//! limit.
 //!
-//! The end of a partition is asked for without regard to open transactions, after the group's offsets were: then everything
-//! is below it that an earlier owner has committed. It is read once the transactions before it have ended.
+//! A partition's high watermark is fetched after the group's offsets, so all commits of previous
+//! owners are below it. Reading starts once the transactions before it have ended.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,9 +27,9 @@ use redrive_core::policy::OrderPolicy;
 use redrive_core::position::{Epoch, Offset, Partition};
 use redrive_topology::model::{Kafka, Pipeline};
 
-/// A pending transaction ends sooner.
+/// Exceeds the time that a pending transaction stays open.
 const LONGEST_END: Duration = Duration::from_secs(60);
-/// People are told of a task whose state is being read this often.
+/// The interval between progress reports.
 pub(super) const TELL_EVERY: Duration = Duration::from_secs(5);
 
 /// The partitions of the state topic that are being read.
@@ -36,14 +37,14 @@ pub(super) const TELL_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct States {
     clients: Option<Clients>,
     readings: BTreeMap<Partition, Reading>,
-    /// Whether the client has reported a corrupt batch. It does not name the partition, so they are then read one at a time.
+    /// Whether the client has reported a corrupt batch. It does not name the partition, so they are
+    /// then read one at a time.
     saw_corruption: bool,
 }
 
-/// How far a partition of the state topic is read.
+/// The read progress of a state partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Progress {
-    /// The task.
     pub partition: Partition,
     /// The offset that is read next.
     pub next: Offset,
@@ -52,24 +53,25 @@ pub struct Progress {
 }
 
 struct Clients {
-    /// Asks for ends behind which nothing was written when it asked.
+    /// Fetches high watermarks.
     impatient: Client,
     reader: Client,
-    /// The partitions that the reader has begun. None is begun twice by one client, which may still hold an end from before.
+    /// The partitions that `reader` has been assigned. A client never reads a partition twice,
+    /// since it may still hold a stale EOF event.
     begun: BTreeSet<Partition>,
 }
 
-/// A client beside the one that is of the group. Dropped, it writes no more logs.
+/// An auxiliary consumer that is not a group member. It stops logging when dropped.
 pub(crate) struct Client(pub(crate) Moored<BaseConsumer<Context>>);
 
-/// One partition, as far as it is read.
+/// The restore of one partition.
 struct Reading {
     epoch: Epoch,
     begun: Stopwatch,
     end: Offset,
     stage: Stage,
     entries: Entries,
-    /// How keys are hashed, and their order.
+    /// The key hasher and the ordering policy.
     order: (KeyHasher, OrderPolicy),
     next: Offset,
     told: Stopwatch,
@@ -86,7 +88,8 @@ enum Stage {
 }
 
 impl States {
-    /// What a partition holds, once it is read to its end; begins to read it where that is not done. Reads nothing by itself.
+    /// Returns a partition's state once it is fully read, and otherwise schedules the read. Does
+    /// not poll.
     pub(super) fn ask(
         &mut self,
         (kafka, pipeline): (&Kafka, &Pipeline),
@@ -126,7 +129,7 @@ impl States {
         }
     }
 
-    /// Why a task that has asked before still waits, where it does for nothing but its state.
+    /// Returns a progress message if the task is only waiting for its state to be read.
     pub(super) fn goes_on(
         &self,
         topic: &str,
@@ -146,7 +149,8 @@ impl States {
             .any(|reading| reading.stage == Stage::Reads)
     }
 
-    /// Reads on until a partition has come to its end and nothing more is there at once, for one try at most.
+    /// Polls for at most one time slice. Returns early once a partition has ended and no record is
+    /// ready.
     pub(super) fn read_on(&mut self, topic: &str) {
         let clock = Stopwatch::start();
         let mut open = self
@@ -170,7 +174,7 @@ impl States {
                         reading.entries.take(&found);
                     }
                 }
-                // Behind everything that was stable when it was asked for, the end included.
+                // EOF is past everything that was stable when the read began, including `end`.
                 Some(Err(KafkaError::PartitionEOF(partition))) => {
                     let reading = self.readings.get_mut(&Partition(partition));
                     if let Some(reading) = reading.filter(|reading| reading.stage == Stage::Reads) {
@@ -183,7 +187,7 @@ impl States {
                 Some(Err(error)) if is_corrupt(&error) => return self.locate_corruption(),
                 Some(Err(error)) => {
                     tracing::debug!(%error, "the state topic cannot be read");
-                    // The client does not tell which partition it means.
+                    // librdkafka does not name the partition.
                     if ends_reading(&error) {
                         return self.begin_anew();
                     }
@@ -194,7 +198,7 @@ impl States {
         }
     }
 
-    /// How far the partitions are read of which nothing was told for so long.
+    /// Returns the progress of partitions that have not been reported for `every`.
     pub(super) fn progress(&mut self, every: Duration) -> Vec<Progress> {
         let due = |(partition, reading): (&Partition, &mut Reading)| {
             let due = reading.stage == Stage::Reads && reading.told.left_of(every).is_none();
@@ -210,7 +214,7 @@ impl States {
         self.readings.iter_mut().filter_map(due).collect()
     }
 
-    /// Reads a partition no further.
+    /// Cancels the read of a partition.
     pub(super) fn forget(&mut self, partition: Partition, topic: &str) {
         let forgotten = self.readings.remove(&partition);
         if let (
@@ -226,7 +230,7 @@ impl States {
         self.rest();
     }
 
-    /// Ends the clients where nothing is read any more.
+    /// Closes the clients if no read remains.
     fn rest(&mut self) {
         if self.readings.is_empty() {
             self.clients = None;
@@ -264,7 +268,7 @@ impl States {
         };
         if stable < reading.end {
             if reading.begun.left_of(LONGEST_END).is_none() {
-                // The topic may have been made anew since: its end is asked for again.
+                // The topic may have been recreated, so fetch its end offset again.
                 self.readings.remove(&partition);
             }
             return Err(NotRead::Yet(format!(
@@ -276,7 +280,8 @@ impl States {
         };
         if is_serial || clients.begun.contains(&partition) {
             if is_reading {
-                let detail = format!("`{topic}/{partition}` is read again once others are read");
+                let detail =
+                    format!("`{topic}/{partition}` will be read again after the other partitions");
                 return Err(NotRead::Yet(detail));
             }
             clients.reader = Client::new(&config::state_consumer(kafka, pipeline), kafka)?;
@@ -293,7 +298,7 @@ impl States {
         Err(NotRead::Yet(reading.goes_on(topic, partition)))
     }
 
-    /// Gives away what is read.
+    /// Removes a finished read and returns its state.
     fn take(&mut self, pipeline: &Pipeline, partition: Partition) -> Result<State, NotRead> {
         let Some(Reading {
             entries,
@@ -313,7 +318,8 @@ impl States {
         }
     }
 
-    /// Blames the one partition that is being read; several are read again one at a time.
+    /// Marks the partition being read as corrupt. The first error restarts the reads one at a time
+    /// instead.
     fn locate_corruption(&mut self) {
         if !std::mem::replace(&mut self.saw_corruption, true) {
             return self.begin_anew();
@@ -327,7 +333,7 @@ impl States {
         }
     }
 
-    /// Forgets what was read of partitions that are not read to their ends.
+    /// Restarts all unfinished reads.
     fn begin_anew(&mut self) {
         for reading in self
             .readings
@@ -366,23 +372,23 @@ impl Client {
         Ok(Self(config::create(config, Context::new("lookup"), kafka)?))
     }
 
-    /// Serves its logs; it is given no records.
+    /// Serves log events. This client receives no records.
     pub(super) fn serve(&self) {
         let _ = self.0.poll(Duration::ZERO);
     }
 
-    /// The end of a partition, as this client's isolation sees it.
+    /// Returns a partition's end offset at this client's isolation level.
     pub(super) fn end(&self, topic: &str, partition: Partition) -> Result<Offset, KafkaError> {
         let (_, end) = self.0.fetch_watermarks(topic, partition.0, TRY)?;
         Ok(Offset(end))
     }
 
-    /// Fetches no more of a partition. Whatever of it is still there is passed over.
+    /// Unassigns a partition. Its prefetched records are skipped.
     fn leave(&self, topic: &str, partition: Partition) {
         let mut list = TopicPartitionList::with_capacity(1);
         list.add_partition(topic, partition.0);
         if let Err(error) = self.0.incremental_unassign(&list) {
-            tracing::debug!(%partition, %error, "a partition of the state topic is not left");
+            tracing::debug!(%partition, %error, "cannot unassign a partition of the state topic");
         }
     }
 }
@@ -393,7 +399,8 @@ impl Drop for Client {
     }
 }
 
-/// Whether reading must end after an error. The client recovers from all others without skipping a record.
+/// Whether reading must end after an error. The client recovers from all others without skipping a
+/// record.
 pub(crate) fn ends_reading(error: &KafkaError) -> bool {
     let code = error.rdkafka_error_code();
     is_corrupt(error)

@@ -1,10 +1,10 @@
-//! The topics of the lanes, looked at regularly: one that was deleted or made anew under its lane says nothing by itself.
+//! Detects lane topics that were deleted or recreated. The consumer does not report this:
 //!
-//! 1. a topic is deleted and made again, and its lane stands at an offset of the old one,
-//! 2. the new log grows beyond that offset, and the client reads on there,
-//! 3. what lies before it is never read, and nobody is told.
+//! 1. A topic is recreated while its lane is at an offset of the old topic.
+//! 2. The new log grows past that offset, and the consumer continues there.
+//! 3. The earlier records are silently skipped.
 //!
-//! So the ids of topics travel with the offsets, and are compared here every few seconds.
+//! Topic ids are therefore stored with the offsets and compared every few seconds.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -18,10 +18,11 @@ use crate::restore::restorer::noted::Positions;
 use crate::restore::restorer::{Asker, Found, TRY};
 use redrive_core::position::{Lane, Partition, TopicName};
 
-/// Between two looks: a topic that is made anew within is longer than the old one was read only if it is written fast.
+/// The check interval. A recreated topic passes the old position within it only under a high write
+/// rate.
 pub(super) const WATCH_EVERY: Duration = Duration::from_secs(3);
 
-/// What is known of the lanes' topics.
+/// The last known state of the lane topics.
 pub(super) struct Watched {
     seen: BTreeMap<Lane, Seen>,
     looked: Stopwatch,
@@ -29,7 +30,7 @@ pub(super) struct Watched {
 
 #[derive(Clone, Copy)]
 struct Seen {
-    /// As it was when it was last there.
+    /// The topic as of the last time it existed.
     topic: Topic,
     presence: Presence,
 }
@@ -48,12 +49,12 @@ impl Watched {
         }
     }
 
-    /// How long until the next look.
+    /// Returns the time until the next check.
     pub(super) fn left(&self) -> Duration {
         self.looked.left_of(WATCH_EVERY).unwrap_or_default()
     }
 
-    /// A task begins with these: whatever differs from them later, it must be told.
+    /// Records the topics that a task starts with, so that later changes are reported.
     pub(super) fn begin(&mut self, topics: BTreeMap<Lane, Topic>) {
         for (lane, topic) in topics {
             let seen = self.seen.entry(lane).or_insert(Seen {
@@ -61,13 +62,14 @@ impl Watched {
                 presence: Presence::There,
             });
             if topic == Topic::Missing && seen.presence == Presence::There {
-                // Not told yet; a task that begins without it must begin anew when it is there, be it the same as before.
+                // The deletion is not reported yet. A task that starts without the topic must
+                // restart when it appears, even with the same id.
                 seen.topic = topic;
             }
         }
     }
 
-    /// What differs from the last look.
+    /// Returns the changes since the last check.
     fn changes(&mut self, topics: BTreeMap<Lane, Topic>) -> Vec<Found> {
         let mut changes = Vec::new();
         for (lane, topic) in topics {
@@ -131,7 +133,7 @@ impl Watched {
 }
 
 impl Asker {
-    /// Looks at the topics of all lanes where that is due.
+    /// Checks the topics of all lanes if a check is due.
     pub(super) fn watch(&self, answer: &impl Fn(Found)) {
         if !self.watched.borrow().left().is_zero() {
             return;
@@ -149,11 +151,11 @@ impl Asker {
                     .into_iter()
                     .for_each(answer);
             }
-            Err(error) => tracing::debug!(%error, "the topics are not known, looking again"),
+            Err(error) => tracing::debug!(%error, "cannot describe the topics, retrying"),
         }
     }
 
-    /// The topics of all lanes as a task finds them; and in words, which of redrive's own do not have its partition yet.
+    /// Describes the lane topics, and lists those of redrive's own topics that lack `partition`.
     pub(super) fn topics_for(
         &self,
         partition: Partition,
@@ -181,7 +183,8 @@ impl Asker {
         Ok((topics, (!short.is_empty()).then(|| short.join(", "))))
     }
 
-    /// Whether a topic is there that an earlier owner of a task has read, and this worker does not.
+    /// Returns whether a topic exists that a previous owner of the task read and this worker does
+    /// not.
     pub(super) fn has_unread_tier(&self, notes: &Positions) -> Result<bool, KafkaError> {
         let policy = &self.pipeline.policy;
         let is_unread =
@@ -197,7 +200,7 @@ impl Asker {
                 .any(|topic| *topic != Topic::Missing))
     }
 
-    /// The topics of lanes as they are now.
+    /// Describes the topics of these lanes.
     pub(super) fn topics_of(&self, lanes: &[Lane]) -> Result<BTreeMap<Lane, Topic>, KafkaError> {
         let names: Vec<&TopicName> = lanes
             .iter()
@@ -245,7 +248,7 @@ mod tests {
     };
 
     #[test]
-    fn a_topic_that_vanishes_comes_back_or_is_made_anew_is_told_once() {
+    fn each_topic_change_is_reported_once() {
         let mut watched = Watched::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
         assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
@@ -258,8 +261,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_is_there_again_before_it_was_missed_is_new_for_the_task_that_began_without_it()
-    {
+    fn a_briefly_missing_topic_counts_as_recreated_for_a_task_that_started_without_it() {
         let mut watched = Watched::new();
         assert_eq!(look(&mut watched, OLD), [""; 0]);
         watched.begin(BTreeMap::from([(Lane::Source, Topic::Missing)]));
@@ -271,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn a_topic_that_was_never_there_comes_without_having_been_made_anew() {
+    fn a_new_topic_is_not_reported_as_recreated() {
         let mut watched = Watched::new();
         assert_eq!(look(&mut watched, Topic::Missing), ["vanished"]);
         assert_eq!(look(&mut watched, NEW), ["back"]);

@@ -1,4 +1,4 @@
-//! What the client itself answers, without a broker's error.
+//! Failures that librdkafka reports without a broker error.
 
 use rdkafka::mocking::MockCoordinator;
 use rdkafka::types::RDKafkaRespErr::{
@@ -20,7 +20,7 @@ fn tier(rig: &Rig) -> &str {
 }
 
 #[test]
-fn a_record_too_large_for_the_client_is_refused_and_the_producer_goes_on() {
+fn an_oversized_record_is_rejected_locally_and_the_producer_is_reused() {
     let rig = Rig::new();
     let running = rig.start().unwrap();
     let large = vec![b'x'; 100_000_001];
@@ -36,7 +36,7 @@ fn a_record_too_large_for_the_client_is_refused_and_the_producer_goes_on() {
 }
 
 #[test]
-fn a_topic_that_the_metadata_show_as_denied_is_unwritable_and_the_producer_goes_on() {
+fn an_unauthorized_topic_is_unwritable() {
     let rig = Rig::new();
     rig.cluster()
         .topic_error(tier(&rig), RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED)
@@ -53,7 +53,8 @@ fn a_topic_that_the_metadata_show_as_denied_is_unwritable_and_the_producer_goes_
 #[test]
 fn a_partition_without_a_leader_is_unwritable_once_its_records_ran_out_of_time() {
     let rig = Rig::new();
-    // Before the client knows a leader: the mock crashes on a Produce request for a partition without one.
+    // Before the client knows a leader: the mock crashes on a Produce request for a partition
+    // without one.
     rig.cluster()
         .partition_leader(tier(&rig), TASK.0, None)
         .unwrap();
@@ -73,7 +74,7 @@ fn a_partition_without_a_leader_is_unwritable_once_its_records_ran_out_of_time()
 }
 
 #[test]
-fn transactions_go_on_with_a_coordinator_that_moves() {
+fn transactions_survive_a_coordinator_change() {
     let rig = Rig::of_brokers(2);
     let running = rig.start().unwrap();
     for number in 1..=4 {
@@ -145,7 +146,7 @@ fn a_commit_that_runs_out_of_time_before_it_is_sent_may_be_repeated() {
 }
 
 #[test]
-fn an_error_without_any_flag_leaves_a_producer_that_nobody_trusts() {
+fn an_error_without_flags_breaks_the_producer() {
     let rig = Rig::new();
     let config = config::transactional_producer(&rig.kafka(), &rig.pipeline, "t.flags", 1_000_000);
     let producer = Producer::make(&config, &rig.kafka()).unwrap();

@@ -1,4 +1,4 @@
-//! Which error on which request ends how.
+//! The expected outcome of each error on each request.
 
 use rdkafka::types::RDKafkaApiKey::{
     self, AddOffsetsToTxn, AddPartitionsToTxn, EndTxn, FindCoordinator, InitProducerId, Produce,
@@ -8,54 +8,50 @@ use rdkafka::types::RDKafkaRespErr::{self, *};
 
 use super::FOR_EVER;
 
-/// What is under way when the error comes.
+/// The operation in progress when the error occurs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Occasion {
-    /// The producers are made for the first time.
+    /// The producers are first initialised.
     Start,
     /// A transaction that is to be committed.
     Commit,
-    /// A transaction that is to be aborted, since its task has left.
+    /// A transaction is aborted because its task was lost.
     Abort,
-    /// A producer is made anew, since a record of its transaction failed.
+    /// A producer is recreated after a failed delivery.
     Remake,
 }
 
-/// How it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Ends {
-    /// Committed, by the client's own patience.
+    /// Committed after retries.
     Committed,
-    /// Aborted, nothing named; the producer goes on.
+    /// Aborted with a transient cause. The producer is reused.
     Passing,
     /// As [`Self::Passing`], with a new producer.
     PassingAndRemade,
-    /// Aborted, the topic named; the producer goes on.
+    /// Aborted because of the topic. The producer is reused.
     Unwritable,
     /// As [`Self::Unwritable`], with a new producer.
     UnwritableAndRemade,
-    /// Aborted, the record's place named; the producer goes on.
+    /// Aborted because of a record. The producer is reused.
     Refused,
     /// As [`Self::Refused`], with a new producer.
     RefusedAndRemade,
     /// Fenced, with a new producer.
     Fenced,
-    /// Without a verdict; the marks are read once the producer is made anew.
+    /// The outcome is unknown. The marks are read after the producer is recreated.
     UnknownAndReadBack,
-    /// The transactor says why and ends.
+    /// The transactor reports the error and stops.
     Fatal,
-    /// It does not even start.
+    /// The transactor fails to start.
     RefusedAtStart,
 }
 
-/// What an error is to the client.
+/// How librdkafka classifies an error.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// It asks again by itself.
     Retried,
-    /// It wants the transaction aborted.
     Abortable,
-    /// The producer is dead.
     Fatal,
 }
 
@@ -65,7 +61,8 @@ impl Ends {
             Self::Committed => kind == Kind::Retried,
             Self::Passing | Self::Unwritable | Self::Refused => kind == Kind::Abortable,
             Self::UnwritableAndRemade | Self::RefusedAndRemade => kind == Kind::Abortable,
-            // A record that failed wears its producer out; what kills a producer before its commit is seen the same way.
+            // A failed delivery forces a new producer. A fatal error before the commit looks the
+            // same.
             Self::PassingAndRemade => kind != Kind::Retried,
             Self::Fenced | Self::UnknownAndReadBack | Self::Fatal | Self::RefusedAtStart => {
                 kind == Kind::Fatal
@@ -74,7 +71,6 @@ impl Ends {
     }
 }
 
-/// One error.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Row {
     pub(super) request: RDKafkaApiKey,
@@ -84,7 +80,7 @@ pub(super) struct Row {
     pub(super) ends: Ends,
 }
 
-/// What a transaction must know of its brokers' errors: none of these may be without a row.
+/// The errors that must each have a row in the table.
 pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     // A coordinator that loads, has moved or is busy with the last transaction.
     (
@@ -103,7 +99,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
             RD_KAFKA_RESP_ERR_CONCURRENT_TRANSACTIONS,
         ],
     ),
-    // A topic that is not known everywhere yet.
+    // The topic's metadata has not propagated yet.
     (
         Kind::Retried,
         &[
@@ -138,7 +134,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
         ],
         &[RD_KAFKA_RESP_ERR__TRANSPORT],
     ),
-    // A member that the group has left behind.
+    // The member is no longer current.
     (
         Kind::Abortable,
         &[TxnOffsetCommit],
@@ -152,7 +148,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
             RD_KAFKA_RESP_ERR_OFFSET_METADATA_TOO_LARGE,
         ],
     ),
-    // Rights that are missing.
+    // ACLs are missing.
     (
         Kind::Abortable,
         &[AddOffsetsToTxn, TxnOffsetCommit],
@@ -166,7 +162,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
         &[AddPartitionsToTxn],
         &[RD_KAFKA_RESP_ERR_TOPIC_AUTHORIZATION_FAILED],
     ),
-    // Records that are not taken.
+    // Records are rejected.
     (
         Kind::Abortable,
         &[Produce],
@@ -179,7 +175,7 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
             RD_KAFKA_RESP_ERR_INVALID_TXN_STATE,
         ],
     ),
-    // A producer whose time is over: another has its id, or its transaction ran out of time at the broker.
+    // The producer is fenced: another one has its id, or its transaction timed out.
     (
         Kind::Fatal,
         &[AddPartitionsToTxn, EndTxn],
@@ -208,7 +204,6 @@ pub(super) const LISTED: [(Kind, &[RDKafkaApiKey], &[RDKafkaRespErr]); 11] = [
     ),
 ];
 
-/// The table.
 pub(super) fn rows() -> Vec<Row> {
     let mut rows = Vec::new();
     let mut add = |occasion, times, request, ends, errors: &[RDKafkaRespErr]| {
@@ -230,8 +225,8 @@ pub(super) fn rows() -> Vec<Row> {
     let unknown_topic = [RD_KAFKA_RESP_ERR_UNKNOWN_TOPIC_OR_PART];
     let denied_id = [RD_KAFKA_RESP_ERR_TRANSACTIONAL_ID_AUTHORIZATION_FAILED];
 
-    // Asked again until there is an answer: by the client, or where that hands the error out as retriable (adding offsets),
-    // by the recipe.
+    // These are retried by librdkafka, or by the transactor if librdkafka returns them as retriable
+    // (when adding offsets).
     for request in [AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit, EndTxn] {
         add(Occasion::Commit, 1, request, Ends::Committed, &coordinator);
     }
@@ -259,7 +254,7 @@ pub(super) fn rows() -> Vec<Row> {
             RD_KAFKA_RESP_ERR_LEADER_NOT_AVAILABLE,
             RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS,
             RD_KAFKA_RESP_ERR_NOT_ENOUGH_REPLICAS_AFTER_APPEND,
-            // Bytes that changed on the way.
+            // The batch was corrupted in transit.
             RD_KAFKA_RESP_ERR_INVALID_MSG,
             RD_KAFKA_RESP_ERR__TRANSPORT,
         ],
@@ -279,8 +274,8 @@ pub(super) fn rows() -> Vec<Row> {
         &[RD_KAFKA_RESP_ERR_COORDINATOR_NOT_AVAILABLE],
     );
 
-    // Not answered within the transaction's time: nothing is to blame that the brokers can name, and nobody knows what the
-    // producer still has under way.
+    // The transaction times out. No cause is known, and the producer may still have requests in
+    // flight.
     add(
         Occasion::Commit,
         FOR_EVER,
@@ -308,7 +303,7 @@ pub(super) fn rows() -> Vec<Row> {
         Ends::PassingAndRemade,
         &[RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS],
     );
-    // The client makes this one abortable when its time is over.
+    // librdkafka makes this error abortable on timeout.
     add(
         Occasion::Commit,
         FOR_EVER,
@@ -317,7 +312,8 @@ pub(super) fn rows() -> Vec<Row> {
         &[RD_KAFKA_RESP_ERR_COORDINATOR_LOAD_IN_PROGRESS],
     );
 
-    // The transaction is aborted and tried again with the group's metadata of that moment, if the task is still ours.
+    // The transaction is aborted and tried again with the group's metadata of that moment, if the
+    // task is still ours.
     add(
         Occasion::Commit,
         1,
@@ -346,7 +342,7 @@ pub(super) fn rows() -> Vec<Row> {
         );
     }
 
-    // The topic is to blame. Its records failed, so that sequence numbers are missing.
+    // The topic is the cause. The failed records leave a gap in the sequence numbers.
     for request in [AddPartitionsToTxn, Produce] {
         add(
             Occasion::Commit,
@@ -367,7 +363,7 @@ pub(super) fn rows() -> Vec<Row> {
             RD_KAFKA_RESP_ERR_UNSUPPORTED_FOR_MESSAGE_FORMAT,
         ],
     );
-    // The record is to blame.
+    // The record is the cause.
     add(
         Occasion::Commit,
         1,
@@ -381,7 +377,7 @@ pub(super) fn rows() -> Vec<Row> {
             RD_KAFKA_RESP_ERR_INVALID_MSG_SIZE,
         ],
     );
-    // Nobody is: the broker has another picture of this producer, or of nothing at all.
+    // Neither is the cause: the broker's producer state differs, or the error is unknown.
     add(
         Occasion::Commit,
         1,
@@ -396,7 +392,7 @@ pub(super) fn rows() -> Vec<Row> {
         ],
     );
 
-    // Fenced, or given up by the broker since its time was over. Before the commit was sent.
+    // Fenced or timed out before the commit was sent.
     let fenced = [
         RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH,
         RD_KAFKA_RESP_ERR_PRODUCER_FENCED,
@@ -418,7 +414,7 @@ pub(super) fn rows() -> Vec<Row> {
             &[RD_KAFKA_RESP_ERR_INVALID_PRODUCER_EPOCH],
         );
     }
-    // After it was sent nobody knows, whatever the error says.
+    // Once the commit was sent, the outcome is unknown regardless of the error.
     add(
         Occasion::Commit,
         1,
@@ -446,7 +442,7 @@ pub(super) fn rows() -> Vec<Row> {
         Ends::UnknownAndReadBack,
         &[RD_KAFKA_RESP_ERR__TRANSPORT],
     );
-    // An abort needs no verdict: a new producer ends what the old one left open.
+    // An abort needs no confirmation, since a new producer ends the open transaction.
     add(
         Occasion::Abort,
         1,
@@ -459,7 +455,7 @@ pub(super) fn rows() -> Vec<Row> {
     );
     add(Occasion::Abort, 1, EndTxn, Ends::Passing, &coordinator);
 
-    // The producer is dead; whether its id can be used again is asked by making it anew.
+    // The producer has failed. Recreating it shows whether its id is still usable.
     for request in [AddPartitionsToTxn, AddOffsetsToTxn, TxnOffsetCommit] {
         add(
             Occasion::Commit,
@@ -509,7 +505,7 @@ pub(super) fn rows() -> Vec<Row> {
         Ends::PassingAndRemade,
         &coordinator,
     );
-    // Somebody else was initialised at the same moment: it is tried again with a newer epoch.
+    // Another producer was initialised concurrently. The retry gets a newer epoch.
     add(Occasion::Start, 1, InitProducerId, Ends::Committed, &fenced);
     add(
         Occasion::Remake,

@@ -1,4 +1,4 @@
-//! What became of records, told by the client's delivery reports.
+//! Collects a producer's delivery reports.
 
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
@@ -17,49 +17,49 @@ use redrive_telemetry::Telemetry;
 /// A record that was not delivered.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct DeliveryFailure {
-    /// Its place in the transaction.
+    /// The record's index in the transaction.
     pub(crate) index: usize,
-    /// Why.
     pub(crate) code: RDKafkaErrorCode,
 }
 
-/// Keeps what became of the records of one producer. Written by the client's thread, read by the transactor's.
+/// The delivery reports of one producer. librdkafka's thread writes them, and the transactor reads
+/// them.
 #[derive(Debug, Default)]
 pub(super) struct Ledger {
-    told: Mutex<Told>,
+    reports: Mutex<Reports>,
     /// Where the client's statistics go, and under which name.
     pub(super) sampled: OnceLock<(Arc<Telemetry>, &'static str)>,
 }
 
 #[derive(Debug, Default)]
-struct Told {
+struct Reports {
     failure: Option<DeliveryFailure>,
-    /// All records that were refused as they are.
+    /// All records that were rejected as too large or invalid.
     refused: Vec<DeliveryFailure>,
-    /// The topics that the coordinator does not take into the transaction.
+    /// The topics that the coordinator refused to add to the transaction.
     not_added: Vec<String>,
-    /// Where held records were written, by their places in the transaction, and any record whose offset is none.
+    /// The index and offset of each held record, and of any record with a negative offset.
     stored: Vec<(usize, Offset)>,
     authentication: Option<String>,
 }
 
 impl Ledger {
     pub(super) fn reset(&self) {
-        let mut told = self.lock();
-        told.failure = None;
-        told.refused.clear();
-        told.not_added.clear();
-        told.stored.clear();
+        let mut reports = self.lock();
+        reports.failure = None;
+        reports.refused.clear();
+        reports.not_added.clear();
+        reports.stored.clear();
     }
 
     pub(super) fn failure(&self) -> Option<DeliveryFailure> {
         self.lock().failure
     }
 
-    /// The records that were refused as they are with this code, in the order of the transaction.
+    /// Returns the sorted indexes of the records that were rejected with `code`.
     pub(super) fn refused(&self, code: RDKafkaErrorCode) -> Vec<usize> {
-        let told = self.lock();
-        let mut places: Vec<usize> = told
+        let reports = self.lock();
+        let mut places: Vec<usize> = reports
             .refused
             .iter()
             .filter(|failure| failure.code == code)
@@ -69,14 +69,14 @@ impl Ledger {
         places
     }
 
-    /// The topics that the coordinator did not take into the transaction through a fault of their own.
+    /// Returns the topics that caused the coordinator to reject `AddPartitionsToTxn`.
     pub(super) fn not_added(&self) -> Vec<String> {
         self.lock().not_added.clone()
     }
 
     pub(super) fn take_stored(&self) -> Vec<(usize, Offset)> {
         let stored = std::mem::take(&mut self.lock().stored);
-        // A batch that the broker knew already may be acknowledged at -1, and the client counts on from there.
+        // A duplicate batch may be acknowledged at offset -1, and librdkafka counts on from there.
         if stored.iter().all(|(_, offset)| offset.0 >= 0) {
             stored
         } else {
@@ -88,16 +88,17 @@ impl Ledger {
         self.lock().authentication.clone()
     }
 
-    /// Every step under the lock is whole.
-    fn lock(&self) -> MutexGuard<'_, Told> {
-        self.told.lock().unwrap_or_else(PoisonError::into_inner)
+    /// Ignores poisoning, since no update under the lock can be left half done.
+    fn lock(&self) -> MutexGuard<'_, Reports> {
+        self.reports.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// When several records fail, the one that says most: its own fault, then its topic's, then whatever fell with it.
+/// Ranks errors by how specific they are: record errors, then topic errors, then timeouts and
+/// purges.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the client's list of errors is open"
+    reason = "librdkafka adds error codes over time"
 )]
 fn weight(code: RDKafkaErrorCode) -> u8 {
     match code {
@@ -108,19 +109,20 @@ fn weight(code: RDKafkaErrorCode) -> u8 {
     }
 }
 
-/// What is wrong with a record that meets this error; `None` where the error names no record.
+/// Returns the record defect that an error indicates, if any.
 #[expect(
     clippy::wildcard_enum_match_arm,
-    reason = "the client's list of errors grows; only these name a record"
+    reason = "librdkafka adds error codes; only these concern a record"
 )]
 pub(crate) fn flaw_of(code: RDKafkaErrorCode) -> Option<RecordDefect> {
     match code {
-        // 10, 18 and 4 of the protocol, and the client's own limit, which bears the name of the first. The broker
-        // measures the batch: its other records meet the same error.
+        // Protocol errors 10, 18 and 4. librdkafka's local limit also uses the first. The broker
+        // checks the batch, so all its records get the same error.
         RDKafkaErrorCode::MessageSizeTooLarge
         | RDKafkaErrorCode::MessageBatchTooLarge
         | RDKafkaErrorCode::InvalidMessageSize => Some(RecordDefect::TooLarge),
-        // 87 and 32. Where the broker names the record the client tells the others of its batch another code (KIP-467).
+        // Protocol errors 87 and 32. If the broker names the record, the rest of its batch gets
+        // another code (KIP-467).
         RDKafkaErrorCode::InvalidRecord | RDKafkaErrorCode::InvalidTimestamp => {
             Some(RecordDefect::Invalid)
         }
@@ -128,14 +130,16 @@ pub(crate) fn flaw_of(code: RDKafkaErrorCode) -> Option<RecordDefect> {
     }
 }
 
-/// The topic that the client's log says the coordinator refused. With one topic it takes none of the others, whose records only
-/// run out of time, and the client's errors name no topic at all: who is to blame stands only there
-/// (`rd_kafka_txn_handle_AddPartitionsToTxn`).
+/// Parses the topic that the coordinator rejected from a log line of
+/// `rd_kafka_txn_handle_AddPartitionsToTxn`.
+///
+/// One rejected topic fails the whole request, and the other topics' records time out. Only the log
+/// names the topic; librdkafka's errors do not.
 fn refused_topic<'text>(facility: &str, text: &'text str) -> Option<&'text str> {
-    let (_, told) = text
+    let (_, reports) = text
         .split_once("Failed to add partition \"")
         .filter(|_| facility == "ADDPARTS")?;
-    let (topic, why) = told.split_once('"')?;
+    let (topic, why) = reports.split_once('"')?;
     let innocent = "Operation not attempted";
     (!why.contains(innocent)).then_some(topic)
 }
@@ -179,7 +183,7 @@ impl ClientContext for Ledger {
 }
 
 impl ProducerContext for Ledger {
-    /// The place of the record in its transaction.
+    /// The record's index in its transaction.
     type DeliveryOpaque = usize;
 
     fn delivery(&self, result: &DeliveryResult<'_>, index: usize) {
@@ -191,15 +195,15 @@ impl ProducerContext for Ledger {
         }
         if let Err((error, _)) = result {
             let code = error.rdkafka_error_code().unwrap_or(RDKafkaErrorCode::Fail);
-            let mut told = self.lock();
+            let mut reports = self.lock();
             if flaw_of(code).is_some() {
-                told.refused.push(DeliveryFailure { index, code });
+                reports.refused.push(DeliveryFailure { index, code });
             }
-            if told
+            if reports
                 .failure
                 .is_none_or(|known| weight(code) > weight(known.code))
             {
-                told.failure = Some(DeliveryFailure { index, code });
+                reports.failure = Some(DeliveryFailure { index, code });
             }
         }
     }
@@ -214,7 +218,7 @@ mod tests {
     }
 
     #[test]
-    fn the_topic_that_the_coordinator_refuses_is_told_apart_from_those_that_fall_with_it() {
+    fn only_the_topic_that_the_coordinator_rejected_is_recorded() {
         let ledger = Ledger::default();
         hears(
             &ledger,
@@ -235,7 +239,7 @@ mod tests {
         ledger.reset();
         assert!(
             ledger.not_added().is_empty(),
-            "the next transaction has done nothing yet"
+            "a reset clears the rejected topics"
         );
     }
 }

@@ -1,4 +1,4 @@
-//! What the brokers say about a topic that is to be written.
+//! Checks whether a topic is writable, based on its metadata.
 
 use std::time::Duration;
 
@@ -11,13 +11,11 @@ use redrive_core::position::Partition;
 /// A topic as the brokers' metadata show it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum TopicState {
-    /// It exists.
     Known(Vec<PartitionState>),
-    /// It is missing, or we may not see it.
+    /// The topic is missing or not authorized.
     Refused(String),
 }
 
-/// One partition of it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct PartitionState {
     partition: Partition,
@@ -27,7 +25,7 @@ pub(crate) struct PartitionState {
 }
 
 impl TopicState {
-    /// Why a partition cannot be written, where that is plain.
+    /// Returns why a partition cannot be written, if the metadata shows a reason.
     pub(crate) fn obstacle(&self, partition: Option<Partition>) -> Option<String> {
         let partitions = match self {
             Self::Known(partitions) => partitions,
@@ -45,7 +43,8 @@ impl TopicState {
         }
     }
 
-    /// As [`Self::obstacle`], for a record that the brokers left unanswered: then too few replicas are one, too.
+    /// Like [`Self::obstacle`], for a record that timed out. Also reports under-replicated
+    /// partitions.
     pub(crate) fn obstacle_after_timeout(&self, partition: Option<Partition>) -> Option<String> {
         self.obstacle(partition).or_else(|| {
             let Self::Known(partitions) = self else {
@@ -74,7 +73,7 @@ impl PartitionState {
     }
 }
 
-/// Asks the brokers. Also brings the client's own picture up to date.
+/// Fetches a topic's metadata, which also refreshes the client's cache.
 pub(super) fn state<C: ClientContext>(
     client: &Client<C>,
     topic: &str,
@@ -82,7 +81,7 @@ pub(super) fn state<C: ClientContext>(
 ) -> Result<TopicState, KafkaError> {
     let metadata = client.fetch_metadata(Some(topic), bound)?;
     let Some(found) = metadata.topics().iter().find(|found| found.name() == topic) else {
-        return Ok(TopicState::Refused("the brokers do not know it".to_owned()));
+        return Ok(TopicState::Refused("the topic does not exist".to_owned()));
     };
     if let Some(error) = found.error() {
         return Ok(TopicState::Refused(

@@ -55,7 +55,7 @@ fn a_record_carries_the_time_that_it_was_given_or_that_of_its_writing() {
     );
     let now = rig.broker.read(rig.topic(TIER))[0].timestamp.unwrap();
 
-    // Not long ago, or the topic's retention would take it away.
+    // Recent enough to survive the topic's retention.
     let given = Timestamp::from_millis(now - 60_000);
     let dated = Write {
         timestamp: Some(given),

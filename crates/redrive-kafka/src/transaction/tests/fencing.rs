@@ -20,7 +20,7 @@ fn a_zombie_is_fenced_by_the_next_transactor_of_its_ids_and_comes_back_by_fencin
         "{result:?}"
     );
 
-    // Both producers of the first are new by now, and the twin's are fenced.
+    // Both producers of the first transactor were recreated, which fenced the duplicate's.
     assert_eq!(
         rig.transact(transaction(2, vec![write(TIER, "again")])),
         TransactionResult::Committed

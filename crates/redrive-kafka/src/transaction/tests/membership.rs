@@ -22,7 +22,7 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
     );
     let old = rig.group();
 
-    // The epochs of all members rise when one joins that gets something.
+    // All member epochs increase when a new member receives partitions.
     let config = config::source_consumer(&rig.kafka, &rig.pipeline, "t.p.1.0", 1);
     let second: BaseConsumer<_> = config.create_with_context(DefaultConsumerContext).unwrap();
     second.subscribe(&[rig.pipeline.source.as_str()]).unwrap();
@@ -34,7 +34,8 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
     rig.transactor
         .transact(Box::new(transaction(2, vec![write(TIER, "b")])), old);
     let result = result(&rig.answers);
-    // The broker says to those who commit offsets in transactions what it says in the classic protocol.
+    // For transactional offset commits, the broker returns the same error as under the classic
+    // protocol.
     assert!(passed(&result, "generation"), "{result:?}");
     assert_eq!(
         rig.transact(transaction(2, vec![write(TIER, "b")])),
@@ -45,7 +46,7 @@ fn an_older_epoch_of_a_member_costs_one_abort_and_no_producer() {
 }
 
 #[test]
-fn a_static_member_whose_place_another_has_taken_commits_nothing() {
+fn a_fenced_static_member_commits_nothing() {
     let rig = Rig::with(broker::Kafka::shared(), |pipeline| {
         pipeline.workers.membership = Membership::Static;
     });

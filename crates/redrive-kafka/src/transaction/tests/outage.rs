@@ -8,27 +8,27 @@ use redrive_testkit::kafka::Kafka as Broker;
 /// Results by kind.
 type Fates = BTreeMap<&'static str, usize>;
 
-/// What a broker says that completes a transaction without the markers of partitions that have no leader: it takes them for
-/// deleted (Kafka 4.4). A node that is alone takes the leaders from its partitions when it is told to stop, and goes on to
-/// answer for a moment.
+/// The log line of a Kafka 4.4 broker that completes a transaction without writing markers to
+/// leaderless partitions, which it assumes to be deleted. A single node that shuts down removes its
+/// partition leaders and keeps responding briefly.
 const MARKERS_SKIPPED: &str = "likely deleted already and hence can be skipped";
 
-/// What lies in the tier after a run over outages.
+/// The contents of the tier after a run with outages.
 #[derive(Debug)]
 struct Run {
-    /// By the results that were told.
+    /// According to the reported results.
     expected: Vec<String>,
-    /// By a reader of committed records.
+    /// Visible under `read_committed`.
     found: Vec<String>,
-    /// Whether it was committed or not.
+    /// Visible under `read_uncommitted`.
     written: Vec<String>,
-    /// Lines of the broker that say it left out markers of the tier.
+    /// Broker log lines about skipped markers of the tier.
     skipped: Vec<String>,
 }
 
 impl Run {
-    /// What is missing, where the broker says itself that it ended as many transactions without a marker: the record is
-    /// written and was not marked, and nothing else is wrong.
+    /// Returns the missing records if skipped markers fully explain them: each record was written,
+    /// the broker logged as many skipped markers, and nothing else is wrong.
     fn forgotten_by_the_broker(&self) -> Option<Vec<&String>> {
         let (kept, missing): (Vec<_>, Vec<_>) = self
             .expected
@@ -42,8 +42,8 @@ impl Run {
 }
 
 #[test]
-fn across_a_broker_that_goes_and_comes_back_every_record_is_there_once() {
-    // About one run in ten is lost to the broker.
+fn every_record_is_written_once_across_broker_restarts() {
+    // The broker skips markers in about one run in ten.
     for _ in 0..5 {
         let run = over_outages();
         if run.found == run.expected {
@@ -103,8 +103,8 @@ fn over_outages() -> Run {
     run
 }
 
-/// Carries out transactions as the core would: again after an abort, by the marks after an unknown outcome. Gives the
-/// number of the next.
+/// Executes transactions as the core would: retries after an abort, and checks the marks after an
+/// unknown outcome. Returns the next transaction number.
 fn settle(rig: &Rig, numbers: std::ops::RangeInclusive<u64>, fates: &mut Fates) -> u64 {
     let next = numbers.end() + 1;
     for number in numbers {
@@ -131,7 +131,7 @@ fn settle(rig: &Rig, numbers: std::ops::RangeInclusive<u64>, fates: &mut Fates) 
     next
 }
 
-/// As a worker does: an outage longer than the session costs the membership, which only polling brings back.
+/// Polls until the member has rejoined, as a worker does after an outage longer than the session.
 fn rejoin(rig: &Rig) {
     let clock = Stopwatch::start();
     let _ = rig.member.poll(Duration::from_millis(200));
@@ -145,7 +145,7 @@ fn rejoin(rig: &Rig) {
 }
 
 #[test]
-fn only_what_the_broker_says_it_left_unmarked_is_put_down_to_it() {
+fn only_logged_skipped_markers_excuse_missing_records() {
     let texts = |numbers: &[&str]| {
         numbers
             .iter()
@@ -166,12 +166,12 @@ fn only_what_the_broker_says_it_left_unmarked_is_put_down_to_it() {
     assert_eq!(
         run(&["1", "3"], &all, 0).forgotten_by_the_broker(),
         None,
-        "it says nothing"
+        "no skipped marker is logged"
     );
     assert_eq!(
         run(&["1"], &all, 1).forgotten_by_the_broker(),
         None,
-        "it says so of one"
+        "one skipped marker is logged"
     );
     assert_eq!(
         run(&["1", "3"], &["1", "3"], 1).forgotten_by_the_broker(),
@@ -181,11 +181,11 @@ fn only_what_the_broker_says_it_left_unmarked_is_put_down_to_it() {
     assert_eq!(
         run(&["1", "3", "3"], &all, 1).forgotten_by_the_broker(),
         None,
-        "one is doubled"
+        "a record is duplicated"
     );
     assert_eq!(
         run(&["3", "1"], &all, 1).forgotten_by_the_broker(),
         None,
-        "the order is another"
+        "the order differs"
     );
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::transaction::producer::Producer;
 
 #[test]
-fn after_a_commit_its_mark_comes_back_and_without_one_none() {
+fn read_back_returns_a_mark_only_after_a_commit() {
     let rig = Rig::new();
     assert_eq!(rig.read_back(), [(TASK, None)]);
     assert_eq!(
@@ -22,7 +22,7 @@ fn after_a_commit_its_mark_comes_back_and_without_one_none() {
 }
 
 #[test]
-fn what_a_dead_process_left_open_is_aborted_before_its_marks_are_told() {
+fn an_abandoned_transaction_is_aborted_before_marks_are_read() {
     let rig = Rig::new();
     assert_eq!(
         rig.transact(transaction(1, Vec::new())),
@@ -31,7 +31,7 @@ fn what_a_dead_process_left_open_is_aborted_before_its_marks_are_told() {
     let group = rig.group();
     rig.transactor.end();
 
-    // A process with the same id that is gone between sending its offsets and the commit.
+    // Simulates a process with the same id that dies between sending offsets and committing.
     let id = format!("{}.0.0.0", rig.pipeline.group);
     let config = config::transactional_producer(&rig.kafka, &rig.pipeline, &id, 1_000_000);
     let dead = Producer::make(&config, &rig.kafka).unwrap();

@@ -18,8 +18,8 @@ fn unwritable(result: &TransactionResult) -> Option<Target> {
     }
 }
 
-/// Tries until the result says more than "again": a producer that is made anew waits for the coordinator, which waits
-/// for the leader of a topic that is no more.
+/// Retries until the result is not transient. A recreated producer waits for the coordinator, which
+/// waits for the leader of the deleted topic.
 fn until_named(rig: &Rig, transaction: &Transaction) -> TransactionResult {
     let again = |result: &TransactionResult| {
         matches!(
@@ -57,7 +57,7 @@ fn a_record_too_large_for_its_topic_is_refused_and_the_next_transactions_commit(
     assert_eq!(
         suspects,
         Suspects::Each(vec![1]),
-        "it is larger than a batch: nobody else fell with it"
+        "a record larger than a batch fails alone"
     );
     for number in 1..=4 {
         let next = transaction(
@@ -115,7 +115,7 @@ fn a_missing_topic_is_unwritable_until_it_is_there() {
 
     rig.broker.create(&topic, 3, &[]);
     let mut result = rig.transact(probed());
-    // The broker may not have told everybody yet.
+    // The metadata may not have propagated yet.
     for _ in 0..20 {
         if result == TransactionResult::Committed {
             break;

@@ -2,7 +2,7 @@ use super::*;
 use crate::client::stopwatch::Stopwatch;
 
 #[test]
-fn a_thousand_records_a_transaction_at_a_rate_that_is_printed() {
+fn prints_the_throughput_at_a_thousand_records_per_transaction() {
     let rig = Rig::new();
     let value = Bytes::from(vec![b'x'; 200]);
     for (records, transactions) in [(100, 100_u32), (1_000, 50), (10_000, 5)] {

@@ -25,7 +25,7 @@ fn states() -> States {
 }
 
 #[test]
-fn a_task_whose_state_is_read_is_told_of_once_in_a_while() {
+fn restore_progress_is_reported_periodically() {
     let mut states = states();
     assert_eq!(states.progress(LONG), []);
     let told = Progress {
@@ -38,7 +38,7 @@ fn a_task_whose_state_is_read_is_told_of_once_in_a_while() {
 }
 
 #[test]
-fn what_is_read_goes_on_and_what_is_not_to_its_end_begins_anew_where_the_client_gives_up() {
+fn unfinished_reads_restart_after_a_client_error() {
     let mut states = states();
     assert!(states.is_reading());
     let goes_on = |states: &States, epoch| states.goes_on("state", (Partition(3), Epoch(epoch)));
@@ -46,7 +46,7 @@ fn what_is_read_goes_on_and_what_is_not_to_its_end_begins_anew_where_the_client_
         goes_on(&states, 1).unwrap(),
         "`state/3` is being read, up to `40` of `90`"
     );
-    assert_eq!(goes_on(&states, 2), None, "that was another take-over");
+    assert_eq!(goes_on(&states, 2), None, "a different epoch");
 
     states.begin_anew();
     assert!(!states.is_reading());
