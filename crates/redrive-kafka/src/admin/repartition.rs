@@ -33,6 +33,7 @@ impl<'a> Mover<'a> {
         patient.policy.flow.transaction_timeout =
             TRANSACTION_TIMEOUT.max(pipeline.policy.flow.transaction_timeout);
         let config = config::transactional_producer(kafka, &patient, &id, BATCH_BYTES);
+        let config = config::with_role(config, kafka, pipeline, "repartition-producer");
         let mover = Self {
             topic: pipeline.state.name.as_str(),
             producer: Producer::make(&config, kafka)?,

@@ -74,7 +74,7 @@ pub(crate) fn source_consumer(
     let session = pipeline.workers.session_timeout;
     // `max.poll.interval.ms` is also the time that the group allows for a revocation.
     let revocation = pipeline.policy.flow.drain + pipeline.policy.flow.transaction_timeout * 2;
-    let layers = Layers::of(kafka, &pipeline.group)
+    let layers = Layers::of(kafka, &pipeline.group, "source-consumer")
         .consumer_defaults(kafka)
         // Applies per partition, since queues are split. It covers the latency of one fetch and
         // stays small enough for many partitions.
@@ -116,7 +116,8 @@ pub(crate) fn source_consumer(
 
 /// A consumer that has the pipeline's group id but never subscribes.
 pub(crate) fn lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    calm_lane_consumer(kafka, pipeline, 1)
+    let config = calm_lane_consumer(kafka, pipeline, 1);
+    with_role(config, kafka, pipeline, "offset-consumer")
 }
 
 /// Like [`lane_consumer`], tuned for the mostly idle lanes of `partitions` partitions.
@@ -126,7 +127,7 @@ pub(crate) fn calm_lane_consumer(
     partitions: usize,
 ) -> ClientConfig {
     let lanes = partitions.saturating_mul(pipeline.policy.tiers.len() + 2);
-    Layers::of(kafka, &pipeline.group)
+    Layers::of(kafka, &pipeline.group, "idle-lane-consumer")
         .consumer_defaults(kafka)
         // librdkafka has no fetch sessions, so every fetch lists every lane. A new record ends the
         // wait. The prefetch of an idle lane lasts at least 400 ms.
@@ -145,7 +146,7 @@ pub(crate) fn calm_lane_consumer(
 
 /// Like [`lane_consumer`], tuned for lanes with a backlog.
 pub(crate) fn busy_lane_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    Layers::of(kafka, &pipeline.group)
+    Layers::of(kafka, &pipeline.group, "backlog-lane-consumer")
         .consumer_defaults(kafka)
         .default("fetch.wait.max.ms", "10")
         .default("queued.min.messages", "2000")
@@ -167,6 +168,7 @@ pub(crate) fn state_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig
         .set("queued.max.messages.kbytes", "16384");
     // An empty fetch response signals the end of the partition, so the broker should not delay it.
     config.set("fetch.wait.max.ms", "10");
+    let config = with_role(config, kafka, pipeline, "state-consumer");
     Layers(config).compressed_fetch(kafka, 64 << 10).0
 }
 
@@ -185,6 +187,7 @@ pub(crate) fn browsing_consumer(
     if isolation == Isolation::Uncommitted {
         config.set("isolation.level", "read_uncommitted");
     }
+    let config = with_role(config, kafka, pipeline, "range-consumer");
     Layers(config).compressed_fetch(kafka, 256 << 10).0
 }
 
@@ -196,7 +199,7 @@ pub(crate) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfi
     config
         .set("isolation.level", "read_uncommitted")
         .set("queued.max.messages.kbytes", "2048");
-    config
+    with_role(config, kafka, pipeline, "held-consumer")
 }
 
 /// Like [`lane_consumer`], with `read_uncommitted`. Its offset requests do not wait for open
@@ -204,7 +207,7 @@ pub(crate) fn recall_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfi
 pub(crate) fn impatient_consumer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
     let mut config = lane_consumer(kafka, pipeline);
     config.set("isolation.level", "read_uncommitted");
-    config
+    with_role(config, kafka, pipeline, "uncommitted-consumer")
 }
 
 /// The consumer that measures lag. It fetches single records and offsets over the same connection.
@@ -224,12 +227,12 @@ pub(crate) fn gauge_consumer(
         .remove("fetch.message.max.bytes")
         .set("max.partition.fetch.bytes", "4096");
     config.set("queued.min.messages", "1");
-    config
+    with_role(config, kafka, pipeline, "lag-consumer")
 }
 
 /// Reads only new heartbeats. librdkafka requires a group id; any pipeline's will do.
 pub(crate) fn bulletin_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
-    Layers::of(kafka, group)
+    Layers::of(kafka, group, "heartbeat-consumer")
         .user(kafka)
         .consumer(group)
         .enforce("auto.offset.reset", "latest")
@@ -239,7 +242,7 @@ pub(crate) fn bulletin_consumer(kafka: &Kafka, group: &str) -> ClientConfig {
 
 /// Writes heartbeats. A late heartbeat is useless, and the next one replaces it.
 pub(crate) fn bulletin_producer(kafka: &Kafka, app: &str) -> ClientConfig {
-    Layers::of(kafka, app)
+    Layers::of(kafka, app, "heartbeat-producer")
         .user(kafka)
         .enforce("enable.idempotence", "false")
         .enforce("acks", "1")
@@ -258,7 +261,7 @@ pub(crate) fn transactional_producer(
     batch_bytes: usize,
 ) -> ClientConfig {
     let transaction = pipeline.policy.flow.transaction_timeout;
-    let mut layers = Layers::of(kafka, &pipeline.group);
+    let mut layers = Layers::of(kafka, &pipeline.group, "transactional-producer");
     if kafka.compression().is_none() {
         // The broker limits the compressed size. gzip is the only codec that all common clients
         // read without an extra library.
@@ -348,7 +351,7 @@ fn fetch_bytes(kafka: &Kafka) -> &'static str {
 
 /// An idempotent producer for operator requests.
 pub(crate) fn request_producer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConfig {
-    Layers::of(kafka, &pipeline.group)
+    Layers::of(kafka, &pipeline.group, "request-producer")
         .user(kafka)
         .enforce("enable.idempotence", "true")
         .enforce("acks", "all")
@@ -360,7 +363,26 @@ pub(crate) fn request_producer(kafka: &Kafka, pipeline: &Pipeline) -> ClientConf
 
 /// An admin client without a group.
 pub(crate) fn admin(kafka: &Kafka, name: &str) -> ClientConfig {
-    Layers::of(kafka, name).user(kafka).done(kafka)
+    Layers::of(kafka, name, "admin").user(kafka).done(kafka)
+}
+
+/// Changes the role in the default `client.id`. A `client.id` that the user sets is kept.
+pub(crate) fn with_role(
+    mut config: ClientConfig,
+    kafka: &Kafka,
+    pipeline: &Pipeline,
+    role: &str,
+) -> ClientConfig {
+    if !kafka.properties.contains_key("client.id") {
+        config.set("client.id", client_id(&pipeline.group, role));
+    }
+    config
+}
+
+/// Returns the default `client.id`. `name` is the pipeline's group id, or the app name for a client
+/// that serves all pipelines. Log filters and the tests' proxy select clients by that part.
+fn client_id(name: &str, role: &str) -> String {
+    format!("redrive.{name}-{role}")
 }
 
 /// Enables statistics, for a client that is polled continuously and exports them as metrics.
@@ -443,11 +465,11 @@ const ALIASES: [&str; 5] = [
 struct Layers(ClientConfig);
 
 impl Layers {
-    fn of(kafka: &Kafka, name: &str) -> Self {
+    fn of(kafka: &Kafka, name: &str, role: &str) -> Self {
         let mut config = ClientConfig::new();
         config.set("bootstrap.servers", kafka.bootstrap.join(","));
         Self(config)
-            .default("client.id", &format!("redrive.{name}"))
+            .default("client.id", &client_id(name, role))
             .default("socket.keepalive.enable", "true")
             // Detects recreated topics and new partitions sooner (default: 5 min).
             .default("topic.metadata.refresh.interval.ms", "30000")

@@ -132,6 +132,7 @@ impl<'a> Desk<'a> {
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
         let mut config = config::lane_consumer(kafka, pipeline);
         config.set("enable.partition.eof", "true");
+        let config = config::with_role(config, kafka, pipeline, "response-consumer");
         let reader =
             config::create(&config, Context::new("answers"), kafka).map_err(AdminError::from)?;
         Ok(Self {

@@ -70,6 +70,7 @@ impl Scribe {
         id: String,
     ) -> Result<Self, DeskError> {
         let config = config::transactional_producer(kafka, pipeline, &id, BATCH_BYTES);
+        let config = config::with_role(config, kafka, pipeline, "ops-producer");
         let producer = Producer::make(&config, kafka).map_err(AdminError::from)?;
         producer.initialise(WITHIN).map_err(|error| match error {
             InitError::Authentication(detail) => AdminError::Authentication { detail }.into(),

@@ -87,6 +87,89 @@ fn user_properties_override_defaults_but_not_enforced_properties() {
     );
 }
 
+/// Returns every configuration of pipeline `p` in app `t`, with its default `client.id`.
+fn every_client(kafka: &Kafka) -> Vec<(ClientConfig, &'static str)> {
+    let pipeline = &fixture::pipeline("p");
+    vec![
+        (
+            source_consumer(kafka, pipeline, "t.p.0.0", 1),
+            "redrive.t.p-source-consumer",
+        ),
+        (
+            calm_lane_consumer(kafka, pipeline, 1),
+            "redrive.t.p-idle-lane-consumer",
+        ),
+        (
+            busy_lane_consumer(kafka, pipeline),
+            "redrive.t.p-backlog-lane-consumer",
+        ),
+        (
+            lane_consumer(kafka, pipeline),
+            "redrive.t.p-offset-consumer",
+        ),
+        (
+            impatient_consumer(kafka, pipeline),
+            "redrive.t.p-uncommitted-consumer",
+        ),
+        (
+            state_consumer(kafka, pipeline),
+            "redrive.t.p-state-consumer",
+        ),
+        (
+            recall_consumer(kafka, pipeline),
+            "redrive.t.p-held-consumer",
+        ),
+        (
+            browsing_consumer(kafka, pipeline, Isolation::Committed),
+            "redrive.t.p-range-consumer",
+        ),
+        (
+            gauge_consumer(kafka, pipeline, Isolation::Uncommitted),
+            "redrive.t.p-lag-consumer",
+        ),
+        (
+            bulletin_consumer(kafka, "t.p"),
+            "redrive.t.p-heartbeat-consumer",
+        ),
+        (
+            bulletin_producer(kafka, "t"),
+            "redrive.t-heartbeat-producer",
+        ),
+        (
+            transactional_producer(kafka, pipeline, "id", 1000),
+            "redrive.t.p-transactional-producer",
+        ),
+        (
+            request_producer(kafka, pipeline),
+            "redrive.t.p-request-producer",
+        ),
+        (admin(kafka, "t"), "redrive.t-admin"),
+        (
+            with_role(
+                lane_consumer(kafka, pipeline),
+                kafka,
+                pipeline,
+                "response-consumer",
+            ),
+            "redrive.t.p-response-consumer",
+        ),
+    ]
+}
+
+#[test]
+fn the_default_client_id_names_the_role() {
+    for (config, id) in every_client(&fixture::kafka("127.0.0.1:1")) {
+        assert_eq!(config.get("client.id"), Some(id));
+    }
+}
+
+#[test]
+fn a_configured_client_id_is_used_unchanged_by_every_client() {
+    for (config, default) in every_client(&with("client.id", "shop", Shown::Plain)) {
+        assert_eq!(config.get("client.id"), Some("shop"), "{default}");
+    }
+}
+
 #[test]
 fn an_alias_cannot_override_an_enforced_property() {
     let (kafka, pipeline) = (
