@@ -1,4 +1,4 @@
-//! What keeps tasks from going on, and for how long.
+//! Tracks why tasks are blocked, and for how long.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -8,43 +8,45 @@ use redrive_core::policy::Policy;
 use redrive_core::position::{Lane, Partition};
 use redrive_core::time::Monotonic;
 
-/// What keeps tasks from going on.
+/// The reason why a task is blocked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum BlockedBy {
     /// The output cannot be written.
     Output,
-    /// A retry topic cannot be written, or the replay topic.
+    /// A retry topic or the replay topic cannot be written.
     Tier,
     /// The dead letter topic cannot be written.
     DeadLetter,
     /// The state topic cannot be written.
     State,
-    /// The topic of cases and answers cannot be written.
+    /// The cases topic, which also holds control responses, cannot be written.
     Cases,
-    /// The topic that tells what operators did cannot be written.
+    /// The audit topic cannot be written.
     Audit,
-    /// The source cannot be read: it has vanished, or was made anew.
+    /// The source topic cannot be read because it was deleted or recreated.
     Source,
-    /// The group's offsets are gone, and the positions in the state topic may be old: a person decides.
+    /// The group's committed offsets are missing, and the offsets in the state topic may be stale.
+    /// An operator must decide how to resume.
     PositionsStale,
-    /// The source has more partitions than topics of redrive's own.
+    /// The source topic has more partitions than the internal topics.
     Partitions,
-    /// No broker answers.
+    /// All brokers are unreachable.
     Broker,
-    /// The group does not let the worker have its name yet.
+    /// Another member of the group still uses the worker's `group.instance.id`.
     MemberName,
-    /// The topic of stale records cannot be written.
+    /// The topic for stale records cannot be written.
     StaleOutput,
-    /// As much is parked as may be: the source is read no further.
+    /// The held-record limit is reached, so the source partition is paused.
     Held,
-    /// The state topic holds what cannot be read, or records that another order has held.
+    /// The state topic has unreadable entries, or records held under a different ordering
+    /// configuration.
     StateUnusable,
-    /// The schema registry is away, or does not have a schema yet.
+    /// The schema registry is unreachable or does not have a required schema yet.
     Registry,
 }
 
 impl BlockedBy {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 15] = [
         Self::Output,
         Self::Tier,
@@ -63,7 +65,7 @@ impl BlockedBy {
         Self::Registry,
     ];
 
-    /// Its place in [`BlockedBy::ALL`].
+    /// Returns the index in [`BlockedBy::ALL`].
     pub const fn index(self) -> usize {
         match self {
             Self::Output => 0,
@@ -84,7 +86,7 @@ impl BlockedBy {
         }
     }
 
-    /// The word in metrics and logs.
+    /// Returns the label used in metrics and logs.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Output => "output",
@@ -106,8 +108,10 @@ impl BlockedBy {
     }
 }
 
-/// What keeps tasks from going on while the topic of a lane is gone. Without their control lane they go on, and without a
-/// tier that is only drained: its topic may be deleted.
+/// Returns what blocks tasks while the topic of `lane` is missing.
+///
+/// Tasks continue without their control lane. They also continue without a tier that is only being
+/// drained, because its topic may be deleted.
 pub fn unread(policy: &Policy, lane: Lane) -> Option<BlockedBy> {
     match lane {
         Lane::Source => Some(BlockedBy::Source),
@@ -130,25 +134,26 @@ impl From<Target> for BlockedBy {
     }
 }
 
-/// What may hold a task or its keys up anew with every commit.
+/// A warning that can recur with every commit, and is therefore rate-limited.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Repeated {
     Full,
     Gap,
 }
 
-/// Measures how long tasks are blocked, by what. Whoever asks for the time gets what has passed since the last time.
+/// Measures the time that tasks spend blocked, per cause.
 #[derive(Debug, Default)]
 pub(super) struct BlockedClock {
     tasks: BTreeMap<(Part, BlockedBy), BTreeSet<Partition>>,
     whole: BTreeSet<BlockedBy>,
     at: Monotonic,
-    /// When each was last warned of.
+    /// When each warning was last logged.
     told: BTreeMap<(Partition, Repeated), Monotonic>,
 }
 
 impl BlockedClock {
-    /// What was blocked since the last call, and for how long. A change comes after this call at the same moment.
+    /// Returns the active causes, each with the time since the previous call. Call this before
+    /// changing the blocked set, with the same `now`.
     pub(super) fn pass(&mut self, now: Monotonic) -> impl Iterator<Item = (BlockedBy, Duration)> {
         let passed = now.since(self.at);
         self.at = self.at.max(now);
@@ -161,10 +166,10 @@ impl BlockedClock {
         all.into_iter().map(move |by| (by, passed))
     }
 
-    /// This part of these tasks does not go on, whatever stopped it before.
+    /// Marks `part` of `tasks` as blocked by `by`, replacing the previous cause.
     pub(super) fn block(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
         for ((stopped, before), others) in &mut self.tasks {
-            // Room and schemas come and go whatever else is in the way.
+            // The held-record limit and the registry block independently of other causes.
             let is_apart = |by: &BlockedBy| matches!(by, BlockedBy::Held | BlockedBy::Registry);
             if *stopped == part && ![by, *before].iter().any(is_apart) {
                 others.retain(|task| !tasks.contains(task));
@@ -173,14 +178,13 @@ impl BlockedClock {
         self.tasks.entry((part, by)).or_default().extend(tasks);
     }
 
-    /// It goes on.
     pub(super) fn unblock(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
         if let Some(stopped) = self.tasks.get_mut(&(part, by)) {
             stopped.retain(|task| !tasks.contains(task));
         }
     }
 
-    /// Whether to warn of it now: once a minute.
+    /// Returns whether the warning may be logged now. The limit is once a minute.
     pub(super) fn may_repeat(&mut self, task: Partition, what: Repeated, now: Monotonic) -> bool {
         let tells = self
             .told
@@ -190,17 +194,16 @@ impl BlockedClock {
         tells
     }
 
-    /// Nothing of the worker goes on.
+    /// Marks the whole worker as blocked.
     pub(super) fn block_whole(&mut self, by: BlockedBy) {
         self.whole.insert(by);
     }
 
-    /// The worker goes on.
     pub(super) fn unblock_whole(&mut self, by: BlockedBy) {
         self.whole.remove(&by);
     }
 
-    /// This task is somebody else's now.
+    /// Removes a task that is no longer assigned to this worker.
     pub(super) fn forget(&mut self, task: Partition) {
         for stopped in self.tasks.values_mut() {
             stopped.remove(&task);

@@ -2,7 +2,8 @@
 
 use redrive_core::class::Reason;
 
-/// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name the status.
+/// `http-404 (permanent)`, or `no-tax-rate (permanent, HTTP 422)` where the reason does not name
+/// the status.
 pub fn describe(class: &str, reason: &str, status: Option<u16>) -> String {
     match status.filter(|status| reason != Reason::Http(*status).to_string()) {
         Some(status) => format!("{reason} ({class}, HTTP {status})"),

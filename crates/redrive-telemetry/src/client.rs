@@ -1,4 +1,4 @@
-//! What the Kafka clients of a worker tell of themselves, and the metrics of that.
+//! Statistics of a worker's Kafka clients, and their metrics.
 
 use std::time::Duration;
 
@@ -8,29 +8,29 @@ use crate::Telemetry;
 use crate::event::TelemetryEvent;
 use crate::metrics::register;
 
-/// A client told its statistics.
+/// A Kafka client reported its statistics.
 #[derive(Clone, Debug)]
 pub struct ClientSampled {
-    /// Which of the worker's clients.
+    /// The client's role in the worker.
     pub client: &'static str,
-    /// Records that are fetched ahead, or not yet delivered.
+    /// The number of records that are prefetched or awaiting delivery.
     pub records: i64,
-    /// Their size.
+    /// The size of those records.
     pub bytes: i64,
-    /// Requests that are not yet sent, or not yet answered.
+    /// The number of requests that are unsent or awaiting a response.
     pub requests: i64,
-    /// Since it last told.
+    /// Round trips since the previous sample.
     pub round_trips: Vec<RoundTrips>,
 }
 
-/// The requests that one broker has answered.
+/// Completed requests to one broker.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RoundTrips {
-    /// Its id, or `coordinator`.
+    /// The broker id, or `coordinator`.
     pub broker: String,
-    /// How many.
+    /// The number of responses.
     pub count: u64,
-    /// All together.
+    /// The sum of the round-trip times.
     pub took: Duration,
 }
 
@@ -63,7 +63,8 @@ impl TelemetryEvent for ClientSampled {
     }
 }
 
-/// Round trips are counters, so that workers add up, and a broker that is gone leaves no time standing.
+/// Round trips are counters, so they can be summed across workers and a removed broker leaves no
+/// stale value.
 #[derive(Debug)]
 pub(super) struct ClientFamilies {
     records: IntGaugeVec,

@@ -1,7 +1,11 @@
-//! What happens, as events that log and count together.
+//! Telemetry events. Each event writes its log lines and updates its metrics.
 //!
-//! ERROR: data at risk, or a person must act. WARN: unexpected, recovered. INFO: life cycle. Nothing per record above
-//! DEBUG; failures are summarised at WARN. Field names are fixed: `pipeline`, `worker`, `partition`, `partitions`, `lane`, `target`, `detail`, ….
+//! ERROR means that data is at risk or an operator must act. WARN is an unexpected condition that
+//! redrive recovers from. INFO covers the lifecycle. Per-record lines are at most DEBUG, and
+//! failures are summarised at WARN.
+//!
+//! Field names are stable: `pipeline`, `worker`, `partition`, `partitions`, `lane`, `target`,
+//! `detail` and so on.
 
 use std::fmt;
 
@@ -46,13 +50,13 @@ pub use worker::{
     TimePassed, WorkerStarted, WorkerStopped,
 };
 
-/// Something that is logged and counted by [`Telemetry::emit`].
+/// An event that [`Telemetry::emit`] logs and counts.
 pub trait TelemetryEvent {
-    /// Logs and counts it.
+    /// Logs the event and updates its metrics.
     fn tell(self, telemetry: &Telemetry);
 }
 
-/// Partitions in a log line: `3, 7`.
+/// Formats partitions for a log line, as in `3, 7`.
 struct Partitions<'a>(&'a [Partition]);
 
 impl fmt::Display for Partitions<'_> {

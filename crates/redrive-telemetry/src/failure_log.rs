@@ -11,18 +11,20 @@ use redrive_core::time::Monotonic;
 /// The shortest time between two summaries.
 const SUMMARY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Handlers can name their own reasons, so there may be any number of kinds. Further kinds only count towards the totals.
+/// Handlers can name their own reasons, so there may be any number of kinds. Further kinds only
+/// count towards the totals.
 const MAX_KINDS: usize = 16;
 
 /// A recovery needs a success, and this long without a failure.
 const MIN_QUIET: Duration = Duration::from_secs(10);
 
-/// Failures that return within this time of a recovery multiply the quiet time, up to this time. Sporadic failures then
-/// become one incident instead of many short ones.
+/// Failures that return within this time of a recovery multiply the quiet time, up to this time.
+/// Sporadic failures then become one incident instead of many short ones.
 const MAX_QUIET: Duration = Duration::from_secs(600);
 const QUIET_FACTOR: u32 = 3;
 
-/// A summary with this many failures, and fewer successes, is an outage: its recovery is logged after [`MIN_QUIET`].
+/// A summary with this many failures, and fewer successes, is an outage: its recovery is logged
+/// after [`MIN_QUIET`].
 const OUTAGE_FAILURES: u64 = 10;
 
 /// A line to log.

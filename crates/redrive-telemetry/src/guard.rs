@@ -1,4 +1,5 @@
-//! The verdicts of a guard, read from committed fates: one that an abort takes back is never counted.
+//! Counts guard verdicts. They are derived from committed fates, so aborted verdicts are never
+//! counted.
 
 use prometheus::IntCounter;
 
@@ -12,7 +13,7 @@ use redrive_topology::model::Pipeline;
 #[derive(Debug)]
 pub(super) struct GuardSeries {
     applied: IntCounter,
-    /// Only a guard that counts defers; what is held under another one is parked.
+    /// Only the `contiguous` guard defers records. Under other guards, held records are parked.
     deferred: Option<IntCounter>,
     duplicate: IntCounter,
     stale: IntCounter,
@@ -29,7 +30,7 @@ impl GuardSeries {
             Guard::Latest(_) => None,
             Guard::Contiguous(_) => Some(verdict("deferred")),
         };
-        // There from the start, so that the first keys are a rise.
+        // Initialise the series to 0, so that the first expired keys show as an increase.
         families.forgotten.with_label_values(&[name]);
         Some(Self {
             applied: verdict("applied"),
@@ -40,7 +41,7 @@ impl GuardSeries {
         })
     }
 
-    /// Counts a fate that is a verdict.
+    /// Counts `fate` if it is a guard verdict.
     pub(super) fn count(&self, fate: &Fate) {
         let series = match &fate.kind {
             FateKind::Emit => Some(&self.applied),

@@ -1,7 +1,8 @@
-//! What redrive tells of itself: logs and metrics, always both, from one event.
+//! Logs, metrics and spans.
 //!
-//! Owns the names of metrics, log lines and their fields. Nothing is logged or counted anywhere else: whatever is
-//! worth it is an event of [`event`], and [`Telemetry::emit`] does the rest. Nothing here decides anything.
+//! This crate defines the metric names, log messages and log fields. Other crates pass an event
+//! from [`event`] to [`Telemetry::emit`], which both logs and counts it. Telemetry never affects
+//! processing.
 
 use std::collections::BTreeSet;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -25,8 +26,9 @@ pub mod metrics;
 mod series;
 pub mod span;
 
-/// What one worker tells: its series are looked up once, so that counting a record is one addition. Shared between
-/// the worker's threads.
+/// The telemetry handle of one worker, shared between the worker's threads.
+///
+/// Metric series are resolved once, so counting a record is a single addition.
 #[derive(Debug)]
 pub struct Telemetry {
     metrics: Metrics,
@@ -38,12 +40,12 @@ pub struct Telemetry {
     series: WorkerSeries,
     guard: Option<GuardSeries>,
     blocked: Mutex<BlockedClock>,
-    /// The lanes and partitions that have a series of their own.
+    /// The partitions and lanes that have a `lost_records_total` series.
     lost: Mutex<BTreeSet<(Partition, Lane)>>,
 }
 
 impl Telemetry {
-    /// For the worker of this number of a pipeline.
+    /// Creates the handle for worker number `worker` of `pipeline`.
     pub fn new(metrics: &Metrics, pipeline: &Pipeline, worker: usize) -> Self {
         let lanes = pipeline
             .policy
@@ -68,12 +70,12 @@ impl Telemetry {
         }
     }
 
-    /// Logs and counts what happened.
+    /// Logs the event and updates its metrics.
     pub fn emit(&self, event: impl event::TelemetryEvent) {
         event.tell(self);
     }
 
-    /// What a person types to accept that these records may be handled once more.
+    /// Returns the command with which an operator accepts that `ranges` may be processed again.
     pub fn resume_command(&self, ranges: &[OffsetRange]) -> String {
         let ranges = ranges
             .iter()
@@ -88,7 +90,8 @@ impl Telemetry {
         self.handler_url.as_deref()
     }
 
-    /// By lane: how many deliveries of this process had a due time, and their lateness in seconds together.
+    /// Returns, per lane, the number of deliveries in this process that had a due time, and their
+    /// total lateness in seconds.
     pub fn lateness(&self) -> impl Iterator<Item = (&str, (u64, f64))> {
         self.lanes.iter().map(|lane| {
             (
@@ -101,7 +104,7 @@ impl Telemetry {
         })
     }
 
-    /// Counts the time in which tasks were blocked until now.
+    /// Adds the blocked time up to `now` to the metrics.
     fn pass(&self, now: Monotonic) {
         for (by, time) in self.blocked_clock().pass(now) {
             if let Some(counter) = self.series.blocked(by) {
@@ -114,12 +117,12 @@ impl Telemetry {
         self.blocked.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The series of a lane; `None` for one that the pipeline does not have.
+    /// Returns the series of a lane, or `None` if the pipeline has no such lane.
     fn lane(&self, lane: Lane) -> Option<&LaneSeries> {
         self.lanes.get(lane.index())
     }
 
-    /// The word of a lane.
+    /// Returns the label of a lane in logs and metrics.
     pub fn lane_label(&self, lane: Lane) -> &str {
         self.lane(lane).map_or("none", |series| &series.label)
     }
@@ -139,7 +142,8 @@ impl Telemetry {
             .insert((partition, lane));
     }
 
-    /// Forgets the series of a partition that left, so that no number stands still here while it moves elsewhere.
+    /// Removes the series of a revoked partition, so that this process does not export stale
+    /// values.
     fn forget(&self, partition: Partition) {
         let mut lost = self.lost.lock().unwrap_or_else(PoisonError::into_inner);
         lost.retain(|(of, lane)| {

@@ -1,6 +1,7 @@
-//! The metrics by their names, and their text form.
+//! Metric definitions and the Prometheus text output.
 //!
-//! Prefix `redrive_`, base units, labels from closed sets: never a key, an offset or the text of an error.
+//! Metrics have the prefix `redrive_` and use base units. Label values come from bounded sets and
+//! never contain a key, an offset or an error message.
 
 use std::collections::{BTreeSet, HashMap};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -15,31 +16,32 @@ use crate::client::ClientFamilies;
 use redrive_core::class::Reason;
 use redrive_topology::model::Topology;
 
-/// Reasons that handlers name are the users' own: at most this many get a series of their own, the rest is `other`.
-/// Otherwise a handler that puts an order number into its reason would bring a monitoring system down.
+/// The maximum number of handler-defined reasons with their own series. The rest are counted as
+/// `other`. Without the limit, a handler that puts an order number in its reason could overload the
+/// monitoring system.
 const MOST_NAMED_REASONS: usize = 100;
 
-/// From a call on the same machine to the longest time limit that is usual.
+/// Buckets from a local call to a typical maximum timeout.
 const CALL_SECONDS: [f64; 13] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 2.5, 5.0, 30.0,
 ];
 
-/// From one turn of the worker's loop to a night without workers.
+/// Buckets from one iteration of the worker loop to an overnight outage.
 const LATENESS_SECONDS: [f64; 12] = [
     0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 1.0, 5.0, 30.0, 300.0, 3600.0, 36_000.0,
 ];
 
-/// From an idle broker beside us to the transaction timeout.
+/// Buckets from an idle local broker to the transaction timeout.
 const TRANSACTION_SECONDS: [f64; 12] = [
     0.001, 0.0025, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25, 0.5, 1.0, 5.0, 10.0,
 ];
 
-/// From one record to a full window of many tasks.
+/// Buckets from one record to the full windows of many tasks.
 const TRANSACTION_RECORDS: [f64; 12] = [
     1.0, 2.0, 5.0, 10.0, 25.0, 50.0, 100.0, 250.0, 500.0, 1000.0, 5000.0, 10_000.0,
 ];
 
-/// From an idle group to a pending transaction that must time out first.
+/// Buckets from an idle group to waiting for an open transaction to time out.
 const RESTORE_SECONDS: [f64; 9] = [0.005, 0.025, 0.1, 0.25, 1.0, 2.5, 10.0, 30.0, 60.0];
 
 /// All metrics of this process; clones share them.
@@ -53,7 +55,8 @@ struct Shared {
     named_reasons: Mutex<BTreeSet<String>>,
 }
 
-/// The metrics with their labels; every one has `app`, and all but those of the process have `pipeline` first.
+/// The metric families. All have the label `app`. All but the process-level ones have `pipeline` as
+/// their first label.
 #[derive(Debug)]
 pub(super) struct Families {
     pub(super) records: IntCounterVec,
@@ -88,7 +91,7 @@ pub(super) struct Families {
 }
 
 impl Metrics {
-    /// The metrics of a process that was started with this topology.
+    /// Creates the metrics for a process started with `topology`.
     pub fn of(topology: &Topology) -> Self {
         let metrics = Self::new(&topology.app);
         let options = Opts::new(
@@ -100,7 +103,7 @@ impl Metrics {
         metrics
     }
 
-    /// Metrics of their own, labelled with the app.
+    /// Creates a new registry whose metrics are labelled with `app`.
     pub fn new(app: &str) -> Self {
         let registry = registry(app);
         let families = Families::new(&registry);
@@ -121,7 +124,8 @@ impl Metrics {
 
     /// All metrics in Prometheus' text format, version 0.0.4.
     pub fn text(&self) -> String {
-        // Metrics that are registered can be written: the encoder fails for families without a name or a series.
+        // The encoder only fails for families without a name or a series, and `gather` returns none
+        // of those.
         TextEncoder::new()
             .encode_to_string(&self.0.registry.gather())
             .unwrap_or_default()
@@ -131,7 +135,7 @@ impl Metrics {
         &self.0.families
     }
 
-    /// The label of a reason.
+    /// Returns the label value for `reason`.
     pub(super) fn reason_label(&self, reason: &Reason) -> String {
         let word = reason.to_string();
         let Reason::Named(_) = reason else {

@@ -1,4 +1,4 @@
-//! The series of one worker, looked up once.
+//! Pre-resolved metric series of one worker.
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
@@ -55,12 +55,10 @@ impl LaneSeries {
         }
     }
 
-    /// Deliveries that ended well.
     pub(super) const fn succeeded(&self) -> &IntCounter {
         &self.succeeded
     }
 
-    /// Records that were dropped.
     pub(super) const fn dropped(&self, why: Dropped) -> &IntCounter {
         let [duplicate, stale, withdrawn] = &self.dropped;
         match why {
@@ -70,7 +68,6 @@ impl LaneSeries {
         }
     }
 
-    /// Deliveries that ended with a failure of this class.
     pub(super) const fn failed(&self, class: Class) -> &IntCounter {
         let [permanent, transient, throttled, unknown, poison] = &self.failed;
         match class {
@@ -83,7 +80,7 @@ impl LaneSeries {
     }
 }
 
-/// The series of a worker that belong to no lane.
+/// The series of a worker that are not per lane.
 #[derive(Debug)]
 pub(super) struct WorkerSeries {
     pub(super) executions: Executions,
@@ -96,7 +93,7 @@ pub(super) struct WorkerSeries {
 impl WorkerSeries {
     pub(super) fn new(metrics: &Metrics, pipeline: &str) -> Self {
         let families = metrics.families();
-        // There from the start with 0, so that the first of each is a rise that an alert sees.
+        // Initialise the series to 0, so that alerts see the first event as an increase.
         for cause in RemakeCause::ALL {
             families
                 .producer_reinits
@@ -138,7 +135,7 @@ impl WorkerSeries {
         }
     }
 
-    /// Seconds in which tasks could not go on because of this.
+    /// Returns the counter of seconds blocked by `by`.
     pub(super) fn blocked(&self, by: BlockedBy) -> Option<&Counter> {
         self.blocked.get(by.index())
     }
@@ -173,7 +170,7 @@ impl Executions {
         }
     }
 
-    /// The times of executions that ended like this one.
+    /// Returns the duration histogram for this kind of outcome.
     pub(super) const fn of(&self, outcome: &Outcome) -> &Histogram {
         match outcome {
             Outcome::Done(_) => &self.done,
@@ -216,8 +213,10 @@ impl Transactions {
     }
 }
 
-/// How many tasks a worker has in each state. The workers of a pipeline share the gauges, so each adds what changed
-/// and, when it ends, takes away what it added.
+/// The number of a worker's tasks in each state.
+///
+/// The workers of a pipeline share the gauges. Each worker adds its own delta, and subtracts its
+/// total when dropped.
 #[derive(Debug)]
 pub(super) struct TaskGauges([(IntGauge, AtomicI64); TaskState::ALL.len()]);
 
@@ -232,7 +231,7 @@ impl TaskGauges {
         Self(TaskState::ALL.map(|state| (gauge(state), AtomicI64::new(0))))
     }
 
-    /// This worker now has so many tasks in a state.
+    /// Sets this worker's number of tasks in `state`.
     pub(super) fn set(&self, state: TaskState, count: usize) {
         let [restoring, running, leaving] = &self.0;
         let (gauge, mine) = match state {

@@ -1,7 +1,8 @@
-//! Spans: one for each call of the handler.
+//! Creates one span per handler call.
 //!
-//! Owns their ids, names, attributes and links. Ids are derived from what a record carries through the tiers anyway, so a
-//! process links to the span of another without a further header. Nothing of a key, a value or an answer gets into a span.
+//! Span ids are derived from data that a record already carries through the tiers, so one process
+//! can link to another's span without an extra header. Spans never contain keys, values or response
+//! bodies.
 
 use std::sync::Arc;
 use std::time::{SystemTime, UNIX_EPOCH};
@@ -27,19 +28,19 @@ mod export;
 pub use export::Export;
 use export::Queue;
 
-/// Makes the spans of one pipeline.
+/// Creates the spans of one pipeline.
 #[derive(Debug)]
 pub struct Tracer {
     queue: Arc<Queue>,
     pipeline: Arc<Pipeline>,
-    /// Two pipelines that read the same record have different ids.
+    /// Gives different ids to two pipelines that read the same record.
     seed: u64,
     sampler: Sampler,
     parent_based: bool,
     now: fn() -> SystemTime,
 }
 
-/// What the handler is called for.
+/// The kind of handler call.
 #[derive(Clone, Copy, Debug)]
 pub enum Call {
     Execution,
@@ -65,8 +66,10 @@ impl Tracer {
         }
     }
 
-    /// Begins the span of a call, if its trace is sampled. Then `delivery` gets a copy of its envelope with that span as its
-    /// context; the core's, which retries and dead letters are written from, stays as it is (G7).
+    /// Starts the span of a call if its trace is sampled.
+    ///
+    /// `delivery` then gets a copy of its envelope with the span as its trace context. The engine's
+    /// envelope is unchanged, because retries and dead letters are written from it (G7).
     pub fn begin(self: &Arc<Self>, call: Call, delivery: &mut Delivery) -> Option<Box<Span>> {
         let envelope = &*delivery.envelope;
         let parent = TraceContext::of(&envelope.foreign);
@@ -79,7 +82,7 @@ impl Tracer {
         let began = (self.now)();
         let number = match call {
             Call::Execution => envelope.life.executions.into(),
-            // Nobody counts them, and nothing links to them.
+            // Verifications have no counter, and no span links to them.
             Call::Verification => began
                 .duration_since(UNIX_EPOCH)
                 .unwrap_or_default()
@@ -105,7 +108,7 @@ impl Tracer {
         }))
     }
 
-    /// The same for every call of a record, in every process.
+    /// Makes the sampling decision, which is the same for every call of a record in every process.
     fn samples(&self, parent: Option<&TraceContext>, trace_id: u128) -> bool {
         if let Some(parent) = parent.filter(|_| self.parent_based) {
             return parent.flags & TraceContext::SAMPLED != 0;
@@ -132,7 +135,8 @@ impl Tracer {
         xxh3_128_with_seed(parts.map(i64::to_be_bytes).as_flattened(), self.seed).max(1)
     }
 
-    /// With the time of the first attempt: a record that is read from the source once more gets new ids.
+    /// Includes the time of the first attempt, so a record that is re-read from the source gets new
+    /// ids.
     fn span_id(&self, envelope: &Envelope, number: u128) -> u64 {
         let first = envelope
             .life
@@ -147,7 +151,8 @@ impl Tracer {
     }
 }
 
-/// A call that runs. It ends when it is dropped, with or without an answer: the handler's own spans need their parent.
+/// The span of a running call. It ends when dropped, even without a result, because the handler's
+/// own spans need their parent.
 #[derive(Debug)]
 pub struct Span {
     tracer: Arc<Tracer>,
@@ -161,7 +166,7 @@ pub struct Span {
 }
 
 impl Span {
-    /// Ends that of an execution.
+    /// Ends the span of an execution.
     pub fn handled(mut self, outcome: &Outcome) {
         let rules = &self.tracer.pipeline.policy.failure.rules;
         (self.result, self.failure) = match outcome {
@@ -170,7 +175,7 @@ impl Span {
         };
     }
 
-    /// Ends that of a verification.
+    /// Ends the span of a verification.
     pub fn verified(mut self, finding: &VerifyResult) {
         let rules = &self.tracer.pipeline.policy.failure.rules;
         (self.result, self.failure) = match finding {

@@ -1,4 +1,4 @@
-//! Whom redrive trusts when it calls by HTTPS: handlers, collectors of spans, schema registries.
+//! TLS client configuration for HTTPS calls to handlers, span collectors and schema registries.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -11,16 +11,16 @@ use rustls_platform_verifier::Verifier;
 
 use redrive_topology::text_file;
 
-/// The authorities that a client believes.
+/// The certificate authorities that a client trusts.
 #[derive(Clone, Copy, Debug)]
 pub enum Trust<'a> {
-    /// None: it calls by plain HTTP, which a machine without any can do too.
+    /// No authorities. Used for plain HTTP, which must work on a machine without a trust store.
     Nobody,
-    /// The system's, and those of a file in PEM form.
+    /// The system trust store, plus the authorities in an optional PEM file.
     System(Option<&'a Path>),
 }
 
-/// Why there is no TLS; the topology or the machine must be put right.
+/// TLS could not be configured. The topology or the machine needs fixing.
 #[derive(Debug, thiserror::Error)]
 pub enum TlsError {
     #[error("ca-file `{}` cannot be used: {why}", path.display())]
@@ -29,9 +29,9 @@ pub enum TlsError {
     Library(#[from] rustls::Error),
 }
 
-/// The settings of a client without a certificate of its own.
+/// Builds a client configuration without a client certificate.
 pub fn client(trust: Trust<'_>) -> Result<ClientConfig, TlsError> {
-    // The one that the program has chosen, if it has.
+    // Prefer the provider that the application has installed.
     let provider = CryptoProvider::get_default()
         .cloned()
         .unwrap_or_else(|| Arc::new(ring::default_provider()));
@@ -42,7 +42,8 @@ pub fn client(trust: Trust<'_>) -> Result<ClientConfig, TlsError> {
         Trust::System(ca_file) => {
             let further = ca_file.map(authorities).transpose()?.unwrap_or_default();
             let system = Verifier::new_with_extra_roots(further, provider)?;
-            // The only way to any verifier but the built-in one; this one checks chain and name as the system does.
+            // `dangerous()` is the only way to set a custom verifier. This one checks the chain and
+            // the host name as the platform does.
             builder
                 .dangerous()
                 .with_custom_certificate_verifier(Arc::new(system))

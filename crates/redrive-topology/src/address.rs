@@ -1,4 +1,4 @@
-//! Addresses: brokers, the listener, the handler's URL.
+//! Parses broker addresses, listen addresses and URLs.
 
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -6,10 +6,12 @@ use crate::code::Code;
 use crate::parser::{Read, Reading};
 use crate::value::{From, Told};
 
-/// The values of `security.protocol`, which brokers and cloud consoles print in front of an address.
+/// The values of `security.protocol`, which brokers and cloud consoles print in front of an
+/// address.
 const SECURITY_PROTOCOLS: [&str; 4] = ["PLAINTEXT", "SSL", "SASL_PLAINTEXT", "SASL_SSL"];
 
-/// Brokers as `host:port`, separated by commas or line ends. A prefix such as `SASL_SSL://` must agree with `security_protocol`.
+/// Parses a list of `host:port`, separated by commas or newlines. A prefix such as `SASL_SSL://`
+/// must match `security_protocol`.
 pub(crate) fn brokers(
     reading: &Reading<'_>,
     told: &Told,
@@ -58,7 +60,7 @@ pub(crate) fn brokers(
     }
 }
 
-/// The one parser of addresses to listen at: `0.0.0.0:9400`, `localhost:9400`, or `:9400` for every IPv4 interface.
+/// Parses a listen address: `0.0.0.0:9400`, `localhost:9400`, or `:9400` for all IPv4 interfaces.
 pub fn parse_listener(text: &str) -> Result<SocketAddr, &'static str> {
     let text = text.trim();
     let text = text
@@ -81,7 +83,7 @@ pub fn parse_listener(text: &str) -> Result<SocketAddr, &'static str> {
     }
 }
 
-/// Where to listen.
+/// Parses a listen address, and reports a diagnostic if it is invalid.
 pub(crate) fn listener(reading: &Reading<'_>, told: &Told) -> Read<SocketAddr> {
     parse_listener(&told.text).map_err(|cause| {
         let message = format!("{told} is not an address to listen at: {cause}");
@@ -90,7 +92,7 @@ pub(crate) fn listener(reading: &Reading<'_>, told: &Told) -> Read<SocketAddr> {
     })
 }
 
-/// What is at a URL, in the words of diagnostics.
+/// Describes the service behind a URL in diagnostics.
 pub(crate) struct Peer {
     name: &'static str,
     example: &'static str,
@@ -114,12 +116,12 @@ pub(crate) const REGISTRY: Peer = Peer {
     secrets: "take them from outside, in `auth`",
 };
 
-/// Where a handler is.
+/// Validates the URL of a handler.
 pub(crate) fn url(reading: &Reading<'_>, told: &Told) -> Read<String> {
     url_of(reading, told, &HANDLER)
 }
 
-/// Where to POST. A URL that may hold a password is not shown.
+/// Validates the URL of `peer`. A URL that may contain a password is hidden in diagnostics.
 pub(crate) fn url_of(reading: &Reading<'_>, told: &Told, peer: &Peer) -> Read<String> {
     let text = told.text.as_str();
     let rest = ["http://", "https://"]
@@ -177,7 +179,8 @@ fn is_host(text: &str) -> bool {
         Some(address) => address.parse::<std::net::Ipv6Addr>().is_ok(),
         None => {
             let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '-' | '_');
-            // A name that ends in a number is an address (<https://url.spec.whatwg.org/#ends-in-a-number-checker>).
+            // A name that ends in a number is an address
+            // (<https://url.spec.whatwg.org/#ends-in-a-number-checker>).
             let last = text
                 .rsplit('.')
                 .find(|label| !label.is_empty())

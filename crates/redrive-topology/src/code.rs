@@ -1,10 +1,10 @@
-//! The codes of diagnostics: stable words that scripts and documents may name.
+//! Diagnostic codes: stable identifiers that scripts and documentation can rely on.
 
 use std::fmt;
 
 macro_rules! codes {
     ($($(#[$doc:meta])* $name:ident = $word:literal,)+) => {
-        /// What kind of problem a diagnostic tells. The word of a code never changes its meaning.
+        /// The kind of problem that a diagnostic reports. The meaning of a code never changes.
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
         #[non_exhaustive]
         pub enum Code {
@@ -15,7 +15,7 @@ macro_rules! codes {
             /// Every code.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// The word, as it is printed: `unknown-key`.
+            /// Returns the code as printed, such as `unknown-key`.
             pub const fn as_str(self) -> &'static str {
                 match self {
                     $(Self::$name => $word,)+
@@ -32,127 +32,128 @@ codes! {
     FileUnreadable = "file-unreadable",
     /// An environment variable without a default is not set, or is not text.
     VariableUnset = "variable-unset",
-    /// A key that no table of this name has.
+    /// The table has no such key.
     UnknownKey = "unknown-key",
-    /// A key that must be there is not.
+    /// A required key is missing.
     MissingKey = "missing-key",
-    /// A value of another type than the key takes.
+    /// A value has the wrong type.
     WrongType = "wrong-type",
-    /// A word that is not in the list the key takes.
+    /// A value is not one of the key's allowed values.
     UnknownWord = "unknown-word",
-    /// A number or a time beyond its bounds.
+    /// A number or a duration is out of range.
     OutOfRange = "out-of-range",
-    /// A time that is not like `"5s"`.
+    /// An invalid duration. A valid one is `"5s"`.
     BadDuration = "bad-duration",
-    /// A size that is not like `"64MiB"`.
+    /// An invalid size. A valid one is `"64MiB"`.
     BadSize = "bad-size",
-    /// A rate that is not like `"900/s"`.
+    /// An invalid rate. A valid one is `"900/s"`.
     BadRate = "bad-rate",
-    /// A point in time that cannot be read, or has no time zone.
+    /// A timestamp is invalid or has no time zone.
     BadTime = "bad-time",
-    /// A name of app, pipeline, group, handler or output that cannot be one.
+    /// An invalid app, pipeline, group, handler or output name.
     BadName = "bad-name",
-    /// A topic name that Kafka refuses.
+    /// An invalid Kafka topic name.
     BadTopicName = "bad-topic-name",
-    /// A header that HTTP or Kafka cannot carry.
+    /// A header that is invalid in HTTP or Kafka.
     BadHeader = "bad-header",
-    /// A header that is redrive's own to set.
+    /// A header that is reserved for redrive.
     ReservedHeader = "reserved-header",
-    /// A place in a value that is no JSON pointer.
+    /// An invalid JSON pointer or path.
     BadPointer = "bad-pointer",
-    /// A reason that is not a word, or is one of redrive's own.
+    /// A failure reason is malformed or reserved.
     BadReason = "bad-reason",
-    /// A network address that is none.
+    /// An invalid network address.
     BadAddress = "bad-address",
-    /// Operations that anybody on the network could use.
+    /// The admin API would be exposed to the network without authentication.
     NeedsTokens = "needs-tokens",
-    /// A URL that cannot be called.
+    /// An invalid URL.
     BadUrl = "bad-url",
     /// A pipeline without a handler.
     NoHandler = "no-handler",
     /// A pipeline with more than one handler.
     TwoHandlers = "two-handlers",
-    /// Named outputs of a handler that cannot name one.
+    /// Named outputs are configured for a handler that is not written in Rust.
     OutputsNeedRust = "outputs-need-rust",
-    /// A header of the request that is given twice.
+    /// A request header is configured twice.
     HeaderTwice = "header-twice",
-    /// A tier that is in the ladder already.
+    /// A tier occurs twice in the retry schedule.
     TierRepeated = "tier-repeated",
     /// A tier that is shorter than the one before it.
     TierNotRising = "tier-not-rising",
     /// A deadline that ends before the first tier does.
     DeadlineTooShort = "deadline-too-short",
-    /// A tier of a rule that the pipeline's ladder does not have.
+    /// A rule uses a tier that is not in the pipeline's retry schedule.
     NoSuchTier = "no-such-tier",
-    /// Tiers of a rule whose class never waits.
+    /// A rule has tiers, but its class is never retried.
     TiersUnused = "tiers-unused",
-    /// `due` or `verify`, and no tier to wait in.
+    /// `due` or `verify` is set, but there are no tiers.
     NeedsTiers = "needs-tiers",
-    /// A rule that does not say which failures it is for.
+    /// A failure rule has no condition.
     RuleWithoutCondition = "rule-without-condition",
-    /// A rule that no failure gets to.
+    /// A failure rule can never match.
     RuleNeverMatches = "rule-never-matches",
-    /// A rule by business code, and nothing that says where an answer has one.
+    /// A rule matches on a business code, but `handler.http.code` is not set.
     NeedsCode = "needs-code",
-    /// A rule that would repeat a value that cannot be decoded.
+    /// A rule would retry a value that cannot be decoded.
     DecodeIsFinal = "decode-is-final",
-    /// A status that has two meanings for `verify`.
+    /// A status occurs in two lists of `verify`.
     StatusTwice = "status-twice",
-    /// Two answers to what follows an unknown outcome.
+    /// Both `retry.unknown` and `verify` are set.
     UnknownWithVerify = "unknown-with-verify",
-    /// A group, or a share of a site, without a rate.
+    /// `limits.group` or `limits.site-share` is set without a rate.
     NeedsRate = "needs-rate",
     /// Pipelines of one group that disagree on its rate.
     GroupDiffers = "group-differs",
-    /// A wait whose cap is below its base.
+    /// The backoff cap is less than its base.
     CapBelowBase = "cap-below-base",
-    /// A transaction that may outlive its session.
+    /// The transaction timeout is not shorter than the session timeout.
     TransactionTimeout = "transaction-timeout",
-    /// A session timeout where the brokers have it.
+    /// A session timeout is set although the brokers control it.
     SessionOfBrokers = "session-of-brokers",
-    /// More replicas must agree than there are.
+    /// `min-isr` is greater than `replication`.
     MinIsr = "min-isr",
-    /// A client property that carries a guarantee.
+    /// A client property that redrive's guarantees depend on is overridden.
     ForbiddenProperty = "forbidden-property",
-    /// A secret that stands in the file itself.
+    /// A secret is written in plain text in the file.
     SecretInClear = "secret-in-clear",
-    /// A guard, and nothing that says where versions stand.
+    /// A guard has no version source.
     GuardWithoutVersion = "guard-without-version",
-    /// A key that a guard alone looks at, without one.
+    /// A key that requires a guard is set without one.
     NeedsGuard = "needs-guard",
-    /// A version that counts on from the applied one where no guard knows it.
+    /// `tombstone-without-version = "next"` is set without the `latest` guard.
     NextNeedsLatest = "next-needs-latest",
-    /// What is equal to the applied version, where a guard counts versions and asks no such thing.
+    /// `equal` is set with the `contiguous` guard, which ignores it.
     EqualNeedsLatest = "equal-needs-latest",
-    /// A key that counted versions alone look at, without a guard that counts.
+    /// A key that requires the `contiguous` guard is set without it.
     NeedsContiguous = "needs-contiguous",
-    /// Records held by arrival where they are held by version.
+    /// `while-retrying = "park"` is combined with the `contiguous` guard.
     ParkWithContiguous = "park-with-contiguous",
-    /// A key that says something of held records where none are held.
+    /// A key for held records is set, but the pipeline holds none.
     NeedsHolding = "needs-holding",
-    /// Versions that must follow each other, and no tier for one that fails.
+    /// The `contiguous` guard is set, but there are no tiers.
     ContiguousNeedsTiers = "contiguous-needs-tiers",
-    /// Keys that would be forgotten while a retry or a replay of theirs may still come.
+    /// Keys would expire while a retry or a replay can still arrive.
     ForgetsTooSoon = "forgets-too-soon",
-    /// A place in values, or a `body`, that does not go with what `decode` says.
+    /// A value path or `body` does not match `decode`.
     NeedsDecode = "needs-decode",
-    /// A format or an encoding with schemas, and no `[schema-registry]`.
+    /// A format or encoding uses schemas, but there is no `[schema-registry]`.
     NeedsRegistry = "needs-registry",
-    /// A schema that cannot be read.
+    /// An invalid schema.
     BadSchema = "bad-schema",
-    /// A key of payloads that does nothing beside the others.
+    /// A payload key has no effect in this configuration.
     NoEffect = "no-effect",
-    /// A key of the order that may be on several partitions, or the promise that none is without such a key.
+    /// `co-partitioned` is missing for an ordering key taken from the value, or is set without such
+    /// a key.
     CoPartitioned = "co-partitioned",
     /// Two pipelines, or two lanes, that would share a topic.
     TopicCollision = "topic-collision",
     /// A pipeline that writes to its own source.
     OutputIsSource = "output-is-source",
-    /// Stale records that would go among the results.
+    /// The stale output topic is also a regular output.
     StaleIsOutput = "stale-is-output",
-    /// A topic that redrive owns, used as a source or an output.
+    /// An internal topic is used as a source or an output.
     OwnTopic = "own-topic",
-    /// Pipelines that feed each other in a circle.
+    /// The sources and outputs of pipelines form a cycle.
     TopicCycle = "topic-cycle",
 }
 

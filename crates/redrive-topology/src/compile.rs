@@ -1,4 +1,4 @@
-//! Text to [`Topology`], with every problem at once.
+//! Compiles TOML text into a [`Topology`], reporting all problems in one pass.
 
 use std::fmt::Display;
 use std::path::Path;
@@ -27,18 +27,20 @@ use crate::text_file;
 use crate::toml_size;
 use crate::topics::{self, AppTopics};
 
-/// As much as a Kubernetes ConfigMap holds.
+/// The size limit of a Kubernetes ConfigMap.
 const LARGEST_FILE: u64 = 1 << 20;
 /// Each pipeline has its own Kafka clients and threads, so a process runs out of those long before.
 const MOST_PIPELINES: usize = 500;
-/// In a larger file only the first syntax error is reported: a file that is no TOML has one every few bytes.
+/// For larger files only the first syntax error is reported, because a file that is not TOML has
+/// one every few bytes.
 const RECOVERED_UP_TO: usize = 64 << 10;
 
 impl Topology {
-    /// Compiles the text of a topology file; `file` is its name in diagnostics.
+    /// Compiles the text of a topology file. `file` is its name in diagnostics.
     ///
     /// # Errors
-    /// The problems that the text alone shows, sorted by place. What compiles is valid as a whole.
+    ///
+    /// Returns the problems that can be detected without a broker, sorted by position.
     pub fn compile(
         text: &str,
         file: &str,
@@ -58,7 +60,7 @@ impl Topology {
         toml_size::check(text).map_err(|error| unreadable(file, &error))?;
         let mut reading = Reading::new(text, file, environment);
         let topology = match DeTable::parse(text) {
-            // What a broken file means is anybody's guess: more problems would be made up.
+            // Skip validation after a syntax error: it would report spurious problems.
             Err(first) => {
                 if text.len() <= RECOVERED_UP_TO {
                     for error in DeTable::parse_recoverable(text)
@@ -80,15 +82,17 @@ impl Topology {
         reading.finish(topology)
     }
 
-    /// Compiles a topology file.
+    /// Reads and compiles a topology file.
     ///
     /// # Errors
-    /// As [`Topology::compile`]; also where the file cannot be read, or is neither UTF-8 nor UTF-16.
+    ///
+    /// Fails like [`Topology::compile`], and also if the file cannot be read or is neither UTF-8
+    /// nor UTF-16.
     pub fn load(file: &Path, environment: &dyn Environment) -> Result<Self, Diagnostics> {
         Self::load_as(file, environment, None)
     }
 
-    /// As [`Topology::load`]; `edition` overrides that of the file.
+    /// Like [`Topology::load`], but `edition` overrides the file's edition.
     pub fn load_as(
         file: &Path,
         environment: &dyn Environment,

@@ -1,4 +1,4 @@
-//! What pipelines must not be to each other: sharers of a topic, or links of a circle.
+//! Detects topic collisions and cycles between pipelines.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
@@ -9,7 +9,7 @@ use crate::pipeline::Draft;
 use crate::topics::{AppTopics, Named};
 use redrive_core::position::TopicName;
 
-/// Tells every problem between pipelines, and between the topics of one.
+/// Reports conflicts between pipelines, and between the topics of one pipeline.
 pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], shared: Option<&AppTopics>) {
     if let Some(AppTopics {
         audit,
@@ -39,7 +39,7 @@ fn metric_name(topic: &TopicName) -> String {
     topic.as_str().replace('.', "_")
 }
 
-/// No pipeline uses a topic of the app, which tells `what`.
+/// Reports pipelines that use the app-level topic `shared`. `what` describes its contents.
 fn check_shared(reading: &Reading<'_>, drafts: &[Draft], shared: &TopicName, what: &str) {
     for draft in drafts {
         let written = draft.written().map(|(_, topic)| topic);
@@ -55,7 +55,7 @@ fn check_shared(reading: &Reading<'_>, drafts: &[Draft], shared: &TopicName, wha
     }
 }
 
-/// The owner of each topic that redrive owns.
+/// Reports collisions between internal topics, and returns the owner of each.
 fn check_own<'a>(reading: &Reading<'_>, drafts: &'a [Draft]) -> BTreeMap<String, &'a Draft> {
     let mut owners: BTreeMap<String, (&Draft, &Named)> = BTreeMap::new();
     for draft in drafts {
@@ -88,7 +88,7 @@ fn check_own<'a>(reading: &Reading<'_>, drafts: &'a [Draft]) -> BTreeMap<String,
         .collect()
 }
 
-/// Sources and outputs must not be topics that redrive owns, nor each other.
+/// Checks that no source or output is an internal topic, and that they differ from each other.
 fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Draft>) {
     let source = draft.source.as_ref().ok();
     let used = source.map(|topic| ("source", topic)).into_iter();
@@ -123,7 +123,7 @@ fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Dr
     }
 }
 
-/// Tells each circle once, at its first pipeline.
+/// Reports each cycle once, at its first pipeline.
 fn check_circles(reading: &Reading<'_>, drafts: &[Draft]) {
     for (index, first) in drafts.iter().enumerate() {
         let (Some(rest), Ok(home)) = (drafts.get(index..), &first.source) else {
@@ -138,7 +138,8 @@ fn check_circles(reading: &Reading<'_>, drafts: &[Draft]) {
     }
 }
 
-/// The shortest way from a pipeline to its own source through at least one other of `rest`, and its first output.
+/// Finds the shortest path from a pipeline back to its own source through at least one other
+/// pipeline of `rest`. Returns the path and its first output.
 fn way_back<'a>(first: &'a Draft, rest: &'a [Draft], home: &Named) -> Option<(String, &'a Named)> {
     let mut seen = BTreeSet::from([home.name.as_str()]);
     let mut open = VecDeque::new();

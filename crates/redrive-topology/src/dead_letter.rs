@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME.dead-letter]`.
+//! Parses `[pipeline.NAME.dead-letter]`.
 
 use std::time::Duration;
 
@@ -14,7 +14,6 @@ use redrive_core::mask::Mask;
 use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::record::HeaderName;
 
-/// Reads the table.
 pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
     let (section, usual) = (
         pipeline.section(reading, "dead-letter", keys::DEAD_LETTER),
@@ -90,7 +89,8 @@ fn mask(reading: &Reading<'_>, items: &[Field<'_>]) -> Mask {
     mask
 }
 
-/// The steps of a JSONPath after its `$`: `.name`, `['name']`, `[0]` and `[*]`. `None` for filters, slices and inner `..`.
+/// The steps of a JSONPath after its `$`: `.name`, `['name']`, `[0]` and `[*]`. `None` for filters,
+/// slices and inner `..`.
 fn json_path_steps(mut path: &str) -> Option<Vec<&str>> {
     let mut steps = Vec::new();
     while !path.is_empty() {

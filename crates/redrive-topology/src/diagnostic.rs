@@ -1,18 +1,18 @@
-//! What is wrong with a topology file, said so that it can be mended at once.
+//! Diagnostics for topology files.
 //!
-//! Owns the form of diagnostics: code, place, message, hint, and the line of the file with a caret under the value.
-//! Which problems there are is decided where the keys are read.
+//! A diagnostic has a code, a position, a message, a hint and a source excerpt with carets under
+//! the value. The modules that parse the keys decide what is a problem.
 
 use std::fmt;
 use std::ops::Range;
 
 use crate::code::Code;
 
-/// The most problems of one file that are reported.
+/// The maximum number of problems reported for one file.
 pub const MOST_SHOWN: usize = 25;
-/// The most characters of a message or a hint.
+/// The maximum length of a message or a hint, in characters.
 const LONGEST_MESSAGE: usize = 400;
-/// The most characters of a line that are shown, and how many of them stand before the caret.
+/// The maximum width of an excerpt, and how many of its characters precede the caret.
 const WIDEST_EXCERPT: usize = 160;
 const LEAD: usize = 60;
 
@@ -20,22 +20,22 @@ const LEAD: usize = 60;
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct Diagnostic {
-    /// What kind of problem.
+    /// The kind of problem.
     pub code: Code,
-    /// The file, as it was named.
+    /// The file name, as given by the caller.
     pub file: String,
-    /// The line, from 1.
+    /// The 1-based line number.
     pub line: usize,
-    /// The column, from 1, in characters.
+    /// The 1-based column, in characters.
     pub column: usize,
-    /// What is wrong, with the values.
+    /// The description of the problem.
     pub message: String,
-    /// What to do.
+    /// A suggested fix.
     pub hint: Option<String>,
     excerpt: Option<Excerpt>,
 }
 
-/// The line of the file, and which of its characters are meant.
+/// A source line and its highlighted range.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Excerpt {
     line: String,
@@ -43,7 +43,7 @@ struct Excerpt {
     marked: usize,
 }
 
-/// A problem as it was found: without its place in lines and columns.
+/// A diagnostic with a byte range that is not yet resolved to a line and column.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct Found {
     pub(crate) start: usize,
@@ -67,7 +67,7 @@ impl Diagnostic {
         }
     }
 
-    /// A problem at its place in `text`; characters in the `hidden` ranges are not shown.
+    /// Resolves a diagnostic's position in `text`. Characters in the `hidden` ranges are masked.
     pub(crate) fn placed(found: Found, file: &str, text: &str, hidden: &[Range<usize>]) -> Self {
         let start = floor(text, found.start);
         let head = text.get(..start).unwrap_or_default();
@@ -119,7 +119,8 @@ impl Diagnostic {
     }
 }
 
-/// A message of a readable length, for a terminal. The middle goes, since the cause follows the value.
+/// Truncates a message and replaces its control characters. The middle is removed, because the
+/// cause comes after the value.
 pub fn shortened(message: &str) -> String {
     let characters = message.chars().map(printable);
     let excess = message.chars().count().saturating_sub(LONGEST_MESSAGE);
@@ -135,7 +136,8 @@ pub fn shortened(message: &str) -> String {
         .collect()
 }
 
-/// A hint for a syntax error in `span`, where that has a character that a web page or a word processor leaves behind.
+/// Returns a hint if the syntax error in `span` is at a character typically pasted from a web page
+/// or a word processor.
 pub fn pasted_character(text: &str, span: &Range<usize>) -> Option<&'static str> {
     let rest = text.get(span.start..)?.char_indices();
     // An error without a width points at the character that follows it.
@@ -159,7 +161,7 @@ fn printable(character: char) -> char {
     }
 }
 
-/// The last border of a character at or before `at`.
+/// Returns the last character boundary at or before `at`.
 fn floor(text: &str, at: usize) -> usize {
     let at = at.min(text.len());
     (0..=at)
@@ -175,7 +177,7 @@ impl fmt::Display for Diagnostic {
         let gutter = " ".repeat(number.len());
         write!(f, "{gutter}--> {}:{}:{}", self.file, self.line, self.column)?;
         if let Some(excerpt) = &self.excerpt {
-            // Tabs are repeated, so that the caret stands under its value however wide they are shown.
+            // Copy tabs, so that the caret lines up at any tab width.
             let pad: String = excerpt
                 .line
                 .chars()
@@ -197,7 +199,7 @@ impl fmt::Display for Diagnostic {
     }
 }
 
-/// The problems of a topology file, sorted by place: at least one, and at most 25.
+/// Between 1 and 25 problems of a topology file, sorted by position.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostics {
     file: String,
@@ -221,7 +223,7 @@ impl Diagnostics {
         self.is_truncated
     }
 
-    /// The problems, sorted by place.
+    /// Iterates over the problems, sorted by position.
     pub fn iter(&self) -> std::slice::Iter<'_, Diagnostic> {
         self.list.iter()
     }

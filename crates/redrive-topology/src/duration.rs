@@ -1,5 +1,5 @@
-//! The one parser of durations: `250ms`, `1h30m`, `1.5 s`, `7d 5s`, `PT5S`. Names use one canonical form,
-//! [`redrive_core::time::in_words`].
+//! Parses durations such as `250ms`, `1h30m`, `1.5 s`, `7d 5s` and `PT5S`. Names use the canonical
+//! form of [`redrive_core::time::in_words`].
 
 use std::time::Duration;
 
@@ -13,25 +13,25 @@ const UNITS: [(&str, u64); 5] = [
     ("s", 1_000),
     ("ms", 1),
 ];
-/// Units of which jiff takes no fraction, in hours.
+/// Units for which jiff accepts no fraction, in hours.
 const LONG_UNITS: [(&[&str], u32); 2] = [
     (&["d", "day", "days"], 24),
     (&["w", "wk", "wks", "week", "weeks"], 7 * 24),
 ];
 
-/// Why a text with a comma between digits is no number.
+/// The error message for a comma between digits.
 pub(super) const COMMA: &str =
     "a comma may mark decimals or thousands; use a point for decimals, and no thousands separator";
 
-/// A text that is not a duration.
+/// The error returned for an invalid duration.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("`{text}` is not a duration: {}", read(text).err().map_or("", Flaw::cause))]
 pub struct BadDuration {
-    /// The text.
+    /// The invalid input.
     pub text: String,
 }
 
-/// Why a text is not a duration.
+/// The reason why a duration is invalid.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Flaw {
     Malformed,
@@ -61,17 +61,19 @@ impl Flaw {
     }
 }
 
-/// Reads a duration: numbers with units, largest first, or ISO 8601. A day has 24 hours.
+/// Parses a duration: numbers with units, largest first, or ISO 8601. A day has 24 hours.
 ///
 /// # Errors
-/// Where the text is no duration, is ambiguous, or is not a whole number of milliseconds below 2^64.
+///
+/// Fails if the text is malformed, is ambiguous, or is not a whole number of milliseconds below
+/// 2^64.
 pub fn parse(text: &str) -> Result<Duration, BadDuration> {
     read(text).map_err(|_| BadDuration {
         text: text.to_owned(),
     })
 }
 
-/// As [`parse`], for a caller that must not repeat the text.
+/// Like [`parse`], but the error does not contain the input.
 pub fn read(text: &str) -> Result<Duration, Flaw> {
     let text = text.trim();
     if let Some(duration) = canonical(text) {
@@ -123,7 +125,7 @@ pub(super) const fn is_decimal(character: char) -> bool {
     character.is_ascii_digit() || character == '.'
 }
 
-/// One whole number and one unit. This reaches further than jiff's 20,000 years.
+/// Parses one integer and one unit. This supports durations beyond jiff's 20,000 years.
 fn canonical(text: &str) -> Option<Duration> {
     let (number, unit) =
         text.split_at_checked(text.bytes().take_while(u8::is_ascii_digit).count())?;

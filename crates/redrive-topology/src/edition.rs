@@ -1,4 +1,4 @@
-//! Editions, and the one table of the defaults that differ between them. Every default here also has its own key.
+//! Editions and the defaults that differ between them. Each default can also be set by its own key.
 
 use std::time::Duration;
 

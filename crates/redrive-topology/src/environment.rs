@@ -1,27 +1,31 @@
-//! What a topology takes from outside its file: environment variables and files.
+//! Access to the environment variables and files that a topology references.
 
 use std::path::Path;
 
 use crate::text_file::{self, LARGEST_NAMED_FILE, TextError};
 
-/// Where `{ env = … }` and `{ file = … }` are looked up.
+/// Resolves `{ env = … }` and `{ file = … }` references.
 pub trait Environment {
-    /// The value of an environment variable.
+    /// Returns the value of an environment variable.
     ///
     /// # Errors
-    /// Where it is not set, or is not UTF-8.
+    ///
+    /// Fails if the variable is not set or is not UTF-8.
     fn variable(&self, name: &str) -> Result<String, Unreadable>;
 
-    /// The text of a file. Relative paths start at the working directory.
+    /// Returns the contents of a file. Relative paths start at the working directory.
     ///
     /// # Errors
-    /// Where it cannot be read, or is not UTF-8.
+    ///
+    /// Fails if the file cannot be read or is not UTF-8.
     fn file(&self, path: &Path) -> Result<String, Unreadable>;
 
-    /// As [`Environment::file`], for a file of at most `limit` bytes. An implementation may stop reading there.
+    /// Like [`Environment::file`], for a file of at most `limit` bytes. An implementation may stop
+    /// reading at the limit.
     ///
     /// # Errors
-    /// Also where the file is larger.
+    ///
+    /// Also fails if the file is larger than `limit`.
     fn file_within(&self, path: &Path, limit: u64) -> Result<String, Unreadable> {
         let text = self.file(path)?;
         text_file::check_size(text.len(), limit).map_err(unreadable)?;
@@ -29,11 +33,11 @@ pub trait Environment {
     }
 }
 
-/// Why a variable or a file has no text.
+/// The error returned when a variable or a file cannot be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{why}")]
 pub struct Unreadable {
-    /// The system's words.
+    /// The underlying error message.
     pub why: String,
 }
 

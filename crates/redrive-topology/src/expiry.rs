@@ -1,4 +1,5 @@
-//! Reads `order.forget-after`, and checks that nothing of a key can come back once it is forgotten.
+//! Parses `order.forget-after`, and checks that no retry or replay can arrive after its key has
+//! expired.
 
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use crate::section::Section;
 use crate::topics::CENTURY;
 use redrive_core::time::in_words;
 
-/// The time as it was told.
+/// The configured expiry time and its position in the file.
 pub(crate) struct ForgetAfter {
     pub(super) time: Duration,
     path: String,
@@ -17,7 +18,7 @@ pub(crate) struct ForgetAfter {
 }
 
 impl ForgetAfter {
-    /// `None` where keys are remembered for ever; `"never"` takes back what `defaults` say.
+    /// Returns `None` if keys never expire. `"never"` overrides a value from `defaults`.
     pub(super) fn read(reading: &Reading<'_>, order: &Section<'_>) -> Option<Self> {
         let field = order
             .field("forget-after")
@@ -32,7 +33,7 @@ impl ForgetAfter {
         })
     }
 
-    /// Tells a time within which a retry, or the replay of a dead letter, may still come.
+    /// Reports an expiry time within which a retry or a dead letter replay can still arrive.
     pub(super) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
         let Cleanup::Delete(retention) = pipeline.dead_letter.cleanup else {
             return;

@@ -1,4 +1,5 @@
-//! Reads `[[pipeline.NAME.failure]]`: which failures have which class, reason and ladder.
+//! Parses `[[pipeline.NAME.failure]]`: the rules that assign a class, a reason and tiers to
+//! failures.
 
 use std::ops::RangeInclusive;
 
@@ -17,14 +18,14 @@ use redrive_core::time::in_words;
 
 mod reach;
 
-/// The rules that could be read, in their order.
+/// The valid failure rules, in file order.
 pub(crate) struct Rules {
     pub(crate) list: Vec<Placed>,
-    /// They are those of `defaults`, of which not each need fit every pipeline.
+    /// Whether the rules come from `defaults`. Inherited rules need not apply to every pipeline.
     inherited: bool,
 }
 
-/// A rule and where it begins.
+/// A rule and its position in the file.
 pub(crate) struct Placed {
     pub(crate) rule: Rule,
     pub(crate) at: Place,
@@ -114,7 +115,7 @@ fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
             section.field("header").map(|field| (named.fields(), field)),
             |field| {
                 check_token(reading, &field.key_at, field.name)?;
-                // HTTP takes the spaces around a value away (RFC 9110, section 5.5).
+                // HTTP strips whitespace around a header value (RFC 9110, section 5.5).
                 Ok((
                     field.name.to_ascii_lowercase(),
                     field.string(reading)?.trim().to_owned(),
@@ -151,7 +152,8 @@ fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
     Ok(when)
 }
 
-/// Reads every item of a part of a condition. An empty one would read as one that is left out, and match anything.
+/// Parses every item of one condition key. An empty list is an error, because it would match
+/// everything, like an omitted key.
 fn each<'a, T>(
     reading: &Reading<'_>,
     part: Option<(Vec<Field<'a>>, Field<'a>)>,

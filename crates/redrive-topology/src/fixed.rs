@@ -1,7 +1,7 @@
-//! What a topology file says that is fixed while a process runs: everything but `log` and most `limits`.
+//! Detects changes that need a restart: everything except `log` and most `limits`.
 //!
-//! Goes by the keys of the file, not by the compiled form, so that no key can be left out and a change has the name that its
-//! author knows.
+//! It compares the keys of the file, not the compiled model. No key can be missed that way, and a
+//! change is reported under the name that the user wrote.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -11,12 +11,13 @@ use toml::{Table, Value};
 use crate::environment::Environment;
 use crate::model::{Shown, Text, Topology};
 
-/// Values by the paths of their keys; only ever compared.
+/// The non-reloadable values by key path. They are only used for comparison.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Fixed(BTreeMap<String, Text>);
 
 impl Topology {
-    /// The keys that `newer` adds, drops or changes and that take a restart, as in `pipeline.orders.retry.tiers`.
+    /// Returns the keys that differ in `newer` and need a restart, such as
+    /// `pipeline.orders.retry.tiers`.
     pub fn needs_restart_for<'a>(&'a self, newer: &'a Self) -> BTreeSet<&'a str> {
         let (Fixed(old), Fixed(new)) = (&self.fixed, &newer.fixed);
         old.keys()
@@ -28,7 +29,7 @@ impl Topology {
 }
 
 impl Fixed {
-    /// Of a text that compiles.
+    /// Collects the values of a valid topology file.
     pub(super) fn of(text: &str, environment: &dyn Environment) -> Self {
         let mut fixed = Self::default();
         fixed.add(
@@ -58,7 +59,7 @@ impl Fixed {
                     self.add(&[path, &[key]].concat(), value, environment)
                 });
             }
-            // The handler reads its token again by itself.
+            // The handler reloads its token file at run time.
             ([.., "http", "token", "file"], _) => self.note(path, &value.to_string()),
             ([.., "file" | "ca-file" | "ca_file"], Value::String(file)) => {
                 self.note(
@@ -76,7 +77,7 @@ impl Fixed {
         }
     }
 
-    /// The items of an array are noted under one path.
+    /// Records a value. The items of an array are concatenated under one path.
     fn note(&mut self, path: &[&str], value: &str) {
         let empty = Text {
             plain: String::new(),

@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME.handler]`: which handler, and how.
+//! Parses `[pipeline.NAME.handler]`.
 
 use std::time::Duration;
 
@@ -16,7 +16,7 @@ mod verify;
 
 const HOUR: Duration = Duration::from_secs(3_600);
 
-/// Reads the handler of a pipeline: exactly one.
+/// Parses the handler of a pipeline, which must have exactly one.
 pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<HandlerSpec> {
     let section = pipeline.section(reading, "handler", keys::HANDLER);
     section.whole?;
@@ -59,7 +59,7 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Read<Handle
     }
 }
 
-/// The longest that one execution may take; zero where the handler has no limit.
+/// Returns the timeout of one execution, or zero if the handler has none.
 pub(crate) fn timeout(handler: &HandlerSpec) -> Duration {
     match handler {
         HandlerSpec::Http(http) => http.timeout,
@@ -67,7 +67,7 @@ pub(crate) fn timeout(handler: &HandlerSpec) -> Duration {
     }
 }
 
-/// The most calls that it takes at a time, where it has a limit.
+/// Returns the handler's concurrency limit, if it has one.
 pub(crate) fn concurrency(handler: &HandlerSpec) -> Option<usize> {
     match handler {
         HandlerSpec::Http(http) => Some(http.concurrency),
@@ -123,7 +123,7 @@ fn fail_rule(reading: &Reading<'_>, rule: &Field<'_>) -> Read<FailRule> {
     })
 }
 
-/// A reason of the user's own.
+/// Parses a user-defined failure reason.
 pub(super) fn reason(reading: &Reading<'_>, field: &Field<'_>) -> Read<ReasonName> {
     let told = field.told(reading)?;
     match told.text.parse() {

@@ -1,4 +1,5 @@
-//! Reads what of `[pipeline.NAME.order]` says which records are held behind their key, and for how long.
+//! Parses the keys of `[pipeline.NAME.order]` that control which records are held, and for how
+//! long.
 
 use std::time::Duration;
 
@@ -11,21 +12,20 @@ use redrive_core::policy::{First, Guard, HeldBounds, OnExhausted, WhileRetrying}
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
-/// A key with more than that behind it is no order any more.
+/// A larger backlog for one key is no longer an ordering problem.
 const MOST_PER_KEY: u64 = 1_000_000;
 
-/// Less would stop a task for a few records.
+/// A lower limit would pause a task after only a few records.
 const LEAST_BYTES: u64 = 1 << 20;
 const MOST_BYTES: u64 = 1 << 40;
 
-/// How a count of versions goes.
+/// The settings of the `contiguous` guard.
 pub(super) struct Count {
     pub(super) gap_timeout: Duration,
     pub(super) first: First,
 }
 
 impl Count {
-    /// Reads it where the guard counts.
     pub(super) fn read(reading: &Reading<'_>, section: &Section<'_>) -> Self {
         let required = section.required(reading, "gap-timeout", "gap-timeout = \"10m\"");
         let gap_timeout = or(required.ok(), MILLISECOND, |field| {
@@ -46,7 +46,8 @@ impl Count {
     }
 }
 
-/// Reads what becomes of later records of a key of which one waits in a tier, and how much is held.
+/// Parses how later records of a key are treated while an earlier one is retrying, and the limits
+/// on held records.
 pub(super) fn read(
     reading: &Reading<'_>,
     section: &Section<'_>,

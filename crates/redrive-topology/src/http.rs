@@ -1,4 +1,4 @@
-//! Reads `[http]`: where probes and metrics listen, and where operations do.
+//! Parses `[http]`: the listeners for probes and metrics, and for the admin API.
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -13,7 +13,6 @@ use crate::{address, keys};
 const LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 9400);
 const ADMIN_LISTEN: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::LOCALHOST), 9401);
 
-/// Reads the table.
 pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
     let http = top.section(reading, "http", keys::HTTP);
     let listen = or(http.field("listen"), LISTEN, |field| {
@@ -24,7 +23,7 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
     let tokens_file = or(http.field("tokens-file"), None, |field| {
         field.string(reading).map(|path| Some(PathBuf::from(path)))
     });
-    // Who leaves the one port to the system has no use for a fixed other one.
+    // If the main port is ephemeral, make the admin port ephemeral too.
     let usual = SocketAddr::new(
         ADMIN_LISTEN.ip(),
         if listen.port() == 0 {

@@ -1,4 +1,4 @@
-//! Reads `[kafka]`, and knows which client properties carry a guarantee.
+//! Parses `[kafka]`, and rejects client properties that redrive's guarantees depend on.
 
 use std::collections::BTreeMap;
 
@@ -15,8 +15,8 @@ use crate::value::or;
 
 pub mod property_name;
 
-/// Client properties that redrive sets itself, and what would not hold without.
-/// A name that ends with a dot stands for all that begin with it.
+/// Client properties that redrive sets itself, each with the guarantee that depends on it. A name
+/// that ends with a dot is a prefix.
 const FORBIDDEN: [(&str, &str); 41] = [
     (
         "bootstrap.servers",
@@ -177,7 +177,6 @@ const PROTOCOLS: [(&str, Protocol); 2] = [
     ("consumer", Protocol::Consumer),
 ];
 
-/// Reads `[kafka]`.
 pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Kafka> {
     let section = top.section(reading, "kafka", keys::KAFKA);
     let protocol = or(section.field("protocol"), Protocol::Classic, |field| {

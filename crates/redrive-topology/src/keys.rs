@@ -1,15 +1,14 @@
-//! Every key of the language, table by table.
+//! The valid keys of each table in a topology file.
 
 /// The keys of one table.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Keys {
-    /// How the document names the table.
+    /// The table's heading in `docs/topology.md`.
     #[cfg_attr(
         not(test),
         expect(dead_code, reason = "the test of the document goes by it")
     )]
     pub(crate) table: &'static str,
-    /// Its keys.
     pub(crate) names: &'static [&'static str],
 }
 

@@ -1,8 +1,8 @@
-//! The topology: what a user declares, compiled to values that are valid by construction.
+//! Compiles topology files into a validated [model].
 //!
-//! Owns the language of the file, its start values and its bounds, and [the compiled form](model). Text enters through
-//! [`Topology::compile`](model::Topology::compile), which tells every problem at once. Knows nothing of what a broker
-//! says: whether topics exist is not decided here.
+//! This crate defines the file format, its defaults and its limits. The entry point is
+//! [`Topology::compile`](model::Topology::compile), which reports all problems in one pass. It
+//! never contacts a broker, so it does not check whether topics exist.
 
 pub mod code;
 pub mod diagnostic;

@@ -1,4 +1,5 @@
-//! Reads `[pipeline.NAME.limits]`: the rate and its shares, the breaker, the flood guard.
+//! Parses `[pipeline.NAME.limits]`: the rate limit and its shares, the circuit breaker and the dead
+//! letter flood limit.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -14,10 +15,11 @@ use crate::{keys, rate};
 use redrive_core::limits::{BreakerPolicy, ByShare, Fraction, Limits, Rate, Shares};
 use redrive_core::options::BreakerCounts;
 
-/// Limits live in the memory of a process: over more than a day they would promise what a restart breaks.
+/// Limiter state is kept in memory, so a period longer than a day could not be enforced across
+/// restarts.
 const TIMES: RangeInclusive<Duration> = Duration::from_millis(1)..=Duration::from_secs(86_400);
 
-/// What a pipeline says of the group whose rate it shares.
+/// A pipeline's settings for the rate limit group that it belongs to.
 pub(crate) struct Member {
     pipeline: String,
     group: String,
@@ -26,7 +28,6 @@ pub(crate) struct Member {
     at: Place,
 }
 
-/// Reads the table.
 pub(crate) fn read(
     reading: &Reading<'_>,
     pipeline: &Section<'_>,
@@ -120,7 +121,7 @@ pub(crate) fn read(
     )
 }
 
-/// Tells each pipeline that disagrees with the first of its group.
+/// Reports each pipeline whose settings differ from those of the first pipeline in its group.
 pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
     for member in members {
         let Some(first) = members.iter().find(|first| first.group == member.group) else {
@@ -184,12 +185,12 @@ fn rate(reading: &Reading<'_>, field: &Field<'_>) -> Read<Rate> {
     })
 }
 
-/// `0.5` or `"50%"`; also `"0.5"`, as the environment gives it.
+/// Parses `0.5` or `"50%"`, or `"0.5"` as given by an environment variable.
 fn fraction(reading: &Reading<'_>, field: &Field<'_>) -> Read<Fraction> {
     part(reading, field, Fraction::new)
 }
 
-/// The same, as whatever `checked` makes of its number.
+/// Parses a fraction, and validates and converts it with `checked`.
 pub(super) fn part<T>(
     reading: &Reading<'_>,
     field: &Field<'_>,
@@ -205,7 +206,7 @@ pub(super) fn part<T>(
             return Err(field.wrong_type(reading, "a part like `0.5` or `\"50%\"`"));
         }
     };
-    // By its exponent, so that `33.3%` is the very number that `0.333` is.
+    // Use an exponent instead of dividing, so that `33.3%` equals `0.333` exactly.
     let number = text.strip_suffix('%').map_or_else(
         || text.parse(),
         |percent| format!("{}e-2", percent.trim_end()).parse(),

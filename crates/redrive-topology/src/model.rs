@@ -1,4 +1,4 @@
-//! The compiled topology. Only the compiler makes one, so whatever holds one may rely on it.
+//! The compiled topology. Only the compiler constructs one, so it is always valid.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -23,75 +23,75 @@ mod settings;
 mod telemetry;
 mod verify;
 
-/// One deployment: where Kafka is, and the pipelines.
+/// One deployment: the Kafka connection and the pipelines.
 #[derive(Clone, Debug)]
 #[non_exhaustive]
 pub struct Topology {
-    /// First part of every topic, group and transactional id that redrive owns.
+    /// The prefix of every internal topic, consumer group and transactional id.
     pub app: String,
-    /// Where Kafka is.
+    /// The Kafka connection settings.
     pub kafka: Kafka,
-    /// Probes and metrics.
+    /// The HTTP listeners.
     pub http: Http,
-    /// What operators did, of all pipelines; one partition.
+    /// The audit topic, shared by all pipelines. It has one partition.
     pub audit: OwnTopic,
-    /// What the workers of all pipelines say of themselves; one partition.
+    /// The topic of worker heartbeats, shared by all pipelines. It has one partition.
     pub bulletins: OwnTopic,
-    /// The replays of all pipelines, and how far each has come; one partition.
+    /// The topic of replay jobs and their progress, shared by all pipelines. It has one partition.
     pub jobs: OwnTopic,
     /// The pipelines, in the order of the file.
     pub pipelines: Vec<Pipeline>,
-    /// What the file says is logged; `None`: the command line says it.
+    /// The log level from the file. If `None`, the command line sets it.
     pub log_level: Option<LogLevel>,
-    /// Where spans go; `None`: none are made.
+    /// The span export settings. `None` disables tracing.
     pub tracing: Option<Tracing>,
-    /// Where schemas come from.
+    /// The schema registry, if one is configured.
     pub schema_registry: Option<SchemaRegistry>,
-    /// The SHA-256 of its text, in hexadecimal; what the text refers to is no part of it.
+    /// The hexadecimal SHA-256 of the file's text. Referenced variables and files are not included.
     pub sha256: String,
-    /// The defaults that the file has chosen.
+    /// The edition, which selects the defaults.
     pub edition: Edition,
     /// By pipeline name; see [`Topology::settings`].
     pub(crate) settings: BTreeMap<String, PipelineSettings>,
-    /// What of its file takes a restart to change.
+    /// The values that need a restart to change.
     pub(crate) fixed: Fixed,
 }
 
-/// Where Kafka is and how to talk to it.
+/// Kafka connection settings.
 #[derive(Clone, Debug)]
 pub struct Kafka {
-    /// `host:port` of the brokers to begin with.
+    /// The bootstrap servers, as `host:port`.
     pub bootstrap: Vec<String>,
-    /// How the members of a group agree who gets which partitions.
+    /// The consumer group protocol.
     pub protocol: Protocol,
-    /// Further properties of the client; none that carries a guarantee.
+    /// Additional client properties. Those that redrive's guarantees depend on are rejected.
     pub properties: BTreeMap<String, Text>,
 }
 
-/// How the members of a group agree who gets which partitions.
+/// The consumer group rebalance protocol.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
-    /// Among themselves, all at a time; each says how long it may be silent.
+    /// Client-side assignment. Each member sets its own session timeout.
     Classic,
-    /// The broker decides for each by itself (KIP-848), and says how long each may be silent.
+    /// Incremental broker-side assignment (KIP-848). The broker sets the session timeout.
     Consumer,
 }
 
-/// A string of the topology that may be secret; its `Debug` and `Display` hide it where it is.
+/// A configuration string that may be secret. `Debug` and `Display` mask secrets.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Text {
-    /// The text itself.
+    /// The unmasked text.
     pub plain: String,
-    /// Whether it may be shown.
+    /// Whether the text may be displayed.
     pub shown: Shown,
 }
 
-/// Whether a text may be shown.
+/// How a string is displayed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Shown {
-    /// As it is.
+    /// Displayed verbatim.
     Plain,
-    /// As `***`.
+    /// Displayed as `***`.
     Masked,
 }
 
@@ -110,147 +110,149 @@ impl fmt::Debug for Text {
     }
 }
 
-/// Where probes and metrics listen.
+/// The HTTP listener settings.
 #[derive(Clone, Debug)]
 pub struct Http {
-    /// Probes, metrics, the page.
+    /// The address for probes, metrics and the web UI.
     pub listen: SocketAddr,
-    /// Whether due lag is also exported under the names that kafka-lag-exporter has.
+    /// Whether due lag is also exported under the metric names of kafka-lag-exporter.
     pub compat: bool,
-    /// Operations on dead letters, and the page with them.
+    /// The address for the dead letter admin API and its web UI.
     pub admin_listen: AdminListen,
-    /// Who may use those; without it, whoever reaches them on this machine.
+    /// The access tokens for the admin API. Without them, any local client has access.
     pub tokens_file: Option<PathBuf>,
 }
 
-/// Where operations listen.
+/// The address of the admin listener.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AdminListen {
-    /// Nowhere.
+    /// The listener is disabled.
     Off,
-    /// Nobody has said where: here, unless another process on this machine does.
+    /// The default address, used unless another process has bound it.
     IfFree(SocketAddr),
-    /// Here.
+    /// An explicitly configured address.
     At(SocketAddr),
 }
 
-/// One source topic, one handler, an optional output, one consumer group, and its own topics.
+/// A source topic, a handler, an optional output, a consumer group and the internal topics.
 #[derive(Clone, Debug)]
 pub struct Pipeline {
-    /// Its name in the file.
+    /// The name in the topology file.
     pub name: String,
     /// The consumer group: `<app>.<name>`.
     pub group: String,
-    /// The topic it reads.
+    /// The source topic.
     pub source: TopicName,
-    /// Where it starts where nothing is committed.
+    /// The start position when there are no committed offsets.
     pub start: Start,
-    /// The topic of its output.
+    /// The main output topic.
     pub output: Option<TopicName>,
-    /// Further outputs by name, for handlers written in Rust.
+    /// Additional outputs by name, for handlers written in Rust.
     pub outputs: BTreeMap<String, TopicName>,
-    /// What the values of its source are.
+    /// The format of source values.
     pub decode: Format,
-    /// What else it does with keys and values.
+    /// Other decoding and encoding settings.
     pub payload: Payload,
-    /// Its handler.
+    /// The handler that processes the records.
     pub handler: HandlerSpec,
-    /// What the core decides by.
+    /// The settings for the engine.
     pub policy: Policy,
-    /// The line of the file on which each failure rule of the policy begins; 0 for the rule of `retry.transient-statuses`.
+    /// The line of the file on which each failure rule of the policy begins; 0 for the rule of
+    /// `retry.transient-statuses`.
     pub rule_lines: Vec<usize>,
-    /// Its tiers, in the ladder's order, as many as `policy.ladder` has delays.
+    /// The retry tiers, one for each delay of `policy.ladder` and in the same order.
     pub tiers: Vec<Tier>,
-    /// Tiers that the ladder does not have and whose topics have names of their own. They are drained where they exist.
+    /// Tiers with a custom topic name that are not in the retry schedule. They are drained if they
+    /// exist.
     pub retired: Vec<Tier>,
-    /// Tiers that the ladder does not have and that exist: read, never written. Only Kafka knows them; see
-    /// [`Pipeline::draining`].
+    /// Tiers that exist in Kafka but are not in the retry schedule. They are read and never
+    /// written. They are discovered at run time; see [`Pipeline::draining`].
     pub drained: Vec<Tier>,
-    /// Its dead letter topic.
+    /// The dead letter topic.
     pub dead_letter: OwnTopic,
-    /// Its state topic.
+    /// The state topic.
     pub state: OwnTopic,
-    /// Its control lane.
+    /// The topic of the control lane.
     pub control: OwnTopic,
-    /// Its replay lane.
+    /// The topic of the replay lane.
     pub replay: OwnTopic,
-    /// What happened to its dead letters, and the answers to operators.
+    /// The topic of case changes and control responses.
     pub cases: OwnTopic,
-    /// How its own topics are made.
+    /// The settings for creating internal topics.
     pub topics: TopicSettings,
-    /// Its threads and timeouts.
+    /// The worker threads and group settings.
     pub workers: Workers,
 }
 
-/// One tier of the ladder.
+/// One tier of the retry schedule.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Tier {
-    /// The lane's word: `retry.5s`.
+    /// The lane label, such as `retry.5s`.
     pub label: String,
-    /// How long a record waits in it.
+    /// How long a record waits in this tier.
     pub delay: Duration,
-    /// Its topic.
+    /// The retry topic.
     pub topic: OwnTopic,
 }
 
-/// A topic that redrive owns.
+/// An internal topic, which redrive owns.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct OwnTopic {
-    /// Its name in Kafka.
+    /// The name in Kafka.
     pub name: TopicName,
-    /// What becomes of its old records.
+    /// The cleanup policy.
     pub cleanup: Cleanup,
 }
 
-/// What becomes of the old records of a topic.
+/// The cleanup policy of a topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Cleanup {
-    /// They are deleted, not earlier than this.
+    /// `delete`, with this minimum retention.
     Delete(Duration),
-    /// The newest of each key stays.
+    /// `compact`: the latest record of each key is kept.
     Compact,
-    /// The newest of each key stays, and is deleted, not earlier than this.
+    /// `compact,delete`, with this minimum retention.
     CompactDelete(Duration),
 }
 
-/// How topics are made.
+/// The settings for creating internal topics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct TopicSettings {
-    /// Replicas; `None`: the broker's default.
+    /// The replication factor, or `None` for the broker's default.
     pub replication: Option<u16>,
-    /// `min.insync.replicas`; `None`: the broker's default.
+    /// `min.insync.replicas`, or `None` for the broker's default.
     pub min_isr: Option<u16>,
 }
 
-/// Where a pipeline starts where its group has no committed offsets.
+/// The start position of a pipeline whose group has no committed offsets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Start {
-    /// At the log's start.
+    /// The log start offset.
     Earliest,
-    /// At the log's end, resolved once.
+    /// The log end offset, resolved once.
     Latest,
-    /// At the first record at or after this time.
+    /// The first record at or after this time.
     At(Timestamp),
-    /// Where this consumer group stands.
+    /// The committed offsets of this consumer group.
     Group(String),
 }
 
-/// Which handler, and how.
+/// The handler of a pipeline and its settings.
 #[derive(Clone, Debug)]
 pub enum HandlerSpec {
     /// An HTTP endpoint.
     Http(Box<HttpHandler>),
-    /// Hands the value on, with rules to fail for tests and demos.
+    /// Copies the value to the output. Has failure injection rules for tests and demos.
     Passthrough(Passthrough),
     /// A handler written in Rust, registered under this name.
     Rust {
-        /// The name.
+        /// The registered name.
         name: String,
     },
 }
 
 impl HandlerSpec {
-    /// How it is asked whether work was done, where it can be.
+    /// Returns the verify endpoint, if the handler has one.
     pub fn verify(&self) -> Option<&Verify> {
         match self {
             Self::Http(http) => http.verify.as_ref(),
@@ -259,7 +261,8 @@ impl HandlerSpec {
     }
 }
 
-/// Headers of a call that say what the record is, in lower case; so does every `redrive-*`. Nothing else may set them.
+/// Request headers that identify the record, in lower case. These and all `redrive-*` headers are
+/// reserved.
 pub const IDENTITY_HEADERS: [&str; 6] = [
     "ce-specversion",
     "ce-id",
@@ -269,8 +272,8 @@ pub const IDENTITY_HEADERS: [&str; 6] = [
     "idempotency-key",
 ];
 
-/// Headers that frame a call (RFC 9110, section 7.6.1), in lower case. From a record they would let its writer smuggle a
-/// second one.
+/// Request framing headers (RFC 9110, section 7.6.1), in lower case. Forwarding them from a record
+/// would allow request smuggling.
 pub const FRAMING_HEADERS: [&str; 11] = [
     "connection",
     "content-length",
@@ -288,67 +291,67 @@ pub const FRAMING_HEADERS: [&str; 11] = [
 /// An HTTP endpoint that is called once per execution.
 #[derive(Clone, Debug)]
 pub struct HttpHandler {
-    /// Where to POST.
+    /// The URL that records are posted to.
     pub url: String,
-    /// The longest that one call may take.
+    /// The timeout of one call.
     pub timeout: Duration,
-    /// The most calls at a time, per worker.
+    /// The maximum number of concurrent calls per worker.
     pub concurrency: usize,
-    /// What calls and verifications speak.
+    /// The HTTP version for calls and verifications.
     pub protocol: HttpProtocol,
     /// Headers sent with every call.
     pub headers: Vec<(String, Text)>,
-    /// Bearer token, and where it comes from, so that it can be read again when it was refused.
+    /// The bearer token. Its source is kept so that a rejected token can be reloaded.
     pub token: Option<Token>,
-    /// Further certificate authorities, PEM.
+    /// A PEM file with additional certificate authorities.
     pub ca_file: Option<PathBuf>,
-    /// Foreign headers that are handed on.
+    /// Record headers that are forwarded as HTTP headers.
     pub forward_headers: Vec<HeaderName>,
     /// Whether calls carry the trace context of their record.
     pub trace_context: bool,
-    /// Where the body of an answer has its business code.
+    /// The location of the business code in a response body.
     pub code: Option<Pointer>,
-    /// How to ask whether work was done.
+    /// The endpoint that reports whether an operation was applied.
     pub verify: Option<Verify>,
 }
 
-/// Which HTTP a handler speaks.
+/// The HTTP version of a handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum HttpProtocol {
-    /// HTTP/1.1: as many connections as calls at a time, kept alive.
+    /// HTTP/1.1, with one keep-alive connection per concurrent call.
     Http1,
-    /// HTTP/2, without asking first: one connection for all calls.
+    /// HTTP/2 with prior knowledge, with one connection for all calls.
     Http2,
 }
 
 /// A bearer token.
 #[derive(Clone, Debug)]
 pub enum Token {
-    /// Given once, at start.
+    /// A token that is read once at startup.
     Fixed(Text),
-    /// The content of this file, read again when the handler answers 401.
+    /// A token file, re-read when the handler responds with 401.
     File(PathBuf),
 }
 
-/// The handler for tests and demos: output = value.
+/// A handler for tests and demos that copies the value to the output.
 #[derive(Clone, Debug, Default)]
 pub struct Passthrough {
-    /// Rules to fail, first match wins.
+    /// Failure injection rules. The first match wins.
     pub fail: Vec<FailRule>,
 }
 
-/// Makes some deliveries fail.
+/// A failure injection rule of the passthrough handler.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FailRule {
-    /// Only records whose key starts with this; empty: all.
+    /// The key prefix to match. An empty prefix matches all records.
     pub key_prefix: Vec<u8>,
-    /// Up to and including this attempt; `None`: always.
+    /// The last attempt that fails, or `None` to fail every attempt.
     pub attempts: Option<u32>,
-    /// With this class.
+    /// The class of the failure.
     pub class: redrive_core::class::Class,
-    /// And this reason.
+    /// The reason of the failure.
     pub reason: redrive_core::class::ReasonName,
-    /// After this long.
+    /// The delay before the failure.
     pub after: Duration,
 }
 
@@ -357,36 +360,37 @@ pub struct FailRule {
 pub struct Workers {
     /// Worker threads in this process.
     pub threads: usize,
-    /// After so long a silence a member is given up. With [`Protocol::Consumer`] what brokers take that are not told
-    /// otherwise, until they are asked.
+    /// The group session timeout. With [`Protocol::Consumer`], this is Kafka's default until the
+    /// actual value is read from the brokers.
     pub session_timeout: Duration,
-    /// What a worker is to its group after a restart.
+    /// Whether group membership is static or dynamic.
     pub membership: Membership,
 }
 
-/// What a worker is to its group after a restart.
+/// How a worker rejoins its consumer group after a restart.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// A new member; what the one before it had waits for that one's session to end, or for its leave.
+    /// As a new member. The old member's partitions are reassigned when it leaves or its session
+    /// expires.
     Dynamic,
-    /// The same member (KIP-345): it has at once what it had.
+    /// As the same member (KIP-345), which gets its partitions back immediately.
     Static,
 }
 
 impl Pipeline {
-    /// Whether it looks into keys or values.
+    /// Returns whether the pipeline decodes keys or values.
     pub fn decodes(&self) -> bool {
         [self.decode, self.payload.decode_key] != [Format::Bytes; 2]
     }
 
-    /// Whether it may ask a registry for anything.
+    /// Returns whether the pipeline may need a schema registry.
     pub const fn uses_schemas(&self) -> bool {
         self.decode.has_schema()
             || self.payload.decode_key.has_schema()
             || self.payload.encode.is_some()
     }
 
-    /// The word of a lane of this pipeline: `source`, `control`, `retry.5s`.
+    /// Returns the label of a lane, such as `source`, `control` or `retry.5s`.
     pub fn lane_label(&self, lane: Lane) -> &str {
         match lane {
             Lane::Source => "source",
@@ -409,7 +413,7 @@ impl Pipeline {
         }
     }
 
-    /// This pipeline, with these tiers to be drained.
+    /// Returns this pipeline with `tiers` set as the tiers to drain.
     #[must_use]
     pub fn draining(mut self, tiers: Vec<Tier>) -> Self {
         let ladder = self.tiers.iter();

@@ -1,4 +1,4 @@
-//! Names: of apps and pipelines, of topics, of headers.
+//! Validates app, pipeline, topic and header names.
 
 use crate::code::Code;
 use crate::parser::{Place, Read, Reading};
@@ -9,7 +9,8 @@ use redrive_core::record::HeaderName;
 /// The longest topic name that Kafka takes (`org.apache.kafka.common.internals.Topic`).
 const LONGEST_TOPIC: usize = 249;
 
-/// The name of an app or a pipeline: a part of every topic and group, without dots, so that parts stay apart.
+/// Validates a name that becomes part of topic and group names. Dots are not allowed, because they
+/// separate the parts.
 pub(crate) fn check_part(reading: &Reading<'_>, at: &Place, kind: &str, name: &str) -> Read<()> {
     let inner = |c: char| c.is_ascii_alphanumeric() || c == '-' || c == '_';
     if name.starts_with(|c: char| c.is_ascii_alphanumeric()) && name.chars().all(inner) {
@@ -20,7 +21,7 @@ pub(crate) fn check_part(reading: &Reading<'_>, at: &Place, kind: &str, name: &s
     Err(reading.report_with_hint(Code::BadName, at, message, hint))
 }
 
-/// A topic that the user names.
+/// Validates a user-supplied topic name.
 pub(crate) fn topic(reading: &Reading<'_>, told: &Told) -> Read<TopicName> {
     check_topic(
         reading,
@@ -30,7 +31,7 @@ pub(crate) fn topic(reading: &Reading<'_>, told: &Told) -> Read<TopicName> {
     )
 }
 
-/// A topic name by Kafka's rules.
+/// Validates a topic name by Kafka's rules.
 pub(crate) fn check_topic(
     reading: &Reading<'_>,
     at: &Place,
@@ -44,7 +45,7 @@ pub(crate) fn check_topic(
     Err(reading.report_with_hint(Code::BadTopicName, at, message, hint))
 }
 
-/// Why Kafka has no topic of this name; `None` where it may.
+/// Returns why `name` is not a valid Kafka topic name, or `None` if it is valid.
 pub fn flaw_of_topic(name: &str) -> Option<String> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if let Some(bad) = name.chars().find(|c| !legal(*c)) {
@@ -59,7 +60,8 @@ pub fn flaw_of_topic(name: &str) -> Option<String> {
     }
 }
 
-/// The name of a header of source records. Those of redrive's own are not believed, but for `trusted`.
+/// Validates the name of a source record header. `redrive-*` headers are rejected, except for
+/// `trusted`.
 pub(crate) fn header(
     reading: &Reading<'_>,
     told: &Told,

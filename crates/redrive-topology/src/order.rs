@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME.order]`: what belongs together, and what may overtake what.
+//! Parses `[pipeline.NAME.order]`: the ordering key and the version guard.
 
 use toml::de::DeValue;
 
@@ -19,7 +19,7 @@ use redrive_core::policy::{
     WhileRetrying,
 };
 
-/// The keys that a guard alone looks at.
+/// The keys that require a guard.
 const OF_GUARDS: [&str; 5] = [
     "version",
     "forget-after",
@@ -28,19 +28,19 @@ const OF_GUARDS: [&str; 5] = [
     "tombstone-without-version",
 ];
 
-/// More places where a version could stand nobody has; a codec looks for all of them at once.
+/// The maximum number of version sources. The codec looks for all of them in one pass.
 const MOST_VERSIONS: usize = 32;
 
-/// What `[pipeline.NAME.order]` says.
+/// The parsed `[pipeline.NAME.order]` table.
 pub(crate) struct Order {
     pub(crate) policy: OrderPolicy,
-    /// Where stale records go, with its place.
+    /// The topic for stale records.
     pub(crate) stale_output: Option<Named>,
-    /// When keys are forgotten, with its place.
+    /// The key expiry time.
     pub(crate) forget: Option<ForgetAfter>,
 }
 
-/// The modes of the guard by their words.
+/// The values of `guard`.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Mode {
     None,
@@ -49,7 +49,6 @@ enum Mode {
 }
 
 impl Order {
-    /// Reads the table.
     pub(crate) fn read(
         reading: &Reading<'_>,
         pipeline: &Section<'_>,
@@ -117,10 +116,10 @@ impl Order {
                 tell_unguarded(reading, &section, tombstone);
                 Guard::None
             }
-            // Which mode was meant is anybody's guess: more problems would be made up.
+            // The mode is invalid, so further checks would report spurious problems.
             Err(_) => Guard::None,
         };
-        // Without a guard nothing is stale; `defaults` may name a topic all the same.
+        // Without a guard no record is stale, but `defaults` may still name a topic.
         let stale_output = stale_output.filter(|_| guard != Guard::None);
         let (retrying, held) = match mode {
             Ok(_) => holding::read(reading, &section, &guard),
@@ -142,7 +141,7 @@ impl Order {
     }
 }
 
-/// One source of the version or a list of them, first that exists wins.
+/// Parses one version source or a list. The first source present in a record wins.
 fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> Read<Vec<Source>> {
     let version = |field: &Field<'_>| source(reading, field, keys::VERSION_SOURCE, values, None);
     let DeValue::Array(_) = field.value else {
@@ -166,8 +165,8 @@ fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> R
     read.into_iter().collect()
 }
 
-/// What the records of one order have in common. Whether they are on one partition is not to be seen from any of these, so where
-/// it is not plain somebody has to say so.
+/// Parses the ordering key. redrive cannot check that a key taken from the value stays on one
+/// partition, so the user must declare `co-partitioned`.
 fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> OrderKey {
     let field = section.field("key");
     let promise = section
@@ -193,7 +192,7 @@ fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> Or
             let hint = "where all records of one such key are on one partition, say so: `co-partitioned = true`";
             reading.report_with_hint(Code::CoPartitioned, &field.at, message, hint);
         }
-        // What `defaults` promise is for the pipelines whose key it is.
+        // An inherited `co-partitioned` only applies to pipelines that also inherit the key.
         (Ok(OrderKey::Record | OrderKey::Partition), _, Some((Ok(true), promise)))
             if section.own_field("co-partitioned").is_some()
                 || section.own_field("key").is_none() =>
@@ -216,7 +215,7 @@ fn tell_no_version(reading: &Reading<'_>, section: &Section<'_>) {
     reading.report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
 }
 
-/// Tells what a guard that counts does not look at.
+/// Reports keys that the `contiguous` guard ignores.
 fn tell_counted(reading: &Reading<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
     if let Some(field) = section.own_field("equal") {
         let message = format!("`{}` says nothing where versions are counted", field.path);
@@ -238,8 +237,8 @@ fn tell_next(reading: &Reading<'_>, field: &Field<'_>) {
     reading.report_with_hint(Code::NextNeedsLatest, &field.at, message, hint);
 }
 
-/// Tells what no guard looks at. A pipeline whose own `guard = "none"` turns off the guard of `defaults` need not take back
-/// what that one goes by.
+/// Reports keys that have no effect without a guard. Inherited keys are allowed if the pipeline
+/// sets `guard = "none"` itself.
 fn tell_unguarded(reading: &Reading<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
     let off = section.own_field("guard").is_some();
     let told = |name: &str| {
@@ -249,7 +248,7 @@ fn tell_unguarded(reading: &Reading<'_>, section: &Section<'_>, tombstone: Tombs
             section.field(name)
         }
     };
-    // `next` says something wrong without a guard, not nothing.
+    // Without a guard, `next` gets its own diagnostic.
     let counts_on =
         told("tombstone-without-version").filter(|_| tombstone == TombstoneVersion::Next);
     let idle = OF_GUARDS

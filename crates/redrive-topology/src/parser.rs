@@ -1,7 +1,8 @@
-//! One reading of one file: its text, its environment, and the problems found so far.
+//! The state of parsing one file: its text, its environment and the diagnostics so far.
 //!
-//! Reading goes on after a problem, so that all of them are told at once. Whoever cannot go on returns [`Reported`],
-//! which only [`Reading::report`] gives out: nothing can fail without a diagnostic.
+//! Parsing continues after a problem, so that all problems are reported in one pass. A function
+//! that cannot continue returns [`Reported`]. Only [`Reading`] creates that value, so nothing can
+//! fail without a diagnostic.
 
 use std::cell::RefCell;
 use std::ops::Range;
@@ -12,24 +13,25 @@ use crate::environment::Environment;
 use crate::model::Edition;
 use crate::secret::holds_secret;
 
-/// Reading stops after so many reports. Far above [`MOST_SHOWN`], since `defaults` are reported once per pipeline.
+/// Parsing stops after this many reports. It is far above [`MOST_SHOWN`], because problems in
+/// `defaults` are reported once per pipeline.
 const MOST_REPORTS: usize = 1_000;
 
-/// A place in the file, in bytes.
+/// A byte range in the file.
 pub(crate) type Place = Range<usize>;
 
-/// The proof that a problem has been told.
+/// Proof that a diagnostic has been reported.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Reported(());
 
-/// What a reader returns that may have told a problem instead.
+/// The result of a parse function, whose error has already been reported.
 pub(crate) type Read<T> = Result<T, Reported>;
 
-/// One reading of one file.
+/// The context for parsing one file.
 pub(crate) struct Reading<'a> {
     file: &'a str,
     text: &'a str,
-    /// Where `{ env = … }` and `{ file = … }` are looked up.
+    /// Resolves `{ env = … }` and `{ file = … }` references.
     pub(crate) environment: &'a dyn Environment,
     /// Selects the defaults.
     pub(crate) edition: Edition,
@@ -49,7 +51,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// Tells a problem without a next step.
+    /// Reports a problem without a hint.
     pub(crate) fn report(&self, code: Code, at: &Place, message: impl Into<String>) -> Reported {
         self.push(Found {
             start: at.start,
@@ -60,7 +62,7 @@ impl<'a> Reading<'a> {
         })
     }
 
-    /// Tells a problem and what to do.
+    /// Reports a problem with a suggested fix.
     pub(crate) fn report_with_hint(
         &self,
         code: Code,
@@ -107,7 +109,7 @@ impl<'a> Reading<'a> {
         }
     }
 
-    /// The line on which a place begins, from 1.
+    /// Returns the 1-based line on which `at` begins.
     pub(crate) fn line(&self, at: &Place) -> usize {
         self.text
             .get(..at.start)
@@ -116,15 +118,16 @@ impl<'a> Reading<'a> {
             .count()
     }
 
-    /// What stands at this place is not shown in any diagnostic.
+    /// Masks this range in all diagnostics.
     pub(crate) fn hide(&self, at: &Place) {
         self.hidden.borrow_mut().push(at.clone());
     }
 
-    /// Tells that the file is not TOML.
+    /// Reports a TOML syntax error.
     pub(crate) fn report_syntax(&self, error: &toml::de::Error) -> Reported {
         let at = error.span().unwrap_or(0..0);
-        // What follows a secret's name is not shown: nobody knows where its value ends in a broken line.
+        // Hide the rest of the line after a secret's key, because the end of the value is unknown
+        // in a malformed line.
         let line_start = self
             .text
             .get(..at.start)
@@ -155,7 +158,7 @@ impl<'a> Reading<'a> {
         })
     }
 
-    /// Ends the reading: the value, if no problem was told.
+    /// Returns `value` if no problem was reported, and the diagnostics otherwise.
     pub(crate) fn finish<T>(self, value: Read<T>) -> Result<T, Diagnostics> {
         let mut found = self.found.into_inner();
         let value = match (value, found.is_empty()) {

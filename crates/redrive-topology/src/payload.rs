@@ -1,4 +1,5 @@
-//! Reads what a pipeline says of its payloads: `decode`, `decode-key`, a handler's `body`, `encode`, and their schemas.
+//! Parses a pipeline's payload settings: `decode`, `decode-key`, the handler's `body`, `encode` and
+//! their schemas.
 
 use serde_json::Value;
 
@@ -10,14 +11,14 @@ use crate::section::{Field, Section};
 use crate::value::{Told, or};
 use redrive_core::position::TopicName;
 
-/// Whether the topology has a `[schema-registry]`, right or wrong.
+/// Whether the topology has a `[schema-registry]` table, even an invalid one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum HasRegistry {
     Yes,
     No,
 }
 
-/// How the subject of an output is named.
+/// The subject naming strategy of an output.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Strategy {
     Topic,
@@ -31,7 +32,7 @@ const STRATEGIES: [(&str, Strategy); 3] = [
     ("topic-record", Strategy::TopicRecord),
 ];
 
-/// What `decode` or `decode-key` of a pipeline says.
+/// Parses `decode` or `decode-key`.
 pub(super) fn format(reading: &Reading<'_>, pipeline: &Section<'_>, key: &str) -> Read<Format> {
     let words = Format::ALL.map(|format| (format.as_str(), format));
     pipeline
@@ -39,7 +40,7 @@ pub(super) fn format(reading: &Reading<'_>, pipeline: &Section<'_>, key: &str) -
         .map_or(Ok(Format::Bytes), |field| field.word(reading, &words))
 }
 
-/// All but `decode`, which says `values`.
+/// Parses all payload keys except `decode`, which is passed as `values`.
 pub(super) fn read(
     reading: &Reading<'_>,
     pipeline: &Section<'_>,
@@ -177,7 +178,7 @@ fn encode(
     }))
 }
 
-/// As Confluent's serializers name it.
+/// Derives the subject name as Confluent's serializers do.
 fn subject_of(
     reading: &Reading<'_>,
     (subject, strategy): (Option<Field<'_>>, Option<Field<'_>>),
@@ -216,7 +217,7 @@ fn subject_of(
     }
 }
 
-/// The text of an Avro schema, as far as it is JSON; the rest is the codec's to say.
+/// Checks that an Avro schema is valid JSON. The codec validates the rest.
 fn schema(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<(String, Value)> {
     let json = serde_json::from_str(&told.text).map_err(|error| {
         let message = format!("`{}` is no Avro schema: {error}", field.path);

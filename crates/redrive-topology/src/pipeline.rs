@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME]`.
+//! Parses `[pipeline.NAME]`.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -29,7 +29,7 @@ use redrive_core::policy::{FailurePolicy, IdentityPolicy, Outputs, Policy};
 use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
 
-/// A pipeline as far as it could be read, with the places of the topics it uses.
+/// A possibly incomplete pipeline, with the file positions of its topics.
 pub(crate) struct Draft {
     pub(crate) name: String,
     pub(crate) source: Read<Named>,
@@ -42,7 +42,7 @@ pub(crate) struct Draft {
 }
 
 impl Draft {
-    /// The topics of the user's that it writes, each with what it is to the pipeline.
+    /// Returns the user topics that the pipeline writes, each with its role.
     pub(crate) fn written(&self) -> impl Iterator<Item = (&'static str, &Named)> {
         let outputs = self.outputs.iter().map(|topic| ("output", topic));
         outputs.chain(
@@ -53,7 +53,8 @@ impl Draft {
     }
 }
 
-/// Reads one pipeline of an app; without the app's name its topics have none, without a protocol nothing is said of it.
+/// Parses one pipeline. If `app` is invalid, its topics get no names. If `protocol` is `None`,
+/// protocol-specific checks are skipped.
 pub(crate) fn read(
     reading: &Reading<'_>,
     field: &Field<'_>,
@@ -317,7 +318,7 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
     }
 }
 
-/// No zone is assumed: with a wrong one, hours of records would be skipped.
+/// Parses a start time. The zone is required, because a wrong guess would skip hours of records.
 fn moment_of(reading: &Reading<'_>, field: &Field<'_>, at: &Place, text: &str) -> Read<Start> {
     let cause = match timestamp::parse(text) {
         Ok(Moment::Exact(time)) => return Ok(Start::At(time)),
@@ -367,7 +368,7 @@ fn identity(
         reading.edition.defaults().unique_ids,
         |field| field.word(reading, &[("origin", false), ("unique", true)]),
     );
-    // The one way to trust a redrive that wrote the source.
+    // `redrive-event-id` is the only header of an upstream redrive that can be trusted.
     let policy = IdentityPolicy {
         event_id: read("event-id", Some("redrive-event-id")),
         operation_id: read("operation-id", None),

@@ -1,11 +1,11 @@
-//! The one parser of rates: `900/s`, `100/min`, `100/5m`, `2.5/s`.
+//! Parses rates such as `900/s`, `100/min`, `100/5m` and `2.5/s`.
 
 use crate::duration::{self, COMMA, Flaw, has_comma_between_digits, is_decimal};
 use redrive_core::limits::Rate;
 
 const COUNT: &str = "the count must be above 0 and at most 4294967295";
 
-/// Reads a rate, or names the cause. A count with decimals becomes a whole one over a longer period: `2.5/s` is `5/2s`.
+/// Parses a rate. A fractional count becomes an integer over a longer period: `2.5/s` is `5/2s`.
 pub fn parse(text: &str) -> Result<Rate, &'static str> {
     if has_comma_between_digits(text) {
         return Err(COMMA);

@@ -1,4 +1,4 @@
-//! Reads `[schema-registry]`.
+//! Parses `[schema-registry]`.
 
 use std::path::PathBuf;
 use std::time::Duration;
@@ -13,7 +13,7 @@ use crate::{address, keys};
 
 const DAY: Duration = Duration::from_secs(86_400);
 
-/// Reads the table, where there is one.
+/// Parses the table if it is present.
 pub(super) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<SchemaRegistry>> {
     let section = top.section(reading, "schema-registry", keys::REGISTRY);
     if !section.is_present() {
@@ -51,7 +51,7 @@ pub(super) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<Sche
     }))
 }
 
-/// Each string may hold several, apart by commas, as environment variables give them.
+/// Each string may be a comma-separated list, as is usual in environment variables.
 fn urls(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<String>> {
     let mut urls = Vec::new();
     for item in field.one_or_more(reading) {

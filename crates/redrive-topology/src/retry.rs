@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME.retry]`: the tries in place, the ladder, the deadline.
+//! Parses `[pipeline.NAME.retry]`: in-place retries, the retry schedule and the deadline.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,32 +15,32 @@ use redrive_core::time::in_words;
 
 const MILLISECOND: Duration = Duration::from_millis(1);
 const HOUR: Duration = Duration::from_secs(3_600);
-/// No tier and no deadline is longer: control headers are refused beyond it.
+/// The maximum tier delay and deadline. Control headers with longer values are rejected.
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// Each tier is a topic with as many partitions as the source.
 const MOST_TIERS: usize = 32;
 
-/// `last-tier-repeats = "until-deadline"`. With the tiers before it, this stays below the highest attempt that readers accept.
+/// `last-tier-repeats = "until-deadline"`. With the tiers before it, this stays below the highest
+/// attempt that readers accept.
 const UNTIL_DEADLINE: u32 = 999_000;
 
-/// What `[pipeline.NAME.retry]` says.
+/// The parsed `[pipeline.NAME.retry]` table.
 pub(crate) struct Retry {
     pub(crate) in_place: InPlace,
     pub(crate) deadline: Read<Duration>,
     pub(crate) unknown: UnknownOutcome,
     pub(crate) last_tier_repeats: u32,
     transient_statuses: Vec<u16>,
-    /// The delays with their places, rising.
+    /// The delays in ascending order, with their file positions.
     pub(crate) tiers: Read<Vec<(Duration, Place)>>,
     pub(crate) crash_limit: Option<u32>,
-    /// Where the pipeline itself says `unknown`.
+    /// The position of `unknown`, if the pipeline sets it itself.
     unknown_at: Option<Place>,
     deadline_at: Option<Place>,
     tiers_at: Option<Place>,
 }
 
 impl Retry {
-    /// Reads the table.
     pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> Self {
         let section = pipeline.section(reading, "retry", keys::RETRY);
         let tiers = section
@@ -117,7 +117,7 @@ impl Retry {
         })
     }
 
-    /// Tells a guard that counts versions and no tier in which a version that fails could wait.
+    /// Reports a `contiguous` guard without a tier.
     pub(crate) fn check_tiers_for(&self, reading: &Reading<'_>, guard: &Guard) {
         if matches!(guard, Guard::Contiguous(_)) {
             let waits = "a version for which there is no room to be held waits in the first tier";
@@ -130,7 +130,7 @@ impl Retry {
         }
     }
 
-    /// Tells a ladder without tiers that `key` needs one, and for what.
+    /// Reports that `key` needs a tier if there is none. `waits` explains why.
     pub(crate) fn need_tier(&self, reading: &Reading<'_>, code: Code, key: &str, waits: &str) {
         if self.tiers.as_ref().is_ok_and(Vec::is_empty)
             && let Some(at) = &self.tiers_at
@@ -140,7 +140,7 @@ impl Retry {
         }
     }
 
-    /// Has unknown outcomes verified, whatever `defaults` say of them.
+    /// Makes unknown outcomes go to verification, overriding `defaults`.
     pub(crate) fn verify_unknown(&mut self, reading: &Reading<'_>) {
         self.unknown = UnknownOutcome::Verify;
         self.need_tier(
@@ -157,7 +157,7 @@ impl Retry {
         }
     }
 
-    /// The ladder, once it is known that its first step can be taken.
+    /// Builds the retry schedule, and checks that its first tier fits within the deadline.
     pub(crate) fn ladder(
         &self,
         reading: &Reading<'_>,
@@ -188,7 +188,7 @@ impl Retry {
     }
 }
 
-/// The delays of a ladder with their places, rising.
+/// Parses a list of ascending delays, with their file positions.
 pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
     let items = field.items(reading)?;
     if items.len() > MOST_TIERS {

@@ -1,6 +1,7 @@
-//! Which names hold secrets. What stands under one is masked, and must not stand in the file itself.
+//! Recognises the names of secrets. Their values are masked and must not be written in the topology
+//! file.
 
-/// Parts of a word that say "secret".
+/// Substrings that mark a name as secret.
 const SECRET: [&str; 9] = [
     "password",
     "passwd",
@@ -13,7 +14,7 @@ const SECRET: [&str; 9] = [
     "cookie",
 ];
 
-/// Last words that say where or what a secret is, not the secret: `ssl.key.location`.
+/// Final words that mark a name as metadata about a secret, as in `ssl.key.location`.
 const ABOUT: [&str; 10] = [
     "location",
     "file",

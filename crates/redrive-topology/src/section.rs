@@ -1,4 +1,4 @@
-//! A table of the file together with its start values from `defaults`, and its fields with their places.
+//! TOML tables layered over `defaults`, and their fields with file positions.
 
 use std::collections::BTreeMap;
 
@@ -11,16 +11,16 @@ use crate::keys::Keys;
 use crate::parser::{Place, Read, Reading};
 use crate::suggest::nearest;
 
-/// A table as a pipeline sees it: its own fields, and behind them those of `defaults`.
+/// A table as a pipeline sees it: its own fields, falling back to those of `defaults`.
 #[derive(Clone)]
 pub(crate) struct Section<'a> {
-    /// Its name in messages: `pipeline.orders.retry`.
+    /// The path shown in messages, such as `pipeline.orders.retry`.
     pub(crate) path: String,
-    /// The key that opens it; where a missing key is told.
+    /// The position of the table's key. Missing keys are reported here.
     pub(crate) key_at: Place,
     own: Option<Layer<'a>>,
     defaults: Option<Layer<'a>>,
-    /// Told where something else stands in the table's place; then nothing in it is missed.
+    /// An error if the value is not a table. Missing keys are then not reported.
     pub(crate) whole: Read<()>,
 }
 
@@ -34,17 +34,16 @@ struct Layer<'a> {
 /// One key with its value.
 #[derive(Clone)]
 pub(crate) struct Field<'a> {
-    /// Its name in messages: `pipeline.orders.retry.deadline`.
+    /// The path shown in messages, such as `pipeline.orders.retry.deadline`.
     pub(crate) path: String,
-    /// The key alone.
+    /// The last segment of the path.
     pub(crate) name: &'a str,
-    /// Where the key is.
+    /// The position of the key.
     pub(crate) key_at: Place,
-    /// The value.
     pub(crate) value: &'a DeValue<'a>,
-    /// Where the value is.
+    /// The position of the value.
     pub(crate) at: Place,
-    /// Where a reference in the value is looked up.
+    /// Resolves a reference in the value.
     pub(super) environment: &'a dyn Environment,
 }
 
@@ -75,7 +74,7 @@ impl<'a> Layer<'a> {
         }
     }
 
-    /// A key of the language, spelled with dashes or underscores.
+    /// Looks up a key, which may be spelled with dashes or underscores.
     fn field(&self, name: &str) -> Option<Field<'a>> {
         let (key, value) = self
             .table
@@ -128,7 +127,7 @@ fn spells(typed: &str, name: &str) -> bool {
 }
 
 impl<'a> Section<'a> {
-    /// The file itself.
+    /// Creates the section for the top-level table.
     pub(crate) fn root(table: &'a DeTable<'a>, environment: &'a dyn Environment) -> Self {
         Self {
             path: String::new(),
@@ -143,7 +142,7 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// Tells keys that are not known here.
+    /// Reports unknown keys.
     pub(crate) fn check(&self, reading: &Reading<'_>, known: Keys) {
         for layer in [&self.own, &self.defaults].into_iter().flatten() {
             layer.check(reading, known);
@@ -155,7 +154,7 @@ impl<'a> Section<'a> {
         self.own.is_some() || self.defaults.is_some()
     }
 
-    /// A field, the pipeline's own before the one of `defaults`.
+    /// Looks up a field, falling back to `defaults`.
     pub(crate) fn field(&self, name: &str) -> Option<Field<'a>> {
         [&self.own, &self.defaults]
             .into_iter()
@@ -163,17 +162,17 @@ impl<'a> Section<'a> {
             .find_map(|layer| layer.field(name))
     }
 
-    /// A field that is the pipeline's own.
+    /// Looks up a field, ignoring `defaults`.
     pub(crate) fn own_field(&self, name: &str) -> Option<Field<'a>> {
         self.own.as_ref().and_then(|layer| layer.field(name))
     }
 
-    /// A field, unless it says `"off"`, which takes back what `defaults` say.
+    /// Looks up a field unless it is `"off"`, which overrides `defaults`.
     pub(crate) fn unless_off(&self, name: &str) -> Option<Field<'a>> {
         self.field(name).filter(|field| !field.is_off())
     }
 
-    /// A table in this one that turns something on, where it is there and not `"off"`.
+    /// Returns a subtable if it is present and not `"off"`.
     pub(crate) fn section_unless_off(
         &self,
         reading: &Reading<'_>,
@@ -188,7 +187,7 @@ impl<'a> Section<'a> {
         Some(outer.section(reading, name, known))
     }
 
-    /// A field that must be there.
+    /// Looks up a field, and reports it if it is missing.
     pub(crate) fn required(
         &self,
         reading: &Reading<'_>,
@@ -224,11 +223,11 @@ impl<'a> Section<'a> {
         fields
     }
 
-    /// A table in this one, with any keys; without fields where the file has none.
+    /// Returns a subtable that allows any keys. It is empty if the file does not have it.
     pub(crate) fn open_section(&self, reading: &Reading<'_>, name: &str) -> Self {
         let mut whole = self.whole;
         let mut key_at = self.key_at.clone();
-        // The pipeline's own layer comes last, and leaves its place.
+        // The pipeline's own layer comes last, so its position wins.
         let [defaults, own] = [&self.defaults, &self.own].map(|layer| {
             let field = layer.as_ref()?.field(name)?;
             match field.table(reading) {
@@ -260,20 +259,20 @@ impl<'a> Section<'a> {
         }
     }
 
-    /// A table in this one, with known keys.
+    /// Returns a subtable, and reports its unknown keys.
     pub(crate) fn section(&self, reading: &Reading<'_>, name: &str, known: Keys) -> Self {
         let section = self.open_section(reading, name);
         section.check(reading, known);
         section
     }
 
-    /// This table with the start values of another.
+    /// Returns this table with `defaults` as its fallback.
     pub(crate) fn with_defaults(mut self, defaults: &Self) -> Self {
         self.defaults.clone_from(&defaults.own);
         self
     }
 
-    /// The pipeline's own fields; those of `defaults` where it has none.
+    /// Returns the pipeline's own fields, or those of `defaults` if it has none.
     pub(crate) fn chosen(&self) -> Vec<Field<'a>> {
         let own: Vec<_> = self.own.iter().flat_map(Layer::fields).collect();
         if own.is_empty() {
@@ -292,7 +291,7 @@ impl<'a> Field<'a> {
             .ok_or_else(|| self.wrong_type(reading, "a table"))
     }
 
-    /// The value as a table with known keys and no start values.
+    /// Returns the value as a table without defaults, and reports its unknown keys.
     pub(crate) fn section(&self, reading: &Reading<'_>, known: Keys) -> Read<Section<'a>> {
         let table = self.table(reading)?;
         let own = Some(Layer {
@@ -343,7 +342,7 @@ impl<'a> Field<'a> {
         self.is_word("off")
     }
 
-    /// Tells that the value is of another type.
+    /// Reports that the value has the wrong type.
     pub(crate) fn wrong_type(
         &self,
         reading: &Reading<'_>,

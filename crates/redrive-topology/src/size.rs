@@ -1,4 +1,4 @@
-//! The one parser of sizes: `512KiB`, `10 MiB`, `1.5GiB`, and the decimal `10MB`.
+//! Parses sizes such as `512KiB`, `10 MiB`, `1.5GiB` and the decimal `10MB`.
 
 use bytesize::ByteSize;
 
@@ -12,7 +12,7 @@ const UNITS: [(&str, u64); 4] = [
     ("B", 1),
 ];
 
-/// Reads a size in bytes, or names the cause. A size beyond 64 bits is `u64::MAX`.
+/// Parses a size into bytes, saturating at `u64::MAX`.
 pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
     if has_comma_between_digits(text) {
         return Err(COMMA);
@@ -36,7 +36,7 @@ pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
     }
 }
 
-/// The size in the largest unit that it is a whole number of.
+/// Formats a size in the largest unit that divides it evenly.
 pub(crate) fn in_words(bytes: u64) -> String {
     let whole = |(_, unit): &(&str, u64)| bytes >= *unit && bytes.is_multiple_of(*unit);
     let (name, unit) = UNITS.into_iter().find(whole).unwrap_or(("B", 1));

@@ -1,4 +1,4 @@
-//! Reads where a record says something of itself: in a header, or at a place of its value.
+//! Parses references to a part of a record: a header, or a path in the value.
 
 use crate::code::Code;
 use crate::keys::Keys;
@@ -10,7 +10,8 @@ use crate::value::Told;
 use redrive_core::pointer::{BadPointer, Pointer};
 use redrive_core::policy::Source;
 
-/// `{ header = "…" }`, `{ json = "/…" }` or `{ avro = "…" }`. A header of redrive's own is believed only if it is `trusted`.
+/// Parses `{ header = "…" }`, `{ json = "/…" }` or `{ avro = "…" }`. A `redrive-*` header is only
+/// accepted if it is `trusted`.
 pub(crate) fn source(
     reading: &Reading<'_>,
     field: &Field<'_>,
@@ -25,7 +26,7 @@ pub(crate) fn source(
     }
 }
 
-/// The one field of a table that takes one of its keys.
+/// Returns the field of a table that must have exactly one of the `known` keys.
 pub(crate) fn one_of<'a>(reading: &Reading<'_>, field: &Field<'a>, known: Keys) -> Read<Field<'a>> {
     let section = field.section(reading, known)?;
     let mut found = known.names.iter().filter_map(|name| section.field(name));
@@ -51,7 +52,7 @@ pub(crate) fn one_of<'a>(reading: &Reading<'_>, field: &Field<'a>, known: Keys) 
     }
 }
 
-/// A place in the value of a record, under the key `json` or `avro`.
+/// Parses a path into the record value, given under the key `json` or `avro`.
 pub(crate) fn pointer(
     reading: &Reading<'_>,
     field: &Field<'_>,
@@ -63,7 +64,7 @@ pub(crate) fn pointer(
     } else {
         any_pointer(reading, field, &told)
     };
-    // What values are where that is not said right is anybody's guess.
+    // If `decode` is invalid, the path cannot be checked against the format.
     let Ok(format) = values else { return pointer };
     let hint = match (is_avro, format) {
         (true, Format::Avro) | (false, Format::Json | Format::JsonSchema | Format::Protobuf) => {
@@ -97,7 +98,7 @@ fn path(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> 
     })
 }
 
-/// A place in any JSON document.
+/// Parses a JSON pointer, regardless of the value format.
 pub(crate) fn any_pointer(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> {
     told.text.parse().map_err(|bad: BadPointer| {
         let message = format!("`{}`: {told} is no JSON pointer: {bad}", field.path);

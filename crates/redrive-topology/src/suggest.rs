@@ -1,6 +1,6 @@
-//! The known word that a mistyped one is nearest to.
+//! Suggests corrections for typos.
 
-/// The nearest of `known`, if it is near enough to be meant.
+/// Returns the closest of `known`, if it is close enough to be a likely typo.
 pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     // A third of the letters may differ: `tier` finds `tiers`, `rate` does not find `base`.
     let length = word.chars().count();
@@ -15,8 +15,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
         .map(|(_, candidate)| candidate)
 }
 
-/// How many letters must be put in, left out, changed or swapped with their neighbour to come from one word to the
-/// other, `-` and `_` being one (optimal string alignment).
+/// Computes the optimal string alignment distance, treating `-` and `_` as equal.
 fn distance(from: &str, to: &str) -> usize {
     let letters = |word: &str| -> Vec<char> {
         word.chars()

@@ -1,4 +1,4 @@
-//! Reads `[log]` and `[tracing]`.
+//! Parses `[log]` and `[tracing]`.
 
 use crate::handler::http::{ca_file, header};
 use crate::limits::part;
@@ -40,7 +40,7 @@ pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<T
     let headers = named
         .iter()
         .filter_map(|field| header(reading, field, HttpProtocol::Http1).ok());
-    // Vendors keep keys under names that do not say so.
+    // Mask all values, because vendors put API keys in headers with arbitrary names.
     let headers = headers
         .map(|(name, text)| {
             (
@@ -62,7 +62,7 @@ pub(super) fn tracing(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<T
             if field.is_off() {
                 return Ok(None);
             }
-            // As `OTEL_TRACES_SAMPLER_ARG` says it.
+            // Accept 0, as `OTEL_TRACES_SAMPLER_ARG` does.
             let none = |number| (number == 0.0).then_some(None);
             part(reading, &field, |number| {
                 Fraction::new(number).map(Some).or(none(number))

@@ -1,4 +1,5 @@
-//! Reads text that people hand in, within a size limit: UTF-8, or UTF-16 as Windows tools write it.
+//! Reads user-supplied text within a size limit, as UTF-8 or as the UTF-16 that Windows tools
+//! write.
 
 use std::fs::File;
 use std::io::{self, BufRead, Read};
@@ -9,7 +10,7 @@ use crate::size;
 /// Far above any secret, schema or bundle of certificates that a topology names.
 pub(crate) const LARGEST_NAMED_FILE: u64 = 16 << 20;
 
-/// Why there is no text.
+/// The error returned when text cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TextError {
     #[error("it is larger than the limit of {}", size::in_words(*.0))]
@@ -61,7 +62,8 @@ pub(crate) fn check_size(bytes: usize, limit: u64) -> Result<(), TextError> {
     }
 }
 
-/// The lines of a stream with their line ends, each of at most `limit` bytes. Stop at the first error.
+/// The lines of a stream with their line ends, each of at most `limit` bytes. Stop at the first
+/// error.
 pub fn lines(
     mut reader: impl BufRead,
     limit: u64,
@@ -104,7 +106,8 @@ enum Encoding {
 }
 
 impl Encoding {
-    /// By the byte order mark, or by the zero half of a first character in ASCII.
+    /// Detects the encoding from the byte order mark, or from the zero byte of a leading ASCII
+    /// character.
     const fn of(start: &[u8]) -> Self {
         match start {
             [0xff, 0xfe, ..] | [1..=0x7f, 0, ..] => Self::Utf16Le,

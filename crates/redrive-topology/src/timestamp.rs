@@ -1,4 +1,4 @@
-//! The one parser of points in time: RFC 3339, `2026-12-26 14:03:26 UTC`, `2026-12-26`, a Kafka timestamp.
+//! Parses timestamps: RFC 3339, `2026-12-26 14:03:26 UTC`, `2026-12-26` or a Kafka timestamp.
 
 use jiff::civil::{self, Time};
 use jiff::fmt::temporal::Pieces;
@@ -11,7 +11,7 @@ const NAMED_ZONE: &str = "the only zone name that is known is UTC; write an offs
 /// Milliseconds have this many digits from 2001 to 2286.
 const TIMESTAMP_DIGITS: usize = 13;
 
-/// A point in time, and how sure it is.
+/// A timestamp, and whether its time zone was explicit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Moment {
     Exact(Timestamp),
@@ -19,7 +19,7 @@ pub enum Moment {
     AssumingUtc(Timestamp),
 }
 
-/// Reads a point in time, or names the cause.
+/// Parses a timestamp. The error describes why the text is invalid.
 pub fn parse(text: &str) -> Result<Moment, &'static str> {
     let text = text.trim();
     let is_number = !text.is_empty() && text.bytes().all(|byte| byte.is_ascii_digit());
@@ -63,7 +63,8 @@ pub fn parse(text: &str) -> Result<Moment, &'static str> {
         .date()
         .to_datetime(pieces.time().unwrap_or(Time::midnight()))
         .duration_since(civil::datetime(1970, 1, 1, 0, 0, 0, 0));
-    // jiff reads a leap second as the second before it, and `Timestamp::from_rfc3339` as the one after.
+    // jiff reads a leap second as the second before it, and `Timestamp::from_rfc3339` as the one
+    // after.
     let shift = i64::from(local.contains(":60")) - offset.unwrap_or(0);
     let millis =
         i64::try_from(since_epoch.as_nanos().div_euclid(1_000_000)).map_err(|_| MALFORMED)?;
@@ -75,7 +76,7 @@ pub fn parse(text: &str) -> Result<Moment, &'static str> {
     })
 }
 
-/// As [`parse`]; also a duration before `now`, as `2h` or `2h ago`.
+/// Like [`parse`], but also accepts a duration before `now`, such as `2h` or `2h ago`.
 pub fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static str> {
     let text = text.trim();
     match (
@@ -89,7 +90,7 @@ pub fn parse_or_ago(text: &str, now: Timestamp) -> Result<Timestamp, &'static st
     }
 }
 
-/// Why a text in upper case is no date.
+/// Explains why an upper-cased text is not a valid date.
 fn cause(text: &str) -> &'static str {
     let (date, time) = text.split_once([' ', 'T']).unwrap_or((text, ""));
     let numbers: Vec<&str> = date.split(['/', '.', '-']).collect();

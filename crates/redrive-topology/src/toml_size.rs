@@ -1,4 +1,5 @@
-//! Bounds a TOML text before it is parsed. A table takes about 2.5 KB of memory, and can be written in two bytes.
+//! Bounds a TOML text before it is parsed. A table takes about 2.5 KB of memory, and can be written
+//! in two bytes.
 
 use toml_parser::Source;
 use toml_parser::lexer::TokenKind;

@@ -1,4 +1,4 @@
-//! The topics that a pipeline owns: their names, how long they keep records, how they are made.
+//! The internal topics of a pipeline: their names, retention and creation settings.
 
 use std::time::Duration;
 
@@ -17,14 +17,13 @@ use redrive_core::time::in_words;
 
 const DAY: Duration = Duration::from_secs(86_400);
 const MINUTE: Duration = Duration::from_secs(60);
-/// How long requests of operators are kept, and what they replay.
+/// The retention of the control and replay topics.
 const CONTROL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
-/// How long it is known what operators did.
 const AUDIT_RETENTION: Duration = Duration::from_secs(90 * 86_400);
-/// A bulletin is read at once or never.
+/// Heartbeats are only useful while they are fresh.
 const BULLETIN_RETENTION: Duration = Duration::from_secs(3_600);
 
-/// Longer than anybody keeps anything in Kafka.
+/// An upper bound for retention times.
 pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
 
 /// The topics that a pipeline owns.
@@ -39,15 +38,16 @@ pub(crate) struct Topics {
     pub(crate) cases: OwnTopic,
 }
 
-/// The name of an owned topic, and where it is given.
+/// A topic name and its position in the file.
 pub(crate) struct Named {
     pub(crate) name: TopicName,
     pub(crate) at: Place,
 }
 
-/// Reads `topics`. Names that can be used are added to `named` even where others cannot.
+/// Parses `topics`. Valid names are added to `named` even if others are invalid.
 ///
-/// Without the group or the tiers nothing has a name, but the tables are read all the same.
+/// If the group or the tiers are invalid, no names can be derived, but the tables are still
+/// validated.
 pub(crate) fn read(
     reading: &Reading<'_>,
     pipeline: &Section<'_>,
@@ -152,7 +152,7 @@ pub(crate) struct AppTopics {
     pub(crate) jobs: OwnTopic,
 }
 
-/// Those of an app whose name stands at `at`.
+/// Derives the app-level topics. `at` is the position of the app's name.
 pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTopics> {
     let own = |word: &str, cleanup| {
         let name = check_topic(
@@ -170,7 +170,7 @@ pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTo
     })
 }
 
-/// The delay of a tier by its lane's word, spelled as redrive spells it.
+/// Returns the delay of a tier from its canonical lane label.
 fn tier_delay(word: &str) -> Option<Duration> {
     let spelled = word.strip_prefix("retry.")?;
     let delay = duration::parse(spelled)
@@ -180,7 +180,8 @@ fn tier_delay(word: &str) -> Option<Duration> {
 }
 
 impl Pipeline {
-    /// The delay of a topic that bears the name of a tier of this pipeline, whether the ladder has it or not.
+    /// Returns the delay if `topic` is named like a tier of this pipeline, even one that is not in
+    /// the retry schedule.
     pub fn delay_of_tier_topic(&self, topic: &str) -> Option<Duration> {
         tier_delay(topic.strip_prefix(self.group.as_str())?.strip_prefix('.')?)
     }

@@ -1,4 +1,5 @@
-//! Reads single values: strings from the file, the environment or a file, times, numbers, words.
+//! Parses single values: strings, references to variables and files, durations, numbers and
+//! keywords.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -19,31 +20,29 @@ use crate::suggest::nearest;
 use crate::text_file::without_mark;
 use redrive_core::time::in_words;
 
-/// A string as it was told, and where it came from.
+/// A resolved string and its origin.
 #[derive(Clone)]
 pub(crate) struct Told {
-    /// The string.
     pub(crate) text: String,
-    /// Where it came from.
     pub(crate) from: From,
-    /// Where it is told in the file.
+    /// The position of the literal or the reference in the file.
     pub(crate) at: Place,
 }
 
-/// Where a string came from.
+/// The origin of a string.
 #[derive(Clone)]
 pub(crate) enum From {
-    /// It stands in the file.
+    /// A literal in the topology file.
     Literal,
     /// From an environment variable.
     Variable(String),
-    /// It is the default of an environment variable that is not set.
+    /// The default of an unset environment variable.
     Default(Place),
     /// From a file.
     File(PathBuf),
 }
 
-/// For messages: a file's content is not shown.
+/// Formats the value for messages. The contents of a file are not shown.
 impl fmt::Display for Told {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match &self.from {
@@ -74,7 +73,7 @@ impl<'a> Field<'a> {
         path.get_ref().as_str()
     }
 
-    /// A string: `"…"`, `{ env = "X", default = "…" }` or `{ file = "…" }`.
+    /// Resolves a string: `"…"`, `{ env = "X", default = "…" }` or `{ file = "…" }`.
     pub(crate) fn told(&self, reading: &Reading<'_>) -> Read<Told> {
         const FORMS: &str = "a string, `{ env = \"X\" }` or `{ file = \"…\" }`";
         if let Some(text) = self.value.as_str() {
@@ -144,7 +143,7 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// The text of a scalar, or of a reference that can be followed, without white space around it. Reports nothing.
+    /// Returns the trimmed text of a scalar or of a resolvable reference. Reports nothing.
     fn peek(&self) -> Option<String> {
         let part = |name: &str| {
             let (_, value) = self
@@ -172,19 +171,20 @@ impl<'a> Field<'a> {
         Some(text.trim().to_owned())
     }
 
-    /// Whether the value is this word, in the file or from outside it.
+    /// Returns whether the resolved value is `word`.
     pub(crate) fn is_word(&self, word: &str) -> bool {
         self.peek().is_some_and(|text| is_same_word(&text, word))
     }
 
-    /// For a key that takes words too: whether [`Field::number`] is the reader that says most about the value.
+    /// For a key that also accepts keywords, returns whether to parse the value with
+    /// [`Field::number`].
     pub(crate) fn may_be_number(&self) -> bool {
         self.value.is_integer()
             || self.is_reference()
             || self.peek().is_some_and(|text| text.parse::<i128>().is_ok())
     }
 
-    /// A string that stands in the file itself.
+    /// Parses a string literal. References are not allowed.
     fn literal(&self, reading: &Reading<'_>) -> Read<String> {
         self.value
             .as_str()
@@ -192,7 +192,7 @@ impl<'a> Field<'a> {
             .ok_or_else(|| self.wrong_type(reading, "a string"))
     }
 
-    /// The text of a file without the end of its last line, which editors add.
+    /// Reads a file and strips the trailing newline that editors add.
     pub(crate) fn content(&self, reading: &Reading<'_>, path: &Path) -> Read<String> {
         let mut text = reading
             .environment
@@ -215,16 +215,16 @@ impl<'a> Field<'a> {
         Ok(text)
     }
 
-    /// A string that is shown as it is.
+    /// Resolves a string that is not secret.
     pub(crate) fn string(&self, reading: &Reading<'_>) -> Read<String> {
         self.told(reading).map(|told| told.text)
     }
 
-    /// A string under a name of the user's, which may say that it is secret.
+    /// Resolves the string of a user-defined key, and masks it if the key's name suggests a secret.
     pub(crate) fn text(&self, reading: &Reading<'_>) -> Read<Text> {
         let secret = holds_secret(self.name);
         if secret && !self.is_reference() {
-            // Whatever it is, it is not shown.
+            // Hide the value even if it has the wrong type.
             reading.hide(&self.at);
         }
         let told = self.told(reading)?;
@@ -254,7 +254,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// A time within bounds.
+    /// Parses a duration within `bounds`.
     pub(crate) fn duration(
         &self,
         reading: &Reading<'_>,
@@ -290,7 +290,7 @@ impl<'a> Field<'a> {
         Err(reading.report(Code::OutOfRange, &told.at, message))
     }
 
-    /// A size within bounds, in bytes.
+    /// Parses a size in bytes within `bounds`.
     pub(crate) fn size(&self, reading: &Reading<'_>, bounds: &RangeInclusive<u64>) -> Read<u64> {
         if !self.value.is_str() && !self.is_reference() {
             return Err(self.wrong_type(reading, "a size like `\"64MiB\"`"));
@@ -315,7 +315,7 @@ impl<'a> Field<'a> {
         Err(reading.report(Code::OutOfRange, &self.at, message))
     }
 
-    /// A whole number within bounds.
+    /// Parses an integer within `bounds`.
     pub(crate) fn number<T: TryFrom<u64>>(
         &self,
         reading: &Reading<'_>,
@@ -344,7 +344,7 @@ impl<'a> Field<'a> {
         })
     }
 
-    /// What `false` and `true` stand for.
+    /// Parses a boolean and maps it to `off` or `on`.
     pub(crate) fn switch<T>(&self, reading: &Reading<'_>, off: T, on: T) -> Read<T> {
         let flag = match self.value.as_bool() {
             Some(flag) => flag,
@@ -353,12 +353,12 @@ impl<'a> Field<'a> {
         Ok(if flag { on } else { off })
     }
 
-    /// Whether [`Field::switch`] is the reader that says most about the value.
+    /// Returns whether to parse the value with [`Field::switch`].
     pub(crate) fn may_be_switch(&self) -> bool {
         self.is_reference() || self.peek().is_some_and(|text| boolean(&text).is_some())
     }
 
-    /// What a string spells that stands for a value of another type.
+    /// Resolves a string and converts it with `parse`.
     fn parsed<T>(
         &self,
         reading: &Reading<'_>,
@@ -379,13 +379,13 @@ impl<'a> Field<'a> {
         }
     }
 
-    /// A word out of a list.
+    /// Parses one of the keywords in `words`.
     pub(crate) fn word<T: Copy>(&self, reading: &Reading<'_>, words: &[(&str, T)]) -> Read<T> {
         let told = self.told(reading)?;
         self.word_of(reading, &told, words)
     }
 
-    /// As [`Field::word`], of a string that was read already.
+    /// Like [`Field::word`], for a string that is already resolved.
     pub(crate) fn word_of<T: Copy>(
         &self,
         reading: &Reading<'_>,
@@ -408,12 +408,12 @@ impl<'a> Field<'a> {
     }
 }
 
-/// Letter case does not count, and `_` is `-`.
+/// Compares keywords, ignoring case and treating `_` as `-`.
 fn is_same_word(typed: &str, word: &str) -> bool {
     typed.replace('_', "-").eq_ignore_ascii_case(word)
 }
 
-/// The spellings that are usual in environment variables.
+/// Parses the boolean spellings that are common in environment variables.
 fn boolean(text: &str) -> Option<bool> {
     match text.to_ascii_lowercase().as_str() {
         "true" | "yes" | "on" | "1" => Some(true),
@@ -422,7 +422,7 @@ fn boolean(text: &str) -> Option<bool> {
     }
 }
 
-/// A string, number or boolean as an environment variable would hold it.
+/// Converts a string, number or boolean to the text that an environment variable would hold.
 fn scalar(value: &DeValue<'_>) -> Option<String> {
     match value {
         DeValue::String(text) => Some(text.to_string()),
@@ -435,7 +435,7 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
     }
 }
 
-/// The value of a field that is there and right, else the start value.
+/// Parses `field` with `read`. Returns the default if the field is missing or invalid.
 pub(crate) fn or<'a, T>(
     field: Option<Field<'a>>,
     start: T,

@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME.workers]`: threads, what is in flight, and the timeouts that belong together.
+//! Parses `[pipeline.NAME.workers]`: threads, in-flight limits and timeouts.
 
 use std::ops::RangeInclusive;
 use std::time::Duration;
@@ -15,10 +15,10 @@ use redrive_core::time::in_words;
 const SECOND: Duration = Duration::from_secs(1);
 const MINUTE: Duration = Duration::from_secs(60);
 const HOUR: Duration = Duration::from_secs(3_600);
-/// Offsets expire after the broker's `offsets.retention.minutes`, seven days where it is not set.
+/// Offsets expire after the broker's `offsets.retention.minutes`, seven days by default.
 const RECOMMIT: Duration = HOUR;
 
-/// `group.consumer.session.timeout.ms` of a broker that is not told otherwise.
+/// The broker default of `group.consumer.session.timeout.ms`.
 const BROKERS_OWN_SESSION: Duration = Duration::from_secs(45);
 
 /// The values of `static-membership`.
@@ -26,12 +26,13 @@ const BROKERS_OWN_SESSION: Duration = Duration::from_secs(45);
 pub(crate) enum StaticMembership {
     Never,
     Always,
-    /// Under the classic protocol, if the instance is named explicitly. A guessed name may be shared by two processes.
+    /// Under the classic protocol, if the instance is named explicitly. A guessed name may be
+    /// shared by two processes.
     IfNamed,
 }
 
 impl crate::model::Topology {
-    /// This topology for a process whose instance was guessed, not named.
+    /// Adapts the topology to a process whose instance name was derived, not set explicitly.
     pub fn for_unnamed_instance(mut self) -> Self {
         for pipeline in &mut self.pipelines {
             if self
@@ -47,7 +48,7 @@ impl crate::model::Topology {
     }
 }
 
-/// Reads the table, for a group that agrees by `protocol`.
+/// Parses the table for a consumer group that uses `protocol`.
 pub(crate) fn read(
     reading: &Reading<'_>,
     pipeline: &Section<'_>,
@@ -71,15 +72,15 @@ pub(crate) fn read(
             reading.report_with_hint(Code::SessionOfBrokers, &field.key_at, message, hint);
             BROKERS_OWN_SESSION
         }
-        // The broker refuses more than its `group.max.session.timeout.ms`, 30 minutes where it is not set.
+        // The broker rejects values above `group.max.session.timeout.ms`, 30 minutes by default.
         (Some(Protocol::Classic) | None, _) => {
             time("session-timeout", SECOND * 15, &(SECOND..=MINUTE * 30))
         }
     };
-    // The broker refuses more than its `transaction.max.timeout.ms`, 15 minutes where it is not set.
+    // The broker rejects values above `transaction.max.timeout.ms`, 15 minutes by default.
     let start = (SECOND * 10).min(session_timeout * 2 / 3);
     let transaction_timeout = time("transaction-timeout", start, &(SECOND..=MINUTE * 15));
-    // The brokers' session is not known here.
+    // With the consumer protocol, the session timeout is not known at compile time.
     if protocol != Some(Protocol::Consumer)
         && transaction_timeout >= session_timeout
         && let Some(field) = section.field("transaction-timeout")

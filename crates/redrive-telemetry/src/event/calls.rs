@@ -10,7 +10,8 @@ use crate::event::TelemetryEvent;
 use crate::failure_log::Entry;
 use redrive_core::time::lasting;
 
-// A `detail` is the handler's text. As a string field, its control characters are escaped in both log formats.
+// A `detail` is the handler's text. As a string field, its control characters are escaped in both
+// log formats.
 impl TelemetryEvent for Entry {
     fn tell(self, t: &Telemetry) {
         match self {

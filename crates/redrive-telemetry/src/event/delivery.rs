@@ -1,4 +1,4 @@
-//! Calls of the handler.
+//! Handler call events.
 
 use std::time::Duration;
 
@@ -10,10 +10,10 @@ use redrive_core::event::Delivery;
 use redrive_core::outcome::Outcome;
 use redrive_core::trace::TraceContext;
 
-/// The handler is called for a delivery.
+/// A handler call started.
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionStarted<'a> {
-    /// The delivery.
+    /// The delivery passed to the handler.
     pub delivery: &'a Delivery,
 }
 
@@ -25,14 +25,14 @@ impl TelemetryEvent for ExecutionStarted<'_> {
     }
 }
 
-/// The handler answered.
+/// A handler call finished.
 #[derive(Clone, Copy, Debug)]
 pub struct ExecutionEnded<'a> {
-    /// The delivery.
+    /// The delivery passed to the handler.
     pub delivery: &'a Delivery,
-    /// The answer.
+    /// The result of the call.
     pub outcome: &'a Outcome,
-    /// Since the call.
+    /// The duration of the call.
     pub took: Duration,
 }
 

@@ -1,4 +1,4 @@
-//! What happens to the topic of a lane.
+//! Events for a lane whose topic is deleted or recreated.
 
 use tracing::error;
 use tracing::{info, warn};
@@ -12,11 +12,11 @@ use redrive_core::time::Monotonic;
 /// The topic of a lane was deleted.
 #[derive(Clone, Copy, Debug)]
 pub struct LaneVanished {
-    /// The lane.
+    /// The affected lane.
     pub lane: Lane,
-    /// What that keeps from going on, if anything.
+    /// The cause to report if the missing topic blocks tasks.
     pub blocks: Option<BlockedBy>,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -41,14 +41,14 @@ impl TelemetryEvent for LaneVanished {
     }
 }
 
-/// It is there again.
+/// The topic of a lane exists again.
 #[derive(Clone, Copy, Debug)]
 pub struct LaneBack {
-    /// The lane.
+    /// The affected lane.
     pub lane: Lane,
-    /// What was kept from going on, if anything.
+    /// The cause that was reported if the missing topic blocked tasks.
     pub blocked: Option<BlockedBy>,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -67,14 +67,14 @@ impl TelemetryEvent for LaneBack {
     }
 }
 
-/// A lane begins at the beginning of a topic that was made anew.
+/// A lane's topic was recreated, so the lane restarts from the earliest offset.
 #[derive(Clone, Copy, Debug)]
 pub struct LaneRemade {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// The lane.
+    /// The affected lane.
     pub lane: Lane,
-    /// Where it stood in the topic that was there before.
+    /// The lane's position in the old topic.
     pub left: Offset,
 }
 

@@ -1,4 +1,4 @@
-//! Limits: how a worker stands within them, and what became of a file with new ones.
+//! Events for limiter usage and topology reloads.
 
 use std::collections::BTreeSet;
 
@@ -13,7 +13,7 @@ use redrive_core::status::WorkerStatus;
 use redrive_topology::diagnostic::{Diagnostic, Diagnostics};
 use redrive_topology::model::Pipeline;
 
-/// How a worker is; told about once a second.
+/// The status of a worker, sampled about once a second.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkerSampled<'a>(pub &'a WorkerStatus);
 
@@ -42,28 +42,28 @@ impl TelemetryEvent for WorkerSampled<'_> {
                 .tokens
                 .with_label_values(&labels)
                 .set(status.tokens),
-            // 0 would say that the rate is used up.
+            // A value of 0 would mean that the rate limit is exhausted.
             None => drop(families.tokens.remove_label_values(&labels)),
         }
     }
 }
 
-/// The topology file was read again. That happens to the process, not to one of its workers.
+/// The result of reloading the topology file. This is a process-level event.
 #[derive(Clone, Debug)]
 pub enum Reloaded<'a> {
-    /// It compiles.
+    /// The file is valid.
     Read {
-        /// The pipelines that have other limits from now on.
+        /// The pipelines whose limits changed.
         limited: Vec<&'a Pipeline>,
-        /// The keys whose change is not applied.
+        /// The changed keys that need a restart and were not applied.
         needs_restart: BTreeSet<&'a str>,
     },
-    /// It does not.
+    /// The file is invalid.
     Refused(&'a Diagnostics),
 }
 
 impl Reloaded<'_> {
-    /// Logs it.
+    /// Logs the result.
     pub fn tell(self) {
         match self {
             Self::Read {
@@ -94,7 +94,7 @@ impl Reloaded<'_> {
                 );
             }
             Self::Refused(diagnostics) => {
-                // Without the line of the file: in a broken one nobody can tell what is a secret.
+                // Omit the source excerpt: secrets cannot be identified in a malformed file.
                 for Diagnostic {
                     code,
                     file,

@@ -1,4 +1,4 @@
-//! Tasks whose partition the source has and redrive's own topics do not have yet.
+//! Events for source partitions that the internal topics do not have yet.
 
 use tracing::error;
 use tracing::info;
@@ -10,17 +10,17 @@ use redrive_core::event::Part;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
-/// What a person types so that redrive's own topics follow their source.
+/// The command that adds the missing partitions to the internal topics.
 pub const APPLY: &str = "redrive topics apply";
 
-/// The source has grown, and topics of redrive's own have not followed: the task waits.
+/// A task is blocked because the source topic has more partitions than the internal topics.
 #[derive(Clone, Copy, Debug)]
 pub struct TooFewPartitions<'a> {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Which topics, with the partitions that they have.
+    /// The affected topics and their partition counts.
     pub detail: &'a str,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -46,12 +46,12 @@ impl TelemetryEvent for TooFewPartitions<'_> {
     }
 }
 
-/// They have as many: the task goes on.
+/// The internal topics now have enough partitions, and the task resumes.
 #[derive(Clone, Copy, Debug)]
 pub struct PartitionsFollowed {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 

@@ -1,4 +1,4 @@
-//! How the process stands with the world: its readiness, its listener for operations, its clock, its bulletins.
+//! Events for readiness, the admin listener, clock skew and heartbeats.
 
 use std::io;
 use std::net::SocketAddr;
@@ -9,15 +9,15 @@ use crate::Telemetry;
 use crate::event::TelemetryEvent;
 use crate::metrics::Metrics;
 
-/// It was asked whether the process is ready.
+/// A readiness probe ran.
 #[derive(Clone, Copy, Debug)]
 pub struct Probed {
-    /// The answer.
+    /// Whether the process is ready.
     pub ready: bool,
 }
 
 impl Probed {
-    /// Counts it.
+    /// Updates the readiness gauge.
     pub fn tell(self, metrics: &Metrics) {
         metrics
             .families()
@@ -35,7 +35,7 @@ pub struct TopicWarning<'a> {
 }
 
 impl TopicWarning<'_> {
-    /// Logs it.
+    /// Logs the warning.
     pub fn tell(self) {
         warn!(
             topic = self.topic,
@@ -45,26 +45,26 @@ impl TopicWarning<'_> {
     }
 }
 
-/// What happens at the listener for operations. What people do there is in the audit.
+/// An event of the admin listener. Operator actions are recorded in the audit topic instead.
 #[derive(Clone, Copy, Debug)]
 pub enum Operated<'a> {
-    /// It listens.
+    /// The listener is bound to this address.
     Listening(SocketAddr),
-    /// It does not: nobody has named an address, and the usual one cannot be had.
+    /// The listener is disabled: no address is configured, and the default address is unavailable.
     Yielded(SocketAddr, &'a io::Error),
-    /// A replay that was begun there has not ended, and runs no more.
+    /// A replay started through the admin API stopped before it finished.
     Interrupted {
-        /// Whose.
+        /// The pipeline of the replay.
         pipeline: &'a str,
-        /// Its id.
+        /// The replay id.
         replay: &'a str,
-        /// Why.
+        /// The reason for the interruption.
         detail: &'a str,
     },
 }
 
 impl Operated<'_> {
-    /// Logs it.
+    /// Logs the event.
     pub fn tell(self) {
         match self {
             Self::Listening(address) => info!(%address, "operations on dead letters are served"),
@@ -89,14 +89,14 @@ impl Operated<'_> {
     }
 }
 
-/// What became of a worker's bulletins.
+/// An event of a worker's heartbeat publisher.
 #[derive(Clone, Copy, Debug)]
 pub enum Published<'a> {
-    /// The broker's stamps say that our clock is so many milliseconds ahead.
+    /// The local clock is this many milliseconds ahead of the broker's timestamps.
     Skew(i64),
-    /// They are not written any more, in the client's words.
+    /// Heartbeats cannot be published. Contains the Kafka client's error.
     Failing(&'a str),
-    /// They are again.
+    /// Heartbeats are being published again.
     Again,
 }
 

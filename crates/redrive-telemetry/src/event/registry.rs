@@ -1,4 +1,4 @@
-//! Tasks that wait for schemas.
+//! Events for tasks that wait for the schema registry.
 
 use tracing::{info, warn};
 
@@ -9,14 +9,14 @@ use redrive_core::event::Part;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
-/// The registry has not given a schema that these tasks need.
+/// Tasks are blocked until the registry returns a schema.
 #[derive(Clone, Copy, Debug)]
 pub struct SchemasAwaited<'a> {
-    /// The tasks.
+    /// The tasks' partitions.
     pub partitions: &'a [Partition],
-    /// What the registry has said to one of them.
+    /// The registry's error for one of the tasks.
     pub detail: &'a str,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -35,12 +35,12 @@ impl TelemetryEvent for SchemasAwaited<'_> {
     }
 }
 
-/// They wait no longer.
+/// Tasks are no longer waiting for the registry.
 #[derive(Clone, Copy, Debug)]
 pub struct SchemasSettled<'a> {
-    /// The tasks.
+    /// The tasks' partitions.
     pub partitions: &'a [Partition],
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 

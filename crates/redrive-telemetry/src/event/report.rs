@@ -1,4 +1,4 @@
-//! What the core reports: fates, stops, breaches.
+//! Logs and counts engine reports: record fates, blocked tasks and invariant violations.
 
 use tracing::error;
 use tracing::{debug, info, warn};
@@ -15,15 +15,15 @@ use redrive_core::position::{Lane, Partition};
 use redrive_core::recovery::CrashEvidence;
 use redrive_core::time::Monotonic;
 
-/// So many records are named in one line.
+/// The maximum number of records listed in one log line.
 const NAMED: usize = 20;
 
-/// A report of the core.
+/// The engine emitted a report.
 #[derive(Clone, Copy, Debug)]
 pub struct Reported<'a> {
-    /// The report.
+    /// The report to log and count.
     pub report: &'a Report,
-    /// When.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -214,7 +214,7 @@ impl TelemetryEvent for Reported<'_> {
     }
 }
 
-/// The word of a topic that is written: `output`, `retry.5s`, `dlq`.
+/// Returns the label of a target topic, such as `output`, `retry.5s` or `dlq`.
 fn target_word(t: &Telemetry, target: Target) -> &str {
     match target {
         Target::Output | Target::Named(_) => "output",
@@ -362,7 +362,7 @@ fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
     );
 }
 
-/// Whether a fate of this reason ends an attempt.
+/// Returns whether a fate with this reason counts as a completed attempt.
 fn was_attempted(reason: &Reason) -> bool {
     match reason {
         Reason::NoOperationId

@@ -1,4 +1,4 @@
-//! What goes wrong with the state of a task.
+//! Events for problems with a task's state.
 
 use tracing::error;
 use tracing::warn;
@@ -10,12 +10,12 @@ use redrive_core::event::Part;
 use redrive_core::position::{Offset, Partition};
 use redrive_core::time::Monotonic;
 
-/// A search for keys to forget was given up.
+/// A scan for expired keys failed.
 #[derive(Clone, Copy, Debug)]
 pub struct SweepFailed<'a> {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Why.
+    /// The error message.
     pub detail: &'a str,
 }
 
@@ -26,12 +26,12 @@ impl TelemetryEvent for SweepFailed<'_> {
     }
 }
 
-/// A held record is not where it was written in the state topic.
+/// A held record is missing from the state topic.
 #[derive(Clone, Copy, Debug)]
 pub struct HeldMissing {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Where its entry stood.
+    /// The offset at which the record was written.
     pub offset: Offset,
 }
 
@@ -49,14 +49,14 @@ impl TelemetryEvent for HeldMissing {
     }
 }
 
-/// A task cannot go by what its partition of the state topic holds.
+/// A task cannot use the contents of its state topic partition.
 #[derive(Clone, Copy, Debug)]
 pub struct StateUnusable<'a> {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Why, and what to do.
+    /// The cause and the remedy.
     pub detail: &'a str,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -74,12 +74,12 @@ impl TelemetryEvent for StateUnusable<'_> {
     }
 }
 
-/// A task can go by its state.
+/// A task's state is usable.
 #[derive(Clone, Copy, Debug)]
 pub struct StateUsable {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// When it was seen.
+    /// The time of the event.
     pub now: Monotonic,
 }
 

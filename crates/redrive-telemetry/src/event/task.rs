@@ -1,4 +1,4 @@
-//! The life of a task, and what it reads.
+//! Events for the task lifecycle and for fetching.
 
 use std::time::Duration;
 
@@ -9,22 +9,22 @@ use crate::Telemetry;
 use crate::event::{Partitions, TelemetryEvent};
 use redrive_core::position::{Lane, Offset, Partition};
 
-/// Which way partitions went.
+/// The kind of a rebalance event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Rebalance {
-    /// To this worker.
+    /// Partitions were assigned to this worker.
     Assigned,
-    /// Asked back in order.
+    /// Partitions were revoked gracefully.
     Revoked,
-    /// Taken without asking.
+    /// Partitions were lost without a revocation.
     Lost,
 }
 
 impl Rebalance {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Assigned, Self::Revoked, Self::Lost];
 
-    /// The word in metrics.
+    /// Returns the metric label.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Assigned => "assigned",
@@ -34,12 +34,12 @@ impl Rebalance {
     }
 }
 
-/// The group gave or took partitions.
+/// The worker's partition assignment changed.
 #[derive(Clone, Copy, Debug)]
 pub struct RebalanceSeen<'a> {
-    /// Which way.
+    /// The kind of change.
     pub kind: Rebalance,
-    /// Which.
+    /// The affected partitions.
     pub partitions: &'a [Partition],
 }
 
@@ -66,12 +66,12 @@ impl TelemetryEvent for RebalanceSeen<'_> {
     }
 }
 
-/// A task was taken over and its lanes are read.
+/// A task was restored and has started consuming its lanes.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskRestored {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Since its assignment.
+    /// The time since the assignment.
     pub took: Duration,
 }
 
@@ -83,14 +83,14 @@ impl TelemetryEvent for TaskRestored {
     }
 }
 
-/// The state of a task is being read, and that takes long.
+/// Progress of a slow state restore.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskRestores {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// The offset of the state topic that is read next.
+    /// The next offset to read from the state topic.
     pub next: Offset,
-    /// The offset up to which it is read.
+    /// The offset at which the restore ends.
     pub end: Offset,
 }
 
@@ -105,12 +105,12 @@ impl TelemetryEvent for TaskRestores {
     }
 }
 
-/// The state topic of a guarded pipeline says nothing of a task that has gone on before.
+/// A guarded pipeline has no state for a task that has already consumed records.
 #[derive(Clone, Copy, Debug)]
 pub struct VersionsUnknown {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// Where its source goes on.
+    /// The source offset at which the task resumes.
     pub next: Offset,
 }
 
@@ -130,12 +130,12 @@ impl TelemetryEvent for VersionsUnknown {
     }
 }
 
-/// A task has asked for long where its lanes go on, and waits.
+/// A task has been waiting a long time for the start offsets of its lanes.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskWaits<'a> {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// The client's words.
+    /// The Kafka client's error message.
     pub detail: &'a str,
 }
 
@@ -152,10 +152,10 @@ impl TelemetryEvent for TaskWaits<'_> {
     }
 }
 
-/// A task was given back or lost.
+/// A task was revoked or lost.
 #[derive(Clone, Copy, Debug)]
 pub struct TaskLeft {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
 }
 
@@ -167,22 +167,22 @@ impl TelemetryEvent for TaskLeft {
     }
 }
 
-/// What a worker does with a task.
+/// The lifecycle state of a task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TaskState {
-    /// It learns where to go on.
+    /// The task is restoring its offsets and state.
     Restoring,
-    /// It reads, handles and commits.
+    /// The task is consuming, processing and committing records.
     Running,
-    /// It finishes what runs, to give the task back.
+    /// The task is finishing in-flight work before it is revoked.
     Leaving,
 }
 
 impl TaskState {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Restoring, Self::Running, Self::Leaving];
 
-    /// The word in metrics.
+    /// Returns the metric label.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Restoring => "restoring",
@@ -192,12 +192,12 @@ impl TaskState {
     }
 }
 
-/// How many tasks the worker has in a state now.
+/// The worker's current number of tasks in one state.
 #[derive(Clone, Copy, Debug)]
 pub struct TasksCounted {
-    /// The state.
+    /// The state that was counted.
     pub state: TaskState,
-    /// How many.
+    /// The number of tasks.
     pub count: usize,
 }
 
@@ -210,9 +210,9 @@ impl TelemetryEvent for TasksCounted {
 /// Records were read from a lane.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordsFetched {
-    /// The lane.
+    /// The lane that was read.
     pub lane: Lane,
-    /// Their keys, values and headers together.
+    /// The total size of the keys, values and headers.
     pub bytes: usize,
 }
 
@@ -225,16 +225,16 @@ impl TelemetryEvent for RecordsFetched {
     }
 }
 
-/// Retention deleted records before they were read; the task goes on behind them.
+/// Retention deleted records before they were consumed. The task skips them.
 #[derive(Clone, Copy, Debug)]
 pub struct RecordsLost {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// The lane.
+    /// The affected lane.
     pub lane: Lane,
-    /// The first offset that is gone.
+    /// The first deleted offset.
     pub from: Offset,
-    /// The first that is still there.
+    /// The first available offset.
     pub to: Offset,
 }
 
@@ -260,16 +260,16 @@ impl TelemetryEvent for RecordsLost {
     }
 }
 
-/// A lane stands behind the end of its log: the topic was made anew, or has lost its end.
+/// A lane's position is past the log end offset, because the topic was recreated or truncated.
 #[derive(Clone, Copy, Debug)]
 pub struct LaneBehindEnd {
-    /// The task.
+    /// The task's partition.
     pub partition: Partition,
-    /// The lane.
+    /// The affected lane.
     pub lane: Lane,
     /// The next offset to read.
     pub next: Offset,
-    /// The end of the log.
+    /// The log end offset.
     pub end: Offset,
 }
 

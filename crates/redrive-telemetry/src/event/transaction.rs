@@ -1,4 +1,4 @@
-//! Transactions and the producers that carry them.
+//! Events for transactions and transactional producers.
 
 use std::time::Duration;
 
@@ -8,14 +8,14 @@ use crate::Telemetry;
 use crate::event::TelemetryEvent;
 use redrive_core::event::TransactionResult;
 
-/// A transaction came to a result.
+/// A transaction finished.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionEnded<'a> {
-    /// The result.
+    /// How the transaction ended.
     pub result: &'a TransactionResult,
-    /// The consumed records that it holds.
+    /// The number of consumed records in the transaction.
     pub records: usize,
-    /// Since begin.
+    /// The duration of the transaction.
     pub took: Duration,
 }
 
@@ -78,10 +78,10 @@ impl TelemetryEvent for TransactionEnded<'_> {
     }
 }
 
-/// A transaction takes far longer than the broker lets it.
+/// A transaction has been open far longer than the transaction timeout.
 #[derive(Clone, Copy, Debug)]
 pub struct TransactionLate {
-    /// Since it was formed.
+    /// The time since the transaction was built.
     pub age: Duration,
 }
 
@@ -97,22 +97,22 @@ impl TelemetryEvent for TransactionLate {
     }
 }
 
-/// Why a producer was made anew.
+/// The reason why a producer was recreated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RemakeCause {
-    /// The broker refused it.
+    /// The broker fenced the producer.
     Fenced,
-    /// Its commit had no verdict.
+    /// The outcome of a commit was unknown.
     Unknown,
-    /// An error after which it cannot be used.
+    /// An error left the producer unusable.
     Error,
 }
 
 impl RemakeCause {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 3] = [Self::Fenced, Self::Unknown, Self::Error];
 
-    /// The word in metrics.
+    /// Returns the metric label.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Fenced => "fenced",
@@ -122,12 +122,12 @@ impl RemakeCause {
     }
 }
 
-/// A producer was made anew with the same transactional id.
+/// A producer was recreated with the same transactional id.
 #[derive(Clone, Copy, Debug)]
 pub struct ProducerRemade<'a> {
-    /// Why.
+    /// Why the producer was recreated.
     pub cause: RemakeCause,
-    /// The client's words.
+    /// The Kafka client's error message.
     pub detail: &'a str,
 }
 

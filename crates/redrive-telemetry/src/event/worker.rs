@@ -1,4 +1,4 @@
-//! The life of a worker, and whether brokers answer it.
+//! Events for the worker lifecycle and broker connectivity.
 
 use std::time::Duration;
 
@@ -11,7 +11,7 @@ use crate::event::TelemetryEvent;
 use redrive_core::event::StopReason;
 use redrive_core::time::{Monotonic, in_words};
 
-/// A worker began.
+/// A worker started.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkerStarted<'a> {
     /// The transactional ids of its producers.
@@ -30,10 +30,10 @@ impl TelemetryEvent for WorkerStarted<'_> {
     }
 }
 
-/// A worker ended as the core said.
+/// The engine stopped a worker.
 #[derive(Clone, Copy, Debug)]
 pub struct WorkerStopped<'a> {
-    /// Why.
+    /// Why the worker stopped.
     pub reason: &'a StopReason,
 }
 
@@ -63,10 +63,10 @@ impl TelemetryEvent for WorkerStopped<'_> {
     }
 }
 
-/// A client error that ends the process.
+/// A Kafka client error that terminates the process.
 #[derive(Clone, Copy, Debug)]
 pub struct FatalError<'a> {
-    /// The client's words.
+    /// The Kafka client's error message.
     pub detail: &'a str,
 }
 
@@ -81,10 +81,10 @@ impl TelemetryEvent for FatalError<'_> {
     }
 }
 
-/// The brokers do not let the worker read a topic, or be in its group. It tries again by itself.
+/// The brokers denied access to a topic or to the consumer group. The worker keeps retrying.
 #[derive(Clone, Copy, Debug)]
 pub struct AccessRefused<'a> {
-    /// The client's words.
+    /// The Kafka client's error message.
     pub detail: &'a str,
 }
 
@@ -99,16 +99,16 @@ impl TelemetryEvent for AccessRefused<'_> {
     }
 }
 
-/// The group does not take the worker in under its name yet.
+/// The worker cannot join the group because its `group.instance.id` is in use.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberNameTaken<'a> {
-    /// The name.
+    /// The group instance id.
     pub name: &'a str,
-    /// For how long it is asked for.
+    /// How long the worker keeps retrying.
     pub within: Duration,
-    /// The client's words.
+    /// The Kafka client's error message.
     pub detail: &'a str,
-    /// When.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -128,10 +128,10 @@ impl TelemetryEvent for MemberNameTaken<'_> {
     }
 }
 
-/// It has taken it in.
+/// The worker joined the group with its `group.instance.id`.
 #[derive(Clone, Copy, Debug)]
 pub struct MemberNameGiven {
-    /// When.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -147,12 +147,12 @@ impl TelemetryEvent for MemberNameGiven {
     }
 }
 
-/// No broker answers.
+/// All brokers are unreachable.
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerLost<'a> {
-    /// The client's words.
+    /// The Kafka client's error message.
     pub detail: &'a str,
-    /// When.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -169,10 +169,10 @@ impl TelemetryEvent for BrokerLost<'_> {
     }
 }
 
-/// A broker answers again.
+/// A broker is reachable again.
 #[derive(Clone, Copy, Debug)]
 pub struct BrokerFound {
-    /// When.
+    /// The time of the event.
     pub now: Monotonic,
 }
 
@@ -188,10 +188,10 @@ impl TelemetryEvent for BrokerFound {
     }
 }
 
-/// Time passed; told about once a second, so that time blocked is counted while it passes.
+/// A clock tick, emitted about once a second so that blocked time is counted as it accrues.
 #[derive(Clone, Copy, Debug)]
 pub struct TimePassed {
-    /// Until now.
+    /// The current time.
     pub now: Monotonic,
 }
 

@@ -1,6 +1,7 @@
-//! The way of spans out of the process: a bounded queue, and a thread that sends batches.
+//! Exports spans through a bounded queue and a thread that sends batches.
 //!
-//! No record waits for it. What finds no room or is not taken is lost, and counted.
+//! Exporting never blocks record processing. Spans that overflow the queue or fail to export are
+//! dropped and counted.
 
 use std::sync::atomic::Ordering::Relaxed;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize};
@@ -18,18 +19,18 @@ use crate::metrics::Metrics;
 use crate::span::Tracer;
 use redrive_topology::model::{Pipeline, Tracing};
 
-/// How many spans may wait: about 2 KB each.
+/// The maximum number of queued spans, at about 2 KB each.
 pub(super) const ROOM: usize = 8_192;
-/// The specification's default.
+/// The default of the OpenTelemetry specification.
 const BATCH: usize = 512;
-/// How long a batch that is not full waits: little is lost with a process that is killed.
+/// How long a partial batch waits. It is short so that a killed process loses few spans.
 const DELAY: Duration = Duration::from_secs(1);
-/// How long the end of the process waits for the last spans, after everything is committed.
+/// How long shutdown waits for the remaining spans after the last commit.
 const LAST_CALL: Duration = Duration::from_secs(2);
-/// Between two warnings.
+/// The minimum time between two warnings.
 const QUIET: Duration = Duration::from_secs(60);
 
-/// The export of a process. Dropped, it sends what is left.
+/// The span exporter of a process. Dropping it flushes the queue.
 #[derive(Debug)]
 pub struct Export {
     queue: Arc<Queue>,
@@ -74,7 +75,7 @@ impl Export {
         }
     }
 
-    /// For a worker of this pipeline.
+    /// Creates a tracer for a worker of `pipeline`.
     pub fn tracer(&self, pipeline: &Arc<Pipeline>) -> Arc<Tracer> {
         Arc::new(Tracer::new(
             Arc::clone(&self.queue),
@@ -92,12 +93,12 @@ impl Drop for Export {
         } else {
             LAST_CALL
         };
-        // What is not sent by then ends with the process.
+        // Spans that are still unsent after the timeout are lost.
         let _ = self.queue.batches.shutdown_with_timeout(patience);
     }
 }
 
-/// Where spans wait.
+/// The queue of spans awaiting export.
 #[derive(Debug)]
 pub(super) struct Queue {
     batches: BatchSpanProcessor,
@@ -105,7 +106,8 @@ pub(super) struct Queue {
 }
 
 impl Queue {
-    /// Never waits. The library would drop a span without a count, and only after it was made.
+    /// Queues a span without blocking. The limit is checked here because the SDK would build the
+    /// span first and then drop it without counting it.
     pub(super) fn offer(&self, span: impl FnOnce() -> SpanData) {
         match self
             .tally
@@ -121,9 +123,9 @@ impl Queue {
 
 #[derive(Debug)]
 struct Tally {
-    /// Those that are being sent included.
+    /// Queued spans, including those being sent.
     waiting: AtomicUsize,
-    /// The last batch was not taken.
+    /// Whether the last batch failed.
     failing: AtomicBool,
     exported: IntCounter,
     failed: IntCounter,
@@ -137,7 +139,7 @@ struct Counted<E> {
     tally: Arc<Tally>,
     now: fn() -> SystemTime,
     warned_at: Mutex<Option<SystemTime>>,
-    /// The lost spans that warnings have told of.
+    /// The number of lost spans that warnings have already reported.
     told: AtomicU64,
 }
 

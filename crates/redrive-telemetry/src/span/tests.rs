@@ -12,7 +12,7 @@ use redrive_core::position::{Epoch, Lane, Offset, Origin, Partition, TopicName};
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-/// Hands spans to the test, and hangs while that has no room for them.
+/// Sends spans to the test, and blocks while the channel is full.
 #[derive(Debug)]
 struct Handing(Sender<SpanData>);
 
@@ -48,7 +48,7 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
     }
 }
 
-/// Of a record whose context has these flags, or that has none.
+/// Builds a delivery whose trace context has `flags`, or that has no trace context.
 fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
     let (partition, offset, mut foreign) = (Partition(0), Offset(offset), Vec::new());
     if let Some(flags) = flags {

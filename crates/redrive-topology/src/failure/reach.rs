@@ -1,6 +1,7 @@
-//! Finds rules that would never take effect in their pipeline.
+//! Finds rules that can never take effect in their pipeline.
 //!
-//! What matches what is not known here: the core is asked, with the barest failures that a rule could be meant for.
+//! The matching logic is not duplicated here. This module builds the minimal failures that a rule
+//! could match, and runs the core's matcher on them.
 
 use std::collections::BTreeSet;
 use std::slice;
@@ -21,7 +22,7 @@ use redrive_core::time::{Timestamp, in_words};
 type Sample = (Stage, Option<Cause>);
 
 impl Rules {
-    /// Tells each rule that cannot do in this pipeline what it says.
+    /// Reports each rule that is ineffective in `pipeline`.
     pub(crate) fn check(&self, reading: &Reading<'_>, pipeline: &Pipeline) {
         for (place, placed) in self.list.iter().enumerate() {
             let has_no_code =
@@ -43,7 +44,7 @@ impl Rules {
         }
     }
 
-    /// Why no failure gets as far as this rule, and what to do.
+    /// Returns the reason and a hint if no failure can reach this rule.
     fn never_matches(
         &self,
         reading: &Reading<'_>,
@@ -136,7 +137,7 @@ impl Rules {
     }
 }
 
-/// The failures that a condition matches, with no code or header but those that it asks for.
+/// Generates the failures that a condition matches, using only the codes and headers that it lists.
 fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
     let codes = when
         .code
@@ -173,7 +174,7 @@ fn samples(when: &Condition) -> impl Iterator<Item = Sample> {
         .filter(|(stage, cause)| when.matches(*stage, cause.as_ref()))
 }
 
-/// A hint, where this pipeline cannot fail in this way.
+/// Returns a hint if this failure cannot occur in the pipeline.
 fn cannot_happen(
     pipeline: &Pipeline,
     rule: &Rule,
@@ -193,7 +194,7 @@ fn cannot_happen(
     let happens = match pipeline.handler {
         HandlerSpec::Http(_) => !named,
         HandlerSpec::Passthrough(_) => named,
-        // It may hand on what a call of its own came to.
+        // A Rust handler may forward the result of its own HTTP call.
         HandlerSpec::Rust { .. } => {
             named || rule.when.code.is_empty() || !rule.when.status.is_empty()
         }

@@ -1,4 +1,4 @@
-//! Reads `[pipeline.NAME.handler.http]`: where to POST, and what goes along.
+//! Parses `[pipeline.NAME.handler.http]`.
 
 use std::ops::RangeInclusive;
 use std::path::PathBuf;
@@ -21,10 +21,9 @@ use redrive_core::record::HeaderName;
 pub(crate) const TIMEOUTS: RangeInclusive<Duration> =
     Duration::from_millis(1)..=Duration::from_secs(3_600);
 
-/// The statuses of a final answer (RFC 9110, section 15).
+/// The final response statuses (RFC 9110, section 15).
 pub(crate) const STATUSES: RangeInclusive<u64> = 200..=599;
 
-/// Reads the table.
 pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHandler> {
     let section = handler.section(reading, "http", keys::HANDLER_HTTP);
     let url = section
@@ -90,7 +89,8 @@ pub(super) fn read(reading: &Reading<'_>, handler: &Section<'_>) -> Read<HttpHan
     })
 }
 
-/// Reads the keys that [`HttpHandler`] has no field for: its options, and whether concurrency adapts.
+/// Reads the keys that [`HttpHandler`] has no field for: its options, and whether concurrency
+/// adapts.
 pub(crate) fn options(reading: &Reading<'_>, pipeline: &Section<'_>) -> (HttpOptions, bool) {
     /// Below the `message.max.bytes` of redrive's producers.
     const MAX_RESPONSE_SIZE: u64 = 95 << 20;
@@ -153,7 +153,7 @@ pub(crate) fn header(
     field: &Field<'_>,
     protocol: HttpProtocol,
 ) -> Read<(String, Text)> {
-    // Another host than the URL's is how a gateway is told which service is meant.
+    // Gateways route by a `Host` header that differs from the URL's host.
     let is_host = field.name.eq_ignore_ascii_case("host");
     if is_host && protocol == HttpProtocol::Http2 {
         // RFC 9113, section 8.3.1.
@@ -175,7 +175,7 @@ pub(crate) fn header(
     Ok((field.name.to_owned(), value))
 }
 
-/// The name of any header.
+/// Checks that `name` is a valid HTTP header name.
 pub(crate) fn check_token(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
     // RFC 9110, section 5.6.2: token.
     let token = |c: char| c.is_ascii_alphanumeric() || "!#$%&'*+-.^_`|~".contains(c);
@@ -186,7 +186,7 @@ pub(crate) fn check_token(reading: &Reading<'_>, at: &Place, name: &str) -> Read
     Ok(())
 }
 
-/// The name of a header that is free to be set.
+/// Checks that `name` is a valid header name and is not reserved.
 fn check_name(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
     check_token(reading, at, name)?;
     let lower = name.to_ascii_lowercase();
@@ -200,7 +200,7 @@ fn check_name(reading: &Reading<'_>, at: &Place, name: &str) -> Read<()> {
     Ok(())
 }
 
-/// Visible ASCII, spaces and tabs: what servers agree on (RFC 9110, section 5.5).
+/// Allows visible ASCII, spaces and tabs, which all servers accept (RFC 9110, section 5.5).
 fn check_value(reading: &Reading<'_>, field: &Field<'_>, value: &Text) -> Read<()> {
     if value
         .plain
@@ -256,7 +256,7 @@ fn forwarded(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(HeaderName, 
     headers.into_iter().collect()
 }
 
-/// A header comes from one place: `token`, `headers`, or the record.
+/// Checks that each header has only one source: `token`, `headers` or the record.
 fn check_once(
     reading: &Reading<'_>,
     token: Option<&Field<'_>>,

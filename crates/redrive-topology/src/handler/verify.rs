@@ -1,4 +1,5 @@
-//! Reads `[pipeline.NAME.handler.http.verify]`: where to ask whether work was done, and what the answers mean.
+//! Parses `[pipeline.NAME.handler.http.verify]`: the verify endpoint and the meaning of its
+//! statuses.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use crate::value::or;
 
 const EXAMPLE: &str = "url = \"http://localhost:8080/orders/{operation-id}\"";
 
-/// Reads the table; `timeout` is that of an execution.
+/// Parses the table. `timeout` is the handler's timeout, used as the default.
 pub(super) fn read(
     reading: &Reading<'_>,
     section: &Section<'_>,
@@ -71,7 +72,7 @@ fn url(reading: &Reading<'_>, field: &Field<'_>) -> Read<String> {
 struct Listed {
     list: &'static str,
     status: u16,
-    /// `None` for a start value.
+    /// `None` for a default value.
     at: Option<Place>,
 }
 

@@ -1,15 +1,16 @@
-//! Which names of client properties librdkafka has, and what to write for one that it lacks.
+//! Validates client property names against librdkafka, and suggests replacements.
 
 use crate::suggest::nearest;
 
-/// Every name that librdkafka 2.12.1 takes with a text value, one per line. A test in `kafka::settings` asks the client.
+/// The properties that librdkafka 2.12.1 accepts with a string value, one per line. A unit test in
+/// `redrive-kafka` checks the list against the client.
 pub const KNOWN: &str = include_str!("properties.txt");
 
 const NO_EQUIVALENT: &str = "librdkafka has no equivalent; leave it out";
 const PAYLOADS: &str = "leave it out; a pipeline's `decode` and `encode` choose the format";
 const REGISTRY: &str = "configure the registry under `[schema-registry]`, with `urls` and `auth`";
 
-/// Properties of the Java clients, and the next step. A name that ends with a dot stands for all that begin with it.
+/// Java client properties, each with a hint. A name that ends with a dot is a prefix.
 pub const JAVA: [(&str, &str); 35] = [
     (
         "ssl.truststore.certificates",
@@ -108,7 +109,7 @@ pub(super) fn matches(pattern: &str, name: &str) -> bool {
     name == pattern || (pattern.ends_with('.') && name.starts_with(pattern))
 }
 
-/// The message and the hint for a name that librdkafka refuses.
+/// Returns the message and the hint if librdkafka does not know `name`.
 pub(super) fn refusal(name: &str) -> Option<(String, String)> {
     if KNOWN.lines().any(|known| known == name) {
         return None;

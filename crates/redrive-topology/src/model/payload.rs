@@ -1,28 +1,29 @@
-//! What keys and values are, how a handler gets them, and where their schemas come from.
+//! Key and value formats, request body formats and schema registry settings.
 
 use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Token;
 
-/// What the keys or values of a source are, as far as redrive looks into them. They are carried as they are whatever this says.
+/// The format of source keys or values. It only affects decoding: the original bytes are always
+/// preserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Format {
-    /// Bytes, into which nobody looks.
+    /// Opaque bytes.
     #[default]
     Bytes,
     /// JSON documents (RFC 8259).
     Json,
     /// Avro, in the wire format of a registry or in single-object encoding.
     Avro,
-    /// JSON in the wire format of a registry, valid by its JSON Schema.
+    /// JSON in the registry wire format, validated against its JSON Schema.
     JsonSchema,
     /// Protocol Buffers in the wire format of a registry.
     Protobuf,
 }
 
 impl Format {
-    /// All of them.
+    /// All variants.
     pub const ALL: [Self; 5] = [
         Self::Bytes,
         Self::Json,
@@ -31,7 +32,7 @@ impl Format {
         Self::Protobuf,
     ];
 
-    /// Its word in a topology.
+    /// Returns the name used in topology files.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Bytes => "bytes",
@@ -48,70 +49,72 @@ impl Format {
     }
 }
 
-/// What a pipeline does with payloads beside reading its values.
+/// The payload settings of a pipeline, other than the value format.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Payload {
-    /// What the keys of its source are.
+    /// The format of source keys.
     pub decode_key: Format,
-    /// The texts of the Avro schemas that records in single-object encoding name; each may use the types of those before it.
+    /// Avro schemas for records in single-object encoding. Each may reference the types of earlier
+    /// ones.
     pub schemas: Vec<String>,
-    /// What its handler gets.
+    /// The form in which the handler receives the value.
     pub body: Body,
-    /// The Avro schema by which the JSON that its handler answers is written to `output`; `None`: it is written as it is.
+    /// The Avro schema used to encode the handler's JSON response for `output`. If `None`, the
+    /// response is written unchanged.
     pub encode: Option<OutputSchema>,
 }
 
-/// What a handler gets of a value.
+/// The form in which a handler receives a value.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Body {
-    /// Its bytes.
+    /// The original bytes.
     #[default]
     Raw,
-    /// What it holds, as JSON.
+    /// The decoded value as JSON.
     Json,
 }
 
-/// Which schema of a registry an output is written with.
+/// The registry schema used to encode the output.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum OutputSchema {
-    /// The one of this id.
+    /// The schema with this id.
     Id(u32),
     /// The newest version of a subject.
     Latest {
-        /// The subject.
+        /// The subject name.
         subject: String,
     },
-    /// The version of a subject that is this schema.
+    /// The version of a subject that matches this schema.
     Given {
-        /// The subject.
+        /// The subject name.
         subject: String,
-        /// The schema.
+        /// The schema text.
         text: String,
     },
 }
 
-/// A schema registry that speaks Confluent's API.
+/// A Confluent-compatible schema registry.
 #[derive(Clone, Debug)]
 pub struct SchemaRegistry {
-    /// Base URLs without a `/` at their ends; at least one. All lead to the same schemas.
+    /// One or more base URLs without a trailing `/`. All must serve the same schemas.
     pub urls: Vec<String>,
-    /// Who asks.
+    /// The credentials.
     pub auth: Option<Auth>,
-    /// Further certificate authorities, PEM.
+    /// A PEM file with additional certificate authorities.
     pub ca_file: Option<PathBuf>,
-    /// The longest that one request may take.
+    /// The timeout of one request.
     pub timeout: Duration,
-    /// How long the registry must say that it has no such schema until that is believed.
+    /// How long the registry must report a schema as missing before it is treated as unknown.
     pub unknown_after: Duration,
-    /// Whether an [`OutputSchema::Given`] is registered where its subject does not have it.
+    /// Whether to register an [`OutputSchema::Given`] that its subject does not have.
     pub auto_register: bool,
 }
 
-/// What a registry is told of who asks.
+/// Credentials for a schema registry.
 #[derive(Clone, Debug)]
 pub struct Auth {
-    /// With it basic authentication, without it a bearer token.
+    /// The user for basic authentication. If `None`, `secret` is a bearer token.
     pub user: Option<String>,
-    /// The password or the token; a file is read anew for each request.
+    /// The password or the token. A file is re-read for each request.
     pub secret: Token,
 }

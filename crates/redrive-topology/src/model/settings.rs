@@ -1,4 +1,5 @@
-//! Settings that [`Pipeline`] has no field for. Released structs cannot gain fields, so [`Topology`] holds these.
+//! Settings that [`Pipeline`] has no field for. Released structs cannot gain fields, so
+//! [`Topology`] holds these.
 
 use std::time::Duration;
 
@@ -26,7 +27,7 @@ impl Edition {
     }
 }
 
-/// Further settings of one pipeline.
+/// Additional settings of one pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct PipelineSettings {
@@ -40,17 +41,18 @@ pub struct PipelineSettings {
     pub skips_schema_validation: bool,
 }
 
-/// Further settings of an HTTP handler.
+/// Additional settings of an HTTP handler.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct HttpOptions {
-    /// What a record that is a CloudEvent is sent as.
+    /// How a record that is already a CloudEvent is sent.
     pub cloudevents: CloudEvents,
     /// Which headers an output record gets.
     pub output_headers: OutputHeaders,
     /// A connection is replaced after half to all of this time; `None`: never.
     pub max_connection_age: Option<Duration>,
-    /// The largest response body, in bytes; `None`: what the output topic takes, and at least 1 MiB.
+    /// The maximum response body size, in bytes. If `None`, it is derived from the output topic's
+    /// limit and is at least 1 MiB.
     pub max_response_size: Option<usize>,
 }
 
@@ -60,8 +62,8 @@ impl HttpOptions {
     /// About the default of Kafka's `message.max.bytes`.
     pub const MAX_RESPONSE_SIZE: usize = 1024 * 1024;
 
-    /// The default `max-response-size` for an output topic with this `max.message.bytes`. That limit applies after compression,
-    /// which reduces typical JSON to a tenth.
+    /// The default `max-response-size` for an output topic with this `max.message.bytes`. That
+    /// limit applies after compression, which reduces typical JSON to a tenth.
     pub fn response_size_for(max_message_bytes: usize) -> usize {
         max_message_bytes
             .saturating_mul(16)
@@ -80,12 +82,12 @@ impl Default for HttpOptions {
     }
 }
 
-/// What a record that is a CloudEvent is sent as.
+/// How a record that is already a CloudEvent is sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CloudEvents {
-    /// An event with redrive's own attributes, like any other record.
+    /// With redrive's own event attributes, like any other record.
     Wrap,
-    /// That event.
+    /// As the original event.
     Forward,
 }
 
@@ -94,12 +96,13 @@ pub enum CloudEvents {
 pub enum OutputHeaders {
     /// Those of the source record.
     Copy,
-    /// Those of the source record, except that headers which describe the value come from the response.
+    /// Those of the source record, except that headers which describe the value come from the
+    /// response.
     DescribeResponse,
 }
 
 impl Topology {
-    /// The further settings of one of its pipelines.
+    /// Returns the additional settings of `pipeline`.
     pub fn settings(&self, pipeline: &Pipeline) -> PipelineSettings {
         self.settings
             .get(&pipeline.name)

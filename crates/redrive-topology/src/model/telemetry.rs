@@ -1,18 +1,18 @@
-//! What is logged, and where spans go.
+//! Logging and tracing settings.
 
 use std::path::PathBuf;
 
 use crate::model::Text;
 use redrive_core::limits::Fraction;
 
-/// The least that is logged.
+/// The minimum level that is logged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum LogLevel {
-    /// Data at risk, or a person must act.
+    /// Data is at risk, or an operator must act.
     Error,
-    /// Unexpected, recovered.
+    /// Unexpected conditions that redrive recovers from.
     Warn,
-    /// Life cycle.
+    /// Lifecycle events.
     Info,
     /// Single records and transactions.
     Debug,
@@ -20,17 +20,17 @@ pub enum LogLevel {
     Trace,
 }
 
-/// The export of spans by OTLP over HTTP.
+/// Settings for exporting spans with OTLP over HTTP.
 #[derive(Clone, Debug)]
 pub struct Tracing {
-    /// Where to POST, with `/v1/traces`.
+    /// The collector URL, including `/v1/traces`.
     pub url: String,
-    /// Sent with every export; all are masked.
+    /// Headers sent with every export. All values are masked.
     pub headers: Vec<(String, Text)>,
-    /// Authorities that are trusted besides the system's.
+    /// A PEM file with additional certificate authorities.
     pub ca_file: Option<PathBuf>,
-    /// The part of the traces that get spans; `None`: none.
+    /// The fraction of traces to sample. `None` samples none.
     pub sample: Option<Fraction>,
-    /// Whether the flag of a record's own context decides in place of `sample`.
+    /// Whether the sampled flag of a record's trace context overrides `sample`.
     pub parent_based: bool,
 }

@@ -1,28 +1,28 @@
-//! How an HTTP endpoint is asked whether the work of a record was done.
+//! Settings of the endpoint that reports whether a record's operation was applied.
 
 use std::time::Duration;
 
 use redrive_core::outcome::Cause;
 use redrive_core::rule::{Condition, Rule, Stage};
 
-/// `handler.http.verify`. No status is in two of its lists.
+/// The `handler.http.verify` table. Its status lists are disjoint.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verify {
-    /// Where to ask, with [`Verify::PLACEHOLDER`] in its path or query.
+    /// The URL, with [`Verify::PLACEHOLDER`] in its path or query.
     pub url: String,
-    /// How to ask.
+    /// The request method.
     pub method: VerifyMethod,
-    /// The longest that one question may take.
+    /// The timeout of one request.
     pub timeout: Duration,
-    /// Statuses that say that the work was done.
+    /// Statuses that mean that the operation was applied.
     pub applied: Vec<u16>,
-    /// Statuses that say that it was not.
+    /// Statuses that mean that the operation was not applied.
     pub not_applied: Vec<u16>,
-    /// Statuses that say that it is not decided yet.
+    /// Statuses that mean that the operation is still pending.
     pub pending: Vec<u16>,
 }
 
-/// The method of a question. Neither sends a body.
+/// The method of a verify request. Neither sends a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyMethod {
     /// `GET`.
@@ -32,7 +32,7 @@ pub enum VerifyMethod {
 }
 
 impl VerifyMethod {
-    /// As HTTP spells it.
+    /// Returns the HTTP method name.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Get => "GET",
@@ -41,23 +41,25 @@ impl VerifyMethod {
     }
 }
 
-/// What an answer says of the work.
+/// The state of an operation according to a verify response.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum VerifyStatus {
-    /// It was done.
+    /// The operation was applied.
     Applied,
-    /// It was not.
+    /// The operation was not applied.
     NotApplied,
-    /// It is not decided yet.
+    /// The operation is still pending.
     Pending,
 }
 
 impl Verify {
-    /// What stands for the operation id in the URL.
+    /// The placeholder for the operation id in the URL.
     pub const PLACEHOLDER: &str = "{operation-id}";
 
-    /// What an answer says; `None` where it does not tell. A rule of this stage that matches by code or header knows
-    /// more than the status does: the 404 of a gateway is not that of the service.
+    /// Interprets a verify response. Returns `None` if it is inconclusive.
+    ///
+    /// A rule for this stage that matches by code or header overrides the status, because a
+    /// gateway's 404 is not the service's 404.
     pub fn said(&self, rules: &[Rule], cause: &Cause) -> Option<VerifyStatus> {
         let Cause::Status { status, .. } = cause else {
             return None;
@@ -78,7 +80,8 @@ impl Verify {
         .find_map(|(statuses, said)| statuses.contains(status).then_some(said))
     }
 
-    /// Whether the operation id is part of the path, where servers and proxies give `/` and `..` a meaning.
+    /// Whether the operation id is part of the path, where servers and proxies give `/` and `..` a
+    /// meaning.
     pub fn has_id_in_path(&self) -> bool {
         self.url
             .split('?')
