@@ -148,7 +148,7 @@ pub(super) struct BlockedClock {
     whole: BTreeSet<BlockedBy>,
     at: Monotonic,
     /// When each warning was last logged.
-    told: BTreeMap<(Partition, Repeated), Monotonic>,
+    last_warned: BTreeMap<(Partition, Repeated), Monotonic>,
 }
 
 impl BlockedClock {
@@ -170,8 +170,9 @@ impl BlockedClock {
     pub(super) fn block(&mut self, part: Part, by: BlockedBy, tasks: &[Partition]) {
         for ((stopped, before), others) in &mut self.tasks {
             // The held-record limit and the registry block independently of other causes.
-            let is_apart = |by: &BlockedBy| matches!(by, BlockedBy::Held | BlockedBy::Registry);
-            if *stopped == part && ![by, *before].iter().any(is_apart) {
+            let is_independent =
+                |by: &BlockedBy| matches!(by, BlockedBy::Held | BlockedBy::Registry);
+            if *stopped == part && ![by, *before].iter().any(is_independent) {
                 others.retain(|task| !tasks.contains(task));
             }
         }
@@ -186,12 +187,13 @@ impl BlockedClock {
 
     /// Returns whether the warning may be logged now. The limit is once a minute.
     pub(super) fn may_repeat(&mut self, task: Partition, what: Repeated, now: Monotonic) -> bool {
-        let tells = self
-            .told
+        let is_due = self
+            .last_warned
             .get(&(task, what))
             .is_none_or(|at| now.since(*at) >= Duration::from_secs(60));
-        self.told.extend(tells.then_some(((task, what), now)));
-        tells
+        self.last_warned
+            .extend(is_due.then_some(((task, what), now)));
+        is_due
     }
 
     /// Marks the whole worker as blocked.
@@ -248,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_is_blocked_by_what_stopped_it_last() {
+    fn the_latest_cause_replaces_the_previous_one() {
         let mut clock = BlockedClock::default();
         clock.block(Part::Records, BlockedBy::Tier, &[Partition(1)]);
         clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
@@ -258,7 +260,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_without_an_answer_count_apart_from_records_that_wait() {
+    fn blocked_requests_are_counted_separately_from_blocked_records() {
         let mut clock = BlockedClock::default();
         clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(1)]);
         clock.block(Part::Requests, BlockedBy::Audit, &[Partition(1)]);
@@ -274,7 +276,7 @@ mod tests {
     }
 
     #[test]
-    fn a_task_that_left_blocks_nothing_here() {
+    fn a_revoked_task_is_no_longer_blocked() {
         let mut clock = BlockedClock::default();
         clock.block(Part::Records, BlockedBy::DeadLetter, &[Partition(7)]);
         clock.forget(Partition(7));
@@ -282,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn time_that_seems_to_go_back_counts_nothing_twice() {
+    fn time_is_not_counted_twice_if_the_clock_goes_backwards() {
         let mut clock = BlockedClock::default();
         clock.block_whole(BlockedBy::Broker);
         assert_eq!(passed(&mut clock, 5), [(BlockedBy::Broker, 5)]);

@@ -85,11 +85,11 @@ impl ClientFamilies {
         let by_broker = ["pipeline", "client", "broker"];
         let responses = Opts::new(
             "client_responses_total",
-            "Requests that a broker has answered.",
+            "Responses received from a broker.",
         );
         let rtt = Opts::new(
             "client_rtt_seconds_total",
-            "The round trips of answered requests, added up.",
+            "Total round-trip time of completed requests.",
         );
         Self {
             records: queue(

@@ -21,7 +21,7 @@ pub(super) struct GuardSeries {
 }
 
 impl GuardSeries {
-    /// `None` without a guard.
+    /// Returns `None` if the pipeline has no guard.
     pub(super) fn new(metrics: &Metrics, pipeline: &Pipeline) -> Option<Self> {
         let (families, name) = (metrics.families(), pipeline.name.as_str());
         let verdict = |verdict| families.verdicts.with_label_values(&[name, verdict]);

@@ -19,7 +19,7 @@ use redrive_topology::model::Topology;
 /// The maximum number of handler-defined reasons with their own series. The rest are counted as
 /// `other`. Without the limit, a handler that puts an order number in its reason could overload the
 /// monitoring system.
-const MOST_NAMED_REASONS: usize = 100;
+const MAX_NAMED_REASONS: usize = 100;
 
 /// Buckets from a local call to a typical maximum timeout.
 const CALL_SECONDS: [f64; 13] = [
@@ -137,41 +137,41 @@ impl Metrics {
 
     /// Returns the label value for `reason`.
     pub(super) fn reason_label(&self, reason: &Reason) -> String {
-        let word = reason.to_string();
+        let label = reason.to_string();
         let Reason::Named(_) = reason else {
-            return word;
+            return label;
         };
         let mut named = self
             .0
             .named_reasons
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        if named.contains(&word) || named.len() < MOST_NAMED_REASONS {
-            named.insert(word.clone());
-            return word;
+        if named.contains(&label) || named.len() < MAX_NAMED_REASONS {
+            named.insert(label.clone());
+            return label;
         }
         "other".to_owned()
     }
 }
 
-#[expect(clippy::expect_used, reason = "the prefix is a legal one")]
+#[expect(clippy::expect_used, reason = "the prefix is a valid constant")]
 fn registry(app: &str) -> Registry {
     let app = HashMap::from([("app".to_owned(), app.to_owned())]);
-    Registry::new_custom(Some("redrive".to_owned()), Some(app)).expect("a legal prefix")
+    Registry::new_custom(Some("redrive".to_owned()), Some(app)).expect("the prefix is valid")
 }
 
 #[expect(
     clippy::expect_used,
-    reason = "names and labels are written below, and a test makes them all"
+    reason = "names and labels are constants, and a test registers them all"
 )]
 pub(super) fn register<C: Collector + Clone + 'static>(
     registry: &Registry,
     family: prometheus::Result<C>,
 ) -> C {
-    let family = family.expect("legal names");
+    let family = family.expect("metric and label names are valid");
     registry
         .register(Box::new(family.clone()))
-        .expect("different names");
+        .expect("metric names are unique");
     family
 }
 
@@ -183,7 +183,7 @@ impl Families {
         let gauge = |name: &str, help: &str, labels: &[&str]| {
             register(registry, IntGaugeVec::new(Opts::new(name, help), labels))
         };
-        let spread = |name: &str, help: &str, labels: &[&str], buckets: &[f64]| {
+        let histogram = |name: &str, help: &str, labels: &[&str], buckets: &[f64]| {
             let options = HistogramOpts::new(name, help).buckets(buckets.to_vec());
             register(registry, HistogramVec::new(options, labels))
         };
@@ -195,7 +195,7 @@ impl Families {
             ),
             spans: count(
                 "spans_total",
-                "Spans by result: exported, failed (the collector did not take them) or dropped (no room).",
+                "Spans by result: exported, failed (not accepted by the collector) or dropped (queue full).",
                 &["result"],
             ),
             record_bytes: count(
@@ -205,18 +205,18 @@ impl Families {
             ),
             attempts: count(
                 "attempts_total",
-                "Deliveries that ended, by lane and class; success is a class here.",
+                "Completed deliveries by lane and class, including the class success.",
                 &["pipeline", "lane", "class"],
             ),
-            executions: spread(
+            executions: histogram(
                 "executions_seconds",
                 "Time from calling the handler to its outcome, by result.",
                 &["pipeline", "result"],
                 &CALL_SECONDS,
             ),
-            lateness: spread(
+            lateness: histogram(
                 "delivery_lateness_seconds",
-                "Handler start minus due, by lane.",
+                "Time from a record's due time to the start of its handler call, by lane.",
                 &["pipeline", "lane"],
                 &LATENESS_SECONDS,
             ),
@@ -246,26 +246,26 @@ impl Families {
                 "Transactions by result.",
                 &["pipeline", "result"],
             ),
-            transaction_seconds: spread(
+            transaction_seconds: histogram(
                 "transaction_seconds",
                 "Time from begin to the result of a transaction.",
                 &["pipeline"],
                 &TRANSACTION_SECONDS,
             ),
-            transaction_records: spread(
+            transaction_records: histogram(
                 "transaction_records",
-                "Consumed records that got their fate by one transaction.",
+                "Consumed records committed per transaction.",
                 &["pipeline"],
                 &TRANSACTION_RECORDS,
             ),
             producer_reinits: count(
                 "producer_reinits_total",
-                "Producers made anew, by cause.",
+                "Producers recreated, by cause.",
                 &["pipeline", "cause"],
             ),
             rebalances: count(
                 "rebalances_total",
-                "Changes of the group that gave partitions to a worker of this process or took them, by kind.",
+                "Rebalances that changed the assignment of a worker of this process, by kind.",
                 &["pipeline", "kind"],
             ),
             tasks: gauge(
@@ -298,12 +298,12 @@ impl Families {
                 GaugeVec::new(
                     Opts::new(
                         "rate_tokens",
-                        "Calls that a worker could begin at once; absent without a rate.",
+                        "Rate limiter tokens available to a worker; absent without a rate limit.",
                     ),
                     &["pipeline", "worker"],
                 ),
             ),
-            ready: gauge("ready", "1 while /ready is good, else 0.", &[]),
+            ready: gauge("ready", "1 while /ready succeeds, else 0.", &[]),
             skew: register(
                 registry,
                 GaugeVec::new(
@@ -316,7 +316,7 @@ impl Families {
             ),
             share_used: count(
                 "share_used_total",
-                "Executions and verifications that were begun, by share.",
+                "Executions and verifications started, by share.",
                 &["pipeline", "worker", "share"],
             ),
             blocked: register(
@@ -324,17 +324,17 @@ impl Families {
                 CounterVec::new(
                     Opts::new(
                         "blocked_seconds_total",
-                        "Time in which at least one task could not go on, by what.",
+                        "Time during which at least one task was blocked, by cause.",
                     ),
                     &["pipeline", "by"],
                 ),
             ),
             lost: count(
                 "lost_records_total",
-                "Offsets that were deleted before they were read, counted at the jump over them; ends of transactions count, too.",
+                "Offsets that were deleted before they were read, counted when skipped; includes transaction markers.",
                 &["pipeline", "lane", "partition"],
             ),
-            restore: spread(
+            restore: histogram(
                 "restore_seconds",
                 "Time from an assignment to the first record that may be read.",
                 &["pipeline"],
@@ -342,7 +342,7 @@ impl Families {
             ),
             breaches: count(
                 "invariant_violations_total",
-                "Invariants of redrive itself that did not hold: a defect.",
+                "Violations of internal invariants; each indicates a bug in redrive.",
                 &["pipeline", "id"],
             ),
         }
@@ -359,20 +359,20 @@ mod tests {
         let label = |number: usize| {
             metrics.reason_label(&Reason::Named(format!("r{number}").parse().unwrap()))
         };
-        for number in 0..MOST_NAMED_REASONS {
+        for number in 0..MAX_NAMED_REASONS {
             assert_eq!(label(number), format!("r{number}"));
         }
-        assert_eq!(label(MOST_NAMED_REASONS), "other");
-        assert_eq!(label(0), "r0", "one that has a series keeps it");
+        assert_eq!(label(MAX_NAMED_REASONS), "other");
+        assert_eq!(label(0), "r0", "a known reason keeps its series");
         assert_eq!(
             metrics.reason_label(&Reason::Http(418)),
             "http-418",
-            "redrive's own are bounded anyway"
+            "built-in reasons are not limited"
         );
     }
 
     #[test]
-    fn the_build_is_told_with_the_app() {
+    fn build_info_has_the_version_and_the_app() {
         let text = Metrics::new("shop").text();
         let line = format!(
             "redrive_build_info{{version=\"{}\",app=\"shop\"}} 1",

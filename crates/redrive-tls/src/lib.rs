@@ -37,11 +37,11 @@ pub fn client(trust: Trust<'_>) -> Result<ClientConfig, TlsError> {
         .unwrap_or_else(|| Arc::new(ring::default_provider()));
     let builder = ClientConfig::builder_with_provider(Arc::clone(&provider))
         .with_safe_default_protocol_versions()?;
-    let trusting = match trust {
+    let builder = match trust {
         Trust::Nobody => builder.with_root_certificates(RootCertStore::empty()),
         Trust::System(ca_file) => {
-            let further = ca_file.map(authorities).transpose()?.unwrap_or_default();
-            let system = Verifier::new_with_extra_roots(further, provider)?;
+            let extra_roots = ca_file.map(authorities).transpose()?.unwrap_or_default();
+            let system = Verifier::new_with_extra_roots(extra_roots, provider)?;
             // `dangerous()` is the only way to set a custom verifier. This one checks the chain and
             // the host name as the platform does.
             builder
@@ -49,7 +49,7 @@ pub fn client(trust: Trust<'_>) -> Result<ClientConfig, TlsError> {
                 .with_custom_certificate_verifier(Arc::new(system))
         }
     };
-    Ok(trusting.with_no_client_auth())
+    Ok(builder.with_no_client_auth())
 }
 
 fn authorities(path: &Path) -> Result<Vec<CertificateDer<'static>>, TlsError> {

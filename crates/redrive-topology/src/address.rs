@@ -102,18 +102,18 @@ pub(crate) struct Peer {
 const HANDLER: Peer = Peer {
     name: "a handler",
     example: "like `http://localhost:8080/orders`",
-    secrets: "take them from outside, in `headers` or `token`",
+    secrets: "pass credentials in `headers` or `token`, from an environment variable or a file",
 };
 pub(crate) const COLLECTOR: Peer = Peer {
     name: "a collector",
     example: "like `http://localhost:4318`: OTLP over HTTP, not gRPC",
-    secrets: "take them from outside, in `headers`",
+    secrets: "pass credentials in `headers`, from an environment variable or a file",
 };
 
 pub(crate) const REGISTRY: Peer = Peer {
     name: "a schema registry",
     example: "like `http://localhost:8081`",
-    secrets: "take them from outside, in `auth`",
+    secrets: "pass credentials in `auth`, from an environment variable or a file",
 };
 
 /// Validates the URL of a handler.

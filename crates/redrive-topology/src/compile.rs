@@ -28,12 +28,12 @@ use crate::toml_size;
 use crate::topics::{self, AppTopics};
 
 /// The size limit of a Kubernetes ConfigMap.
-const LARGEST_FILE: u64 = 1 << 20;
+const MAX_FILE_SIZE: u64 = 1 << 20;
 /// Each pipeline has its own Kafka clients and threads, so a process runs out of those long before.
-const MOST_PIPELINES: usize = 500;
+const MAX_PIPELINES: usize = 500;
 /// For larger files only the first syntax error is reported, because a file that is not TOML has
 /// one every few bytes.
-const RECOVERED_UP_TO: usize = 64 << 10;
+const MAX_RECOVERY_SIZE: usize = 64 << 10;
 
 impl Topology {
     /// Compiles the text of a topology file. `file` is its name in diagnostics.
@@ -55,14 +55,14 @@ impl Topology {
         environment: &dyn Environment,
         edition: Option<Edition>,
     ) -> Result<Self, Diagnostics> {
-        text_file::check_size(text.len(), LARGEST_FILE)
+        text_file::check_size(text.len(), MAX_FILE_SIZE)
             .map_err(|error| unreadable(file, &error))?;
         toml_size::check(text).map_err(|error| unreadable(file, &error))?;
         let mut reading = Reading::new(text, file, environment);
         let topology = match DeTable::parse(text) {
             // Skip validation after a syntax error: it would report spurious problems.
             Err(first) => {
-                if text.len() <= RECOVERED_UP_TO {
+                if text.len() <= MAX_RECOVERY_SIZE {
                     for error in DeTable::parse_recoverable(text)
                         .1
                         .iter()
@@ -100,7 +100,7 @@ impl Topology {
     ) -> Result<Self, Diagnostics> {
         let name = file.display().to_string();
         let text = environment
-            .file_within(file, LARGEST_FILE)
+            .file_within(file, MAX_FILE_SIZE)
             .map_err(|error| unreadable(&name, &error))?;
         Self::compile_as(&text, &name, environment, edition)
     }
@@ -195,9 +195,9 @@ fn pipelines(
             "add a table `[pipeline.NAME]` with `source`, `start`, a handler and `retry.tiers`";
         return Err(reading.report_with_hint(Code::MissingKey, &top.key_at, message, hint));
     }
-    if let Some(field) = fields.get(MOST_PIPELINES) {
+    if let Some(field) = fields.get(MAX_PIPELINES) {
         let message = format!(
-            "the topology has {} pipelines, more than the limit of {MOST_PIPELINES}",
+            "the topology has {} pipelines, more than the limit of {MAX_PIPELINES}",
             fields.len()
         );
         return Err(reading.report_with_hint(

@@ -17,15 +17,15 @@ pub(crate) fn check(reading: &Reading<'_>, drafts: &[Draft], shared: Option<&App
         jobs,
     }) = shared
     {
-        check_shared(reading, drafts, &audit.name, "what operators did");
-        check_shared(reading, drafts, &bulletins.name, "how its workers are");
-        check_shared(reading, drafts, &jobs.name, "how far replays have come");
+        check_shared(reading, drafts, &audit.name, "the audit log");
+        check_shared(reading, drafts, &bulletins.name, "worker heartbeats");
+        check_shared(reading, drafts, &jobs.name, "replay progress");
     }
     let owners = check_own(reading, drafts);
     for draft in drafts {
         check_use(reading, draft, &owners);
     }
-    check_circles(reading, drafts);
+    check_cycles(reading, drafts);
     let members: Vec<_> = drafts
         .iter()
         .filter_map(|draft| draft.member.as_ref())
@@ -73,7 +73,7 @@ fn check_own<'a>(reading: &Reading<'_>, drafts: &'a [Draft]) -> BTreeMap<String,
                 format!("is {other} too")
             } else {
                 format!(
-                    "collides with `{}`, {other}: Kafka takes `.` and `_` for one",
+                    "collides with `{}`, {other}: Kafka treats `.` and `_` as equal",
                     first.name
                 )
             };
@@ -106,7 +106,7 @@ fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Dr
     let back = |topic: &Named| source.is_some_and(|source| source.name == topic.name);
     for (role, topic) in draft.written().filter(|(_, topic)| back(topic)) {
         let message = format!("{role} `{}` is the source of the same pipeline", topic.name);
-        let hint = "every record in it would come again, for ever: write to another topic";
+        let hint = "records would loop forever: write to another topic";
         reading.report_with_hint(Code::OutputIsSource, &topic.at, message, hint);
     }
     for stale in draft
@@ -118,21 +118,21 @@ fn check_use(reading: &Reading<'_>, draft: &Draft, owners: &BTreeMap<String, &Dr
             "stale output `{}` is an output of the same pipeline",
             stale.name
         );
-        let hint = "old values would follow new ones there after all: write them to another topic";
+        let hint = "stale values would overwrite newer ones there: write them to another topic";
         reading.report_with_hint(Code::StaleIsOutput, &stale.at, message, hint);
     }
 }
 
 /// Reports each cycle once, at its first pipeline.
-fn check_circles(reading: &Reading<'_>, drafts: &[Draft]) {
+fn check_cycles(reading: &Reading<'_>, drafts: &[Draft]) {
     for (index, first) in drafts.iter().enumerate() {
-        let (Some(rest), Ok(home)) = (drafts.get(index..), &first.source) else {
+        let (Some(rest), Ok(own_source)) = (drafts.get(index..), &first.source) else {
             continue;
         };
-        let Some((path, output)) = way_back(first, rest, home) else {
+        let Some((path, output)) = find_cycle(first, rest, own_source) else {
             continue;
         };
-        let message = format!("records would go round: {path}");
+        let message = format!("pipelines form a cycle: {path}");
         let hint = "write to a topic that none of these pipelines reads";
         reading.report_with_hint(Code::TopicCycle, &output.at, message, hint);
     }
@@ -140,12 +140,16 @@ fn check_circles(reading: &Reading<'_>, drafts: &[Draft]) {
 
 /// Finds the shortest path from a pipeline back to its own source through at least one other
 /// pipeline of `rest`. Returns the path and its first output.
-fn way_back<'a>(first: &'a Draft, rest: &'a [Draft], home: &Named) -> Option<(String, &'a Named)> {
-    let mut seen = BTreeSet::from([home.name.as_str()]);
+fn find_cycle<'a>(
+    first: &'a Draft,
+    rest: &'a [Draft],
+    own_source: &Named,
+) -> Option<(String, &'a Named)> {
+    let mut seen = BTreeSet::from([own_source.name.as_str()]);
     let mut open = VecDeque::new();
     for (_, output) in first
         .written()
-        .filter(|(_, output)| output.name != home.name)
+        .filter(|(_, output)| output.name != own_source.name)
     {
         open.push_back((
             format!("`{}` → `{}`", first.name, output.name),
@@ -154,7 +158,7 @@ fn way_back<'a>(first: &'a Draft, rest: &'a [Draft], home: &Named) -> Option<(St
         ));
     }
     while let Some((path, output, topic)) = open.pop_front() {
-        if *topic == home.name {
+        if *topic == own_source.name {
             return Some((format!("{path} → `{}`", first.name), output));
         }
         if !seen.insert(topic.as_str()) {

@@ -15,7 +15,7 @@ use redrive_core::policy::DeadLetterPolicy;
 use redrive_core::record::HeaderName;
 
 pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterPolicy {
-    let (section, usual) = (
+    let (section, defaults) = (
         pipeline.section(reading, "dead-letter", keys::DEAD_LETTER),
         DeadLetterPolicy::default(),
     );
@@ -25,20 +25,22 @@ pub(crate) fn read(reading: &Reading<'_>, pipeline: &Section<'_>) -> DeadLetterP
         })
     };
     DeadLetterPolicy {
-        retention: or(section.field("retention"), usual.retention, |field| {
+        retention: or(section.field("retention"), defaults.retention, |field| {
             field.duration(reading, &(Duration::from_secs(60)..=CENTURY))
         }),
         owner: text("owner"),
         runbook: text("runbook"),
-        mask: or(section.field("mask"), usual.mask, |field| {
+        mask: or(section.field("mask"), defaults.mask, |field| {
             field.items(reading).map(|items| mask(reading, &items))
         }),
-        allow_edit: or(section.field("allow-edit"), usual.allow_edit, |field| {
+        allow_edit: or(section.field("allow-edit"), defaults.allow_edit, |field| {
             field.switch(reading, false, true)
         }),
-        max_replays: or(section.field("max-replays"), usual.max_replays, |field| {
-            field.number(reading, &(0..=1_000))
-        }),
+        max_replays: or(
+            section.field("max-replays"),
+            defaults.max_replays,
+            |field| field.number(reading, &(0..=1_000)),
+        ),
     }
 }
 

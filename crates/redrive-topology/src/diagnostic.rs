@@ -11,9 +11,9 @@ use crate::code::Code;
 /// The maximum number of problems reported for one file.
 pub const MOST_SHOWN: usize = 25;
 /// The maximum length of a message or a hint, in characters.
-const LONGEST_MESSAGE: usize = 400;
+const MAX_MESSAGE_LEN: usize = 400;
 /// The maximum width of an excerpt, and how many of its characters precede the caret.
-const WIDEST_EXCERPT: usize = 160;
+const MAX_EXCERPT_WIDTH: usize = 160;
 const LEAD: usize = 60;
 
 /// One problem of a topology file.
@@ -85,11 +85,11 @@ impl Diagnostic {
             .min(line.chars().count());
         let skipped = column
             .saturating_sub(LEAD)
-            .min(line.chars().count().saturating_sub(WIDEST_EXCERPT));
+            .min(line.chars().count().saturating_sub(MAX_EXCERPT_WIDTH));
         let mut shown = String::from(if skipped > 0 { "…" } else { "" });
         let (mut before, mut marked) = (shown.chars().count(), 0usize);
         let mut characters = line.char_indices().skip(skipped);
-        for (offset, character) in characters.by_ref().take(WIDEST_EXCERPT) {
+        for (offset, character) in characters.by_ref().take(MAX_EXCERPT_WIDTH) {
             let at = line_start.saturating_add(offset);
             if at < start {
                 before = before.saturating_add(1);
@@ -123,11 +123,11 @@ impl Diagnostic {
 /// cause comes after the value.
 pub fn shortened(message: &str) -> String {
     let characters = message.chars().map(printable);
-    let excess = message.chars().count().saturating_sub(LONGEST_MESSAGE);
+    let excess = message.chars().count().saturating_sub(MAX_MESSAGE_LEN);
     if excess == 0 {
         return characters.collect();
     }
-    let half = LONGEST_MESSAGE / 2;
+    let half = MAX_MESSAGE_LEN / 2;
     characters
         .clone()
         .take(half)
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn the_caret_stands_under_the_value_behind_tabs_and_wide_characters() {
+    fn the_caret_lines_up_after_tabs_and_multibyte_characters() {
         assert_eq!(
             shown("a = 1\n\tä = \"ü😀\" # x\r\nb = 2\n", "\"ü😀\"", ""),
             "error[bad-name]: m\n --> f:2:6\n  |\n2 | \tä = \"ü😀\" # x\n  | \t    ^^^^"

@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_its_cause() {
+    fn errors_name_their_cause() {
         for (flaw, texts) in [
             (
                 Flaw::Malformed,

@@ -140,7 +140,7 @@ fn condition(reading: &Reading<'_>, section: &Section<'_>) -> Read<Condition> {
         headers: headers?,
     };
     if when == Condition::default() {
-        let message = format!("`{}` does not say which failures it is for", section.path);
+        let message = format!("`{}` has no condition", section.path);
         let hint = "add `status`, `code`, `stage`, `sent` or `header`";
         return Err(reading.report_with_hint(
             Code::RuleWithoutCondition,
@@ -164,7 +164,7 @@ fn each<'a, T>(
     };
     if items.is_empty() {
         let message = format!("`{}` is empty", field.path);
-        let hint = "name at least one, or take the key out to match any";
+        let hint = "list at least one value, or remove the key to match any";
         return Err(reading.report_with_hint(Code::RuleNeverMatches, &field.at, message, hint));
     }
     let all: Vec<Read<T>> = items.iter().map(read).collect();
@@ -179,7 +179,7 @@ fn status(reading: &Reading<'_>, item: &Field<'_>) -> Read<RangeInclusive<u16>> 
                 .number(reading, &STATUSES)
                 .map(|status| status..=status);
         };
-        let message = format!("`{}` does not know `{word}`", item.path);
+        let message = format!("`{}` does not accept `{word}`", item.path);
         let hint = "a number, or one of `2xx`, `3xx`, `4xx`, `5xx`";
         return Err(reading.report_with_hint(Code::UnknownWord, &item.at, message, hint));
     };

@@ -13,11 +13,11 @@ use redrive_core::policy::{First, Guard, HeldBounds, OnExhausted, WhileRetrying}
 const MILLISECOND: Duration = Duration::from_millis(1);
 const YEAR: Duration = Duration::from_secs(366 * 24 * 60 * 60);
 /// A larger backlog for one key is no longer an ordering problem.
-const MOST_PER_KEY: u64 = 1_000_000;
+const MAX_PER_KEY: u64 = 1_000_000;
 
 /// A lower limit would pause a task after only a few records.
-const LEAST_BYTES: u64 = 1 << 20;
-const MOST_BYTES: u64 = 1 << 40;
+const MIN_BYTES: u64 = 1 << 20;
+const MAX_BYTES: u64 = 1 << 40;
 
 /// The settings of the `contiguous` guard.
 pub(super) struct Count {
@@ -72,57 +72,56 @@ pub(super) fn read(
     let per_key = or(
         section.field("held-per-key"),
         HeldBounds::default().per_key,
-        |field| field.number(reading, &(1..=MOST_PER_KEY)),
+        |field| field.number(reading, &(1..=MAX_PER_KEY)),
     );
     let bytes = or(
         section.field("held-bytes"),
         HeldBounds::default().bytes,
         |field| {
-            let size = field.size(reading, &(LEAST_BYTES..=MOST_BYTES))?;
+            let size = field.size(reading, &(MIN_BYTES..=MAX_BYTES))?;
             Ok(usize::try_from(size).unwrap_or(usize::MAX))
         },
     );
-    let counts = matches!(guard, Guard::Contiguous(_));
-    if counts
+    let is_contiguous = matches!(guard, Guard::Contiguous(_));
+    if is_contiguous
         && parks
         && let Some(field) = section.field("while-retrying")
     {
         let message = format!(
-            "`{}`: `park` holds by arrival what `contiguous` holds by version",
+            "`{}`: `park` cannot be combined with the `contiguous` guard",
             field.path
         );
-        let hint =
-            "take `while-retrying` out: nothing of a key overtakes where versions are contiguous";
+        let hint = "remove `while-retrying`: the `contiguous` guard already keeps each key in version order";
         reading.report_with_hint(Code::ParkWithContiguous, &field.at, message, hint);
     }
-    let idle = [
+    let ineffective = [
         ("on-exhausted", parks),
-        ("held-per-key", parks || counts),
-        ("held-bytes", parks || counts),
+        ("held-per-key", parks || is_contiguous),
+        ("held-bytes", parks || is_contiguous),
     ];
-    let idle = idle
+    let ineffective = ineffective
         .into_iter()
         .filter(|(_, holds)| !holds)
         .filter_map(|(name, _)| section.own_field(name));
-    for field in idle {
-        let message = format!("`{}` says nothing where no records are held", field.path);
-        let hint = "add `while-retrying = \"park\"`, or take this out";
+    for field in ineffective {
+        let message = format!("`{}` has no effect because no records are held", field.path);
+        let hint = "add `while-retrying = \"park\"`, or remove this key";
         reading.report_with_hint(Code::NeedsHolding, &field.key_at, message, hint);
     }
-    if !counts {
+    if !is_contiguous {
         for field in ["gap-timeout", "first"]
             .into_iter()
             .filter_map(|name| section.own_field(name))
         {
             let message = format!(
-                "`{}` says nothing where versions are not counted",
+                "`{}` has no effect without the `contiguous` guard",
                 field.path
             );
-            let hint = "add `guard = \"contiguous\"`, or take this out";
+            let hint = "add `guard = \"contiguous\"`, or remove this key";
             reading.report_with_hint(Code::NeedsContiguous, &field.key_at, message, hint);
         }
     }
-    let retrying = if parks && !counts {
+    let retrying = if parks && !is_contiguous {
         WhileRetrying::Park(on_exhausted)
     } else {
         WhileRetrying::Overtake

@@ -24,7 +24,7 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
         field.string(reading).map(|path| Some(PathBuf::from(path)))
     });
     // If the main port is ephemeral, make the admin port ephemeral too.
-    let usual = SocketAddr::new(
+    let default_address = SocketAddr::new(
         ADMIN_LISTEN.ip(),
         if listen.port() == 0 {
             0
@@ -52,7 +52,7 @@ pub(crate) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Http {
         listen,
         admin_listen: or(
             http.field("admin-listen"),
-            AdminListen::IfFree(usual),
+            AdminListen::IfFree(default_address),
             given,
         ),
         tokens_file,

@@ -36,15 +36,15 @@ const FORBIDDEN: [(&str, &str); 41] = [
     ),
     (
         "group.protocol",
-        "`kafka.protocol` says how the group agrees",
+        "`kafka.protocol` selects the rebalance protocol",
     ),
     (
         "group.remote.assignor",
-        "`kafka.protocol` says how the group agrees",
+        "`kafka.protocol` selects the rebalance protocol",
     ),
     (
         "partition.assignment.strategy",
-        "tasks move in order, a few at a time",
+        "partitions are rebalanced cooperatively",
     ),
     (
         "session.timeout.ms",
@@ -52,11 +52,11 @@ const FORBIDDEN: [(&str, &str); 41] = [
     ),
     (
         "heartbeat.interval.ms",
-        "a member that lives is never taken for dead",
+        "a live member is never evicted from the group",
     ),
     (
         "max.poll.interval.ms",
-        "a member that lives is never taken for dead",
+        "a live member is never evicted from the group",
     ),
     (
         "enable.auto.commit",
@@ -105,11 +105,11 @@ const FORBIDDEN: [(&str, &str); 41] = [
     ),
     (
         "fetch.queue.backoff.ms",
-        "a lane that is held goes on at once when it is due",
+        "a paused lane resumes as soon as it is due",
     ),
     (
         "transactional.id",
-        "a restarted worker ends the transactions of its past",
+        "a restarted worker fences its previous transactions",
     ),
     (
         "transaction.timeout.ms",
@@ -154,12 +154,15 @@ const FORBIDDEN: [(&str, &str); 41] = [
     ),
     (
         "delivery.report.only.error",
-        "a transaction commits when it is known what became of every record",
+        "a transaction commits only after every record has a delivery report",
     ),
-    ("linger.ms", "a transaction commits as soon as it is whole"),
+    (
+        "linger.ms",
+        "a transaction commits as soon as it is complete",
+    ),
     (
         "queue.buffering.max.ms",
-        "a transaction commits as soon as it is whole",
+        "a transaction commits as soon as it is complete",
     ),
     ("queuing.strategy", "records are written in order"),
     (

@@ -6,7 +6,7 @@ pub(crate) struct Keys {
     /// The table's heading in `docs/topology.md`.
     #[cfg_attr(
         not(test),
-        expect(dead_code, reason = "the test of the document goes by it")
+        expect(dead_code, reason = "only the documentation test reads it")
     )]
     pub(crate) table: &'static str,
     pub(crate) names: &'static [&'static str],

@@ -59,12 +59,12 @@ pub(crate) fn read(
         reading.report_with_hint(Code::NeedsRate, &field.key_at, message, hint);
     }
     if let (Some(field), None) = (section.own_field("site-share"), section.field("rate")) {
-        let message = format!("`{}` says nothing without a `rate`", field.path);
+        let message = format!("`{}` has no effect without a `rate`", field.path);
         reading.report_with_hint(
             Code::NeedsRate,
             &field.key_at,
             message,
-            "add the rate of all sites together, or take this out",
+            "add the rate of all sites together, or remove this key",
         );
     }
     let weights = section.section(reading, "shares", keys::SHARES);
@@ -132,7 +132,7 @@ pub(crate) fn check_groups(reading: &Reading<'_>, members: &[&Member]) {
                 "group `{}` has `{key}` `{here}` in `{}` and `{there}` in `{}`",
                 member.group, member.pipeline, first.pipeline
             );
-            let hint = "it holds for the whole group: write the same in each of its pipelines";
+            let hint = "it applies to the whole group: set the same value in each of its pipelines";
             reading.report_with_hint(Code::GroupDiffers, &member.at, message, hint);
         };
         let across = |one: Rate, other: Rate| other.per.saturating_mul(one.count);
@@ -203,7 +203,7 @@ pub(super) fn part<T>(
             .told(reading)
             .map(|told| (told.text.trim().to_owned(), told.to_string()))?,
         DeValue::Boolean(_) | DeValue::Datetime(_) | DeValue::Array(_) => {
-            return Err(field.wrong_type(reading, "a part like `0.5` or `\"50%\"`"));
+            return Err(field.wrong_type(reading, "a fraction like `0.5` or `\"50%\"`"));
         }
     };
     // Use an exponent instead of dividing, so that `33.3%` equals `0.333` exactly.
@@ -213,7 +213,7 @@ pub(super) fn part<T>(
     );
     number.ok().and_then(checked).ok_or_else(|| {
         let message = format!(
-            "`{}`: {shown} is not a part above 0 and up to 1",
+            "`{}`: {shown} is not a fraction above 0 and up to 1",
             field.path
         );
         reading.report_with_hint(

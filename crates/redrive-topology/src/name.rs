@@ -7,7 +7,7 @@ use redrive_core::position::TopicName;
 use redrive_core::record::HeaderName;
 
 /// The longest topic name that Kafka takes (`org.apache.kafka.common.internals.Topic`).
-const LONGEST_TOPIC: usize = 249;
+const MAX_TOPIC_LEN: usize = 249;
 
 /// Validates a name that becomes part of topic and group names. Dots are not allowed, because they
 /// separate the parts.
@@ -49,10 +49,10 @@ pub(crate) fn check_topic(
 pub fn flaw_of_topic(name: &str) -> Option<String> {
     let legal = |c: char| c.is_ascii_alphanumeric() || matches!(c, '.' | '_' | '-');
     if let Some(bad) = name.chars().find(|c| !legal(*c)) {
-        Some(format!("{bad:?} is no letter, digit, `.`, `_` or `-`"))
-    } else if name.len() > LONGEST_TOPIC {
+        Some(format!("{bad:?} is not a letter, digit, `.`, `_` or `-`"))
+    } else if name.len() > MAX_TOPIC_LEN {
         Some(format!(
-            "it has {} characters, more than {LONGEST_TOPIC}",
+            "it has {} characters, more than {MAX_TOPIC_LEN}",
             name.len()
         ))
     } else {

@@ -20,7 +20,7 @@ use redrive_core::policy::{
 };
 
 /// The keys that require a guard.
-const OF_GUARDS: [&str; 5] = [
+const GUARD_KEYS: [&str; 5] = [
     "version",
     "forget-after",
     "equal",
@@ -29,7 +29,7 @@ const OF_GUARDS: [&str; 5] = [
 ];
 
 /// The maximum number of version sources. The codec looks for all of them in one pass.
-const MOST_VERSIONS: usize = 32;
+const MAX_VERSION_SOURCES: usize = 32;
 
 /// The parsed `[pipeline.NAME.order]` table.
 pub(crate) struct Order {
@@ -91,7 +91,7 @@ impl Order {
             topic(reading, &told).map(|name| Some(Named { name, at: told.at }))
         });
         if version.is_none() && matches!(mode, Ok(Mode::Latest | Mode::Contiguous)) {
-            tell_no_version(reading, &section);
+            report_missing_version(reading, &section);
         }
         let version = version.and_then(Read::ok).unwrap_or_default();
         let stale = stale_output.as_ref().map(|topic| topic.name.clone());
@@ -103,7 +103,7 @@ impl Order {
                 stale_output: stale,
             }),
             Ok(Mode::Contiguous) => {
-                tell_counted(reading, &section, tombstone);
+                check_contiguous_keys(reading, &section, tombstone);
                 let Count { gap_timeout, first } = Count::read(reading, &section);
                 Guard::Contiguous(Contiguous {
                     version,
@@ -113,7 +113,7 @@ impl Order {
                 })
             }
             Ok(Mode::None) => {
-                tell_unguarded(reading, &section, tombstone);
+                check_unguarded_keys(reading, &section, tombstone);
                 Guard::None
             }
             // The mode is invalid, so further checks would report spurious problems.
@@ -149,13 +149,13 @@ fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> R
     };
     let items = field.items(reading)?;
     if items.is_empty() {
-        let message = format!("`{}` names nothing that could hold a version", field.path);
+        let message = format!("`{}` lists no version source", field.path);
         let hint = "write `version = { header = \"…\" }`";
         return Err(reading.report_with_hint(Code::GuardWithoutVersion, &field.at, message, hint));
     }
-    if items.len() > MOST_VERSIONS {
+    if items.len() > MAX_VERSION_SOURCES {
         let message = format!(
-            "`{}` has {} places, more than {MOST_VERSIONS}",
+            "`{}` has {} sources, more than {MAX_VERSION_SOURCES}",
             field.path,
             items.len()
         );
@@ -169,7 +169,7 @@ fn versions(reading: &Reading<'_>, field: &Field<'_>, values: Read<Format>) -> R
 /// partition, so the user must declare `co-partitioned`.
 fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> OrderKey {
     let field = section.field("key");
-    let promise = section
+    let co_partitioned = section
         .field("co-partitioned")
         .map(|field| (field.switch(reading, false, true), field));
     let key = field.as_ref().map_or(Ok(OrderKey::Record), |field| {
@@ -183,7 +183,7 @@ fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> Or
         ];
         field.word(reading, &words).cloned()
     });
-    match (&key, field, promise) {
+    match (&key, field, co_partitioned) {
         (Ok(OrderKey::Value(_)), Some(field), None | Some((Ok(false), _))) => {
             let message = format!(
                 "`{}` is not the record key, and so may be on more than one partition",
@@ -193,55 +193,59 @@ fn key(reading: &Reading<'_>, section: &Section<'_>, values: Read<Format>) -> Or
             reading.report_with_hint(Code::CoPartitioned, &field.at, message, hint);
         }
         // An inherited `co-partitioned` only applies to pipelines that also inherit the key.
-        (Ok(OrderKey::Record | OrderKey::Partition), _, Some((Ok(true), promise)))
+        (Ok(OrderKey::Record | OrderKey::Partition), _, Some((Ok(true), co_partitioned)))
             if section.own_field("co-partitioned").is_some()
                 || section.own_field("key").is_none() =>
         {
-            let message = format!("`{}` promises what is so with this key", promise.path);
+            let message = format!(
+                "`{}` is redundant with this ordering key",
+                co_partitioned.path
+            );
             let hint = "it goes with `key = { json = \"/…\" }`: take it out";
-            reading.report_with_hint(Code::CoPartitioned, &promise.key_at, message, hint);
+            reading.report_with_hint(Code::CoPartitioned, &co_partitioned.key_at, message, hint);
         }
         (Ok(_) | Err(_), _, _) => {}
     }
     key.unwrap_or_default()
 }
 
-fn tell_no_version(reading: &Reading<'_>, section: &Section<'_>) {
+fn report_missing_version(reading: &Reading<'_>, section: &Section<'_>) {
     let at = section
         .field("guard")
         .map_or_else(|| section.key_at.clone(), |field| field.at);
     let message = format!("`{}` has a guard and no `version`", section.path);
-    let hint = "say where the version of a record stands: `version = { header = \"…\" }`";
+    let hint = "set the source of a record's version: `version = { header = \"…\" }`";
     reading.report_with_hint(Code::GuardWithoutVersion, &at, message, hint);
 }
 
 /// Reports keys that the `contiguous` guard ignores.
-fn tell_counted(reading: &Reading<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
+fn check_contiguous_keys(
+    reading: &Reading<'_>,
+    section: &Section<'_>,
+    tombstone: TombstoneVersion,
+) {
     if let Some(field) = section.own_field("equal") {
-        let message = format!("`{}` says nothing where versions are counted", field.path);
-        let hint = "a version that was applied is a duplicate, whatever its value: take this out";
+        let message = format!("`{}` has no effect with the `contiguous` guard", field.path);
+        let hint = "a version that was applied is a duplicate, whatever its value: remove this key";
         reading.report_with_hint(Code::EqualNeedsLatest, &field.key_at, message, hint);
     }
     let next = section.field("tombstone-without-version");
     if let Some(field) = next.filter(|_| tombstone == TombstoneVersion::Next) {
-        tell_next(reading, &field);
+        report_next_needs_latest(reading, &field);
     }
 }
 
-fn tell_next(reading: &Reading<'_>, field: &Field<'_>) {
-    let message = format!(
-        "`{}`: `next` counts on from the newest version applied",
-        field.path
-    );
-    let hint = "only `guard = \"latest\"` knows that: add it, or take this out";
+fn report_next_needs_latest(reading: &Reading<'_>, field: &Field<'_>) {
+    let message = format!("`{}`: `next` needs the latest applied version", field.path);
+    let hint = "only `guard = \"latest\"` supports that: add it, or remove this key";
     reading.report_with_hint(Code::NextNeedsLatest, &field.at, message, hint);
 }
 
 /// Reports keys that have no effect without a guard. Inherited keys are allowed if the pipeline
 /// sets `guard = "none"` itself.
-fn tell_unguarded(reading: &Reading<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
+fn check_unguarded_keys(reading: &Reading<'_>, section: &Section<'_>, tombstone: TombstoneVersion) {
     let off = section.own_field("guard").is_some();
-    let told = |name: &str| {
+    let lookup = |name: &str| {
         if off {
             section.own_field(name)
         } else {
@@ -249,17 +253,17 @@ fn tell_unguarded(reading: &Reading<'_>, section: &Section<'_>, tombstone: Tombs
         }
     };
     // Without a guard, `next` gets its own diagnostic.
-    let counts_on =
-        told("tombstone-without-version").filter(|_| tombstone == TombstoneVersion::Next);
-    let idle = OF_GUARDS
+    let next_field =
+        lookup("tombstone-without-version").filter(|_| tombstone == TombstoneVersion::Next);
+    let ineffective = GUARD_KEYS
         .into_iter()
-        .filter(|name| counts_on.is_none() || *name != "tombstone-without-version");
-    for field in idle.filter_map(told) {
-        let message = format!("`{}` says nothing without a guard", field.path);
-        let hint = "add `guard = \"latest\"`, or take this out";
+        .filter(|name| next_field.is_none() || *name != "tombstone-without-version");
+    for field in ineffective.filter_map(lookup) {
+        let message = format!("`{}` has no effect without a guard", field.path);
+        let hint = "add `guard = \"latest\"`, or remove this key";
         reading.report_with_hint(Code::NeedsGuard, &field.key_at, message, hint);
     }
-    if let Some(field) = counts_on {
-        tell_next(reading, &field);
+    if let Some(field) = next_field {
+        report_next_needs_latest(reading, &field);
     }
 }

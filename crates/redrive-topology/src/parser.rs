@@ -15,7 +15,7 @@ use crate::secret::holds_secret;
 
 /// Parsing stops after this many reports. It is far above [`MOST_SHOWN`], because problems in
 /// `defaults` are reported once per pipeline.
-const MOST_REPORTS: usize = 1_000;
+const MAX_REPORTS: usize = 1_000;
 
 /// A byte range in the file.
 pub(crate) type Place = Range<usize>;
@@ -97,7 +97,7 @@ impl<'a> Reading<'a> {
 
     /// Whether further problems would be dropped, so that looking for them is wasted time.
     pub(crate) fn is_full(&self) -> bool {
-        self.found.borrow().len() >= MOST_REPORTS
+        self.found.borrow().len() >= MAX_REPORTS
     }
 
     /// Fails once it [is full](Self::is_full).

@@ -109,7 +109,7 @@ fn body(reading: &Reading<'_>, pipeline: &Section<'_>, values: Read<Format>) -> 
             let body = field.word(reading, &[("raw", Body::Raw), ("json", Body::Json)])?;
             if body == Body::Json && values == Ok(Format::Bytes) {
                 let message = format!("`{}` asks for JSON, and values are bytes here", field.path);
-                let hint = "say what they are with `decode`";
+                let hint = "set their format with `decode`";
                 return Err(reading.report_with_hint(Code::NeedsDecode, &field.at, message, hint));
             }
             Ok(body)
@@ -194,7 +194,7 @@ fn subject_of(
             return Err(reading.report(
                 Code::BadName,
                 &field.at,
-                format!("`{name}` is no name of a subject"),
+                format!("`{name}` is not a valid subject name"),
             ));
         }
         return Ok(name);
@@ -208,7 +208,7 @@ fn subject_of(
         (Strategy::TopicRecord, Some(record)) => Ok(format!("{topic}-{record}")),
         (Strategy::Record | Strategy::TopicRecord, None) => {
             let message = format!(
-                "`{}` goes by the name of a record, and no schema is given that has one",
+                "`{}` needs a record name, but no schema with a name is given",
                 field.path
             );
             let hint = "add `encode-schema = { file = \"…\" }`, or name the `subject` instead";
@@ -220,7 +220,7 @@ fn subject_of(
 /// Checks that an Avro schema is valid JSON. The codec validates the rest.
 fn schema(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<(String, Value)> {
     let json = serde_json::from_str(&told.text).map_err(|error| {
-        let message = format!("`{}` is no Avro schema: {error}", field.path);
+        let message = format!("`{}` is not an Avro schema: {error}", field.path);
         reading.report_with_hint(
             Code::BadSchema,
             &told.at,

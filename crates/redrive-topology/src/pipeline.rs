@@ -287,7 +287,7 @@ fn outputs(
 
 fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>) -> Read<Start> {
     match field.value {
-        DeValue::Datetime(moment) => moment_of(reading, field, &field.at, &moment.to_string()),
+        DeValue::Datetime(moment) => start_at(reading, field, &field.at, &moment.to_string()),
         DeValue::Table(_) if !field.is_reference() => {
             let section = field.section(reading, keys::START)?;
             let told = section
@@ -306,10 +306,10 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
                 "earliest" => Ok(Start::Earliest),
                 "latest" => Ok(Start::Latest),
                 text if text.starts_with(|c: char| c.is_ascii_digit()) => {
-                    moment_of(reading, field, &told.at, &told.text)
+                    start_at(reading, field, &told.at, &told.text)
                 }
                 _ => {
-                    let message = format!("`{}` does not know {told}", field.path);
+                    let message = format!("`{}` does not accept {told}", field.path);
                     let hint = "`earliest`, `latest`, a time like `2024-05-01T00:00:00Z`, or `{ group = \"…\" }`";
                     Err(reading.report_with_hint(Code::UnknownWord, &told.at, message, hint))
                 }
@@ -319,7 +319,7 @@ fn read_start(reading: &Reading<'_>, field: &Field<'_>, own_group: Option<&str>)
 }
 
 /// Parses a start time. The zone is required, because a wrong guess would skip hours of records.
-fn moment_of(reading: &Reading<'_>, field: &Field<'_>, at: &Place, text: &str) -> Read<Start> {
+fn start_at(reading: &Reading<'_>, field: &Field<'_>, at: &Place, text: &str) -> Read<Start> {
     let cause = match timestamp::parse(text) {
         Ok(Moment::Exact(time)) => return Ok(Start::At(time)),
         Ok(Moment::AssumingUtc(_)) => "it has no time zone; add `UTC` or an offset",

@@ -34,17 +34,17 @@ fn fraction(text: &str) -> Option<(u32, u32)> {
     if !decimals.bytes().all(|byte| byte.is_ascii_digit()) {
         return None;
     }
-    let mut above = format!("{whole}{decimals}")
+    let mut numerator = format!("{whole}{decimals}")
         .parse::<u64>()
         .ok()
         .filter(|count| *count > 0)?;
-    let mut below = 10u64.checked_pow(decimals.len().try_into().ok()?)?;
+    let mut denominator = 10u64.checked_pow(decimals.len().try_into().ok()?)?;
     for factor in [2, 5] {
-        while above.is_multiple_of(factor) && below.is_multiple_of(factor) {
-            (above, below) = (above / factor, below / factor);
+        while numerator.is_multiple_of(factor) && denominator.is_multiple_of(factor) {
+            (numerator, denominator) = (numerator / factor, denominator / factor);
         }
     }
-    Some((above.try_into().ok()?, below.try_into().ok()?))
+    Some((numerator.try_into().ok()?, denominator.try_into().ok()?))
 }
 
 #[cfg(test)]
@@ -81,7 +81,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_its_cause() {
+    fn errors_name_their_cause() {
         for (text, cause) in [
             ("100", "no period"),
             ("100/", "no unit"),

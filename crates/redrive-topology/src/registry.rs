@@ -19,8 +19,8 @@ pub(super) fn read(reading: &Reading<'_>, top: &Section<'_>) -> Read<Option<Sche
     if !section.is_present() {
         return section.whole.map(|()| None);
     }
-    let time = |key, start, bounds| {
-        or(section.field(key), Duration::from_secs(start), |field| {
+    let time = |key, default, bounds| {
+        or(section.field(key), Duration::from_secs(default), |field| {
             field.duration(reading, &bounds)
         })
     };

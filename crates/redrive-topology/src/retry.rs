@@ -18,7 +18,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 /// The maximum tier delay and deadline. Control headers with longer values are rejected.
 const YEAR: Duration = Duration::from_secs(365 * 86_400);
 /// Each tier is a topic with as many partitions as the source.
-const MOST_TIERS: usize = 32;
+const MAX_TIERS: usize = 32;
 
 /// `last-tier-repeats = "until-deadline"`. With the tiers before it, this stays below the highest
 /// attempt that readers accept.
@@ -120,7 +120,7 @@ impl Retry {
     /// Reports a `contiguous` guard without a tier.
     pub(crate) fn check_tiers_for(&self, reading: &Reading<'_>, guard: &Guard) {
         if matches!(guard, Guard::Contiguous(_)) {
-            let waits = "a version for which there is no room to be held waits in the first tier";
+            let waits = "a record beyond the held-record limit waits in the first tier";
             self.need_tier(
                 reading,
                 Code::ContiguousNeedsTiers,
@@ -150,9 +150,9 @@ impl Retry {
             "an operation that is pending waits in the first tier",
         );
         if let Some(at) = &self.unknown_at {
-            let message = "`unknown` says nothing where the handler has `verify`";
+            let message = "`unknown` has no effect when the handler has `verify`";
             let hint =
-                "an unknown outcome is verified: take `unknown` out, or write `verify = \"off\"`";
+                "an unknown outcome is verified: remove `unknown`, or write `verify = \"off\"`";
             reading.report_with_hint(Code::UnknownWithVerify, at, message, hint);
         }
     }
@@ -191,9 +191,9 @@ impl Retry {
 /// Parses a list of ascending delays, with their file positions.
 pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Duration, Place)>> {
     let items = field.items(reading)?;
-    if items.len() > MOST_TIERS {
+    if items.len() > MAX_TIERS {
         let message = format!(
-            "`{}` has {} tiers, at most {MOST_TIERS}",
+            "`{}` has {} tiers, at most {MAX_TIERS}",
             field.path,
             items.len()
         );
@@ -211,11 +211,14 @@ pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Durat
     for (delay, at) in read.iter().flatten() {
         let label = in_words(*delay);
         if before.contains(delay) {
-            let message = format!("tier `{label}` is in the ladder already");
+            let message = format!("tier `{label}` is listed twice");
             let hint = "a tier is one topic; `last-tier-repeats` repeats the last one";
             rising = Err(reading.report_with_hint(Code::TierRepeated, at, message, hint));
         } else if let Some(longer) = before.last().filter(|last| *last > delay) {
-            let message = format!("tier `{label}` stands behind `{}`", in_words(*longer));
+            let message = format!(
+                "tier `{label}` comes after the longer tier `{}`",
+                in_words(*longer)
+            );
             rising = Err(reading.report_with_hint(
                 Code::TierNotRising,
                 at,
@@ -230,8 +233,8 @@ pub(super) fn tiers(reading: &Reading<'_>, field: &Field<'_>) -> Read<Vec<(Durat
 }
 
 fn in_place(reading: &Reading<'_>, section: &Section<'_>) -> InPlace {
-    let time = |name: &str, start: Duration| {
-        or(section.field(name), start, |field| {
+    let time = |name: &str, default: Duration| {
+        or(section.field(name), default, |field| {
             field.duration(reading, &bounds())
         })
     };

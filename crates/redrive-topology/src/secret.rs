@@ -15,7 +15,7 @@ const SECRET: [&str; 9] = [
 ];
 
 /// Final words that mark a name as metadata about a secret, as in `ssl.key.location`.
-const ABOUT: [&str; 10] = [
+const METADATA_SUFFIXES: [&str; 10] = [
     "location",
     "file",
     "path",
@@ -29,7 +29,7 @@ const ABOUT: [&str; 10] = [
 ];
 
 /// Client properties that hold secrets though their names do not say so.
-const UNNAMED: [&str; 3] = [
+const SECRET_PROPERTIES: [&str; 3] = [
     "sasl.oauthbearer.config",
     "sasl.jaas.config",
     "basic.auth.user.info",
@@ -38,14 +38,17 @@ const UNNAMED: [&str; 3] = [
 /// Whether the value under this name is a secret.
 pub(crate) fn holds_secret(name: &str) -> bool {
     let name = name.to_ascii_lowercase();
-    if UNNAMED.contains(&name.as_str()) {
+    if SECRET_PROPERTIES.contains(&name.as_str()) {
         return true;
     }
     let words: Vec<&str> = name.split(|c: char| !c.is_ascii_alphanumeric()).collect();
     let says_secret = |word: &&str| {
         *word == "key" || *word == "keys" || SECRET.iter().any(|part| word.contains(part))
     };
-    words.iter().any(says_secret) && words.last().is_some_and(|last| !ABOUT.contains(last))
+    words.iter().any(says_secret)
+        && words
+            .last()
+            .is_some_and(|last| !METADATA_SUFFIXES.contains(last))
 }
 
 #[cfg(test)]

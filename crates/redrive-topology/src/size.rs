@@ -37,7 +37,7 @@ pub(crate) fn parse(text: &str) -> Result<u64, &'static str> {
 }
 
 /// Formats a size in the largest unit that divides it evenly.
-pub(crate) fn in_words(bytes: u64) -> String {
+pub(crate) fn format_size(bytes: u64) -> String {
     let whole = |(_, unit): &(&str, u64)| bytes >= *unit && bytes.is_multiple_of(*unit);
     let (name, unit) = UNITS.into_iter().find(whole).unwrap_or(("B", 1));
     format!("{}{name}", bytes / unit)
@@ -64,7 +64,7 @@ mod tests {
             ]
         );
         assert_eq!(
-            read.map(in_words),
+            read.map(format_size),
             ["0B", "7B", "512KiB", "64MiB", "2GiB", "1MiB", "7MiB"]
         );
     }
@@ -80,7 +80,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_its_cause() {
+    fn errors_name_their_cause() {
         for (text, cause) in [
             ("", "expected a number"),
             ("MiB", "expected a number"),

@@ -79,7 +79,7 @@ pub(crate) fn pointer(
     };
     let kind = if is_avro { "Avro" } else { "JSON" };
     let message = format!(
-        "`{}` is a place in {kind}, and values are {} here",
+        "`{}` is a path into {kind}, but values are {} here",
         field.path,
         format.as_str()
     );
@@ -88,7 +88,7 @@ pub(crate) fn pointer(
 
 fn path(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> {
     Pointer::dotted(&told.text).map_err(|bad| {
-        let message = format!("`{}`: {told} is no Avro path: {bad}", field.path);
+        let message = format!("`{}`: {told} is not an Avro path: {bad}", field.path);
         reading.report_with_hint(
             Code::BadPointer,
             &told.at,
@@ -101,7 +101,7 @@ fn path(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> 
 /// Parses a JSON pointer, regardless of the value format.
 pub(crate) fn any_pointer(reading: &Reading<'_>, field: &Field<'_>, told: &Told) -> Read<Pointer> {
     told.text.parse().map_err(|bad: BadPointer| {
-        let message = format!("`{}`: {told} is no JSON pointer: {bad}", field.path);
+        let message = format!("`{}`: {told} is not a JSON pointer: {bad}", field.path);
         let hint =
             "like `/operation/id` (RFC 6901); in a name `~1` stands for `/` and `~0` for `~`";
         reading.report_with_hint(Code::BadPointer, &told.at, message, hint)

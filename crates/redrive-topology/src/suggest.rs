@@ -30,8 +30,8 @@ fn distance(from: &str, to: &str) -> usize {
         let mut next = vec![line.saturating_add(1)];
         for (column, other) in to.iter().enumerate() {
             let changed = at(&row, column).saturating_add(usize::from(letter != other));
-            let left_out = at(&row, column.saturating_add(1)).saturating_add(1);
-            let put_in = at(&next, column).saturating_add(1);
+            let deletion = at(&row, column.saturating_add(1)).saturating_add(1);
+            let insertion = at(&next, column).saturating_add(1);
             let swapped = match (line.checked_sub(1), column.checked_sub(1)) {
                 (Some(upper), Some(left))
                     if from.get(upper) == Some(other) && to.get(left) == Some(letter) =>
@@ -40,7 +40,7 @@ fn distance(from: &str, to: &str) -> usize {
                 }
                 (Some(_) | None, Some(_) | None) => usize::MAX,
             };
-            next.push(changed.min(left_out).min(put_in).min(swapped));
+            next.push(changed.min(deletion).min(insertion).min(swapped));
         }
         above = std::mem::replace(&mut row, next);
     }

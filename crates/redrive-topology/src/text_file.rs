@@ -13,7 +13,7 @@ pub(crate) const LARGEST_NAMED_FILE: u64 = 16 << 20;
 /// The error returned when text cannot be read.
 #[derive(Debug, thiserror::Error)]
 pub enum TextError {
-    #[error("it is larger than the limit of {}", size::in_words(*.0))]
+    #[error("it is larger than the limit of {}", size::format_size(*.0))]
     TooLarge(u64),
     #[error("it is neither UTF-8 nor UTF-16")]
     Encoding,

@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_duration_is_so_long_ago() {
+    fn a_duration_is_relative_to_now() {
         let now = Timestamp::from_millis(AT);
         for text in ["90m", "1h30m", "1.5 hours ago", "2026-12-26 12:33:26"] {
             assert_eq!(
@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_names_its_cause() {
+    fn errors_name_their_cause() {
         for (text, cause) in [
             ("01/02/2026", "day or with the month"),
             ("1.2.2026 10:00", "day or with the month"),
@@ -185,8 +185,8 @@ mod tests {
             ("1798293806", "no unit"),
             ("1M", "months"),
         ] {
-            let told = parse_or_ago(text, Timestamp::from_millis(AT)).unwrap_err();
-            assert!(told.contains(cause), "{text}: {told}");
+            let error = parse_or_ago(text, Timestamp::from_millis(AT)).unwrap_err();
+            assert!(error.contains(cause), "{text}: {error}");
         }
     }
 }

@@ -5,7 +5,7 @@ use toml_parser::Source;
 use toml_parser::lexer::TokenKind;
 
 /// Room for 200 pipelines that set most keys, or for the tokens of 5,000 people.
-const MOST_ITEMS: usize = 30_000;
+const MAX_ITEMS: usize = 30_000;
 
 const ITEMS: [TokenKind; 7] = [
     TokenKind::Atom,
@@ -19,7 +19,7 @@ const ITEMS: [TokenKind; 7] = [
 
 /// A text with too many items.
 #[derive(Debug, thiserror::Error)]
-#[error("it has more than the limit of {MOST_ITEMS} keys, values and tables")]
+#[error("it has more than the limit of {MAX_ITEMS} keys, values and tables")]
 pub struct TooManyItems;
 
 /// Each part of a dotted key counts as a key.
@@ -27,7 +27,7 @@ pub fn check(text: &str) -> Result<(), TooManyItems> {
     let mut items = Source::new(text)
         .lex()
         .filter(|token| ITEMS.contains(&token.kind()));
-    if items.nth(MOST_ITEMS).is_some() {
+    if items.nth(MAX_ITEMS).is_some() {
         Err(TooManyItems)
     } else {
         Ok(())

@@ -21,7 +21,7 @@ const MINUTE: Duration = Duration::from_secs(60);
 const CONTROL_RETENTION: Duration = Duration::from_secs(7 * 86_400);
 const AUDIT_RETENTION: Duration = Duration::from_secs(90 * 86_400);
 /// Heartbeats are only useful while they are fresh.
-const BULLETIN_RETENTION: Duration = Duration::from_secs(3_600);
+const HEARTBEAT_RETENTION: Duration = Duration::from_secs(3_600);
 
 /// An upper bound for retention times.
 pub(super) const CENTURY: Duration = Duration::from_secs(36_500 * 86_400);
@@ -165,7 +165,7 @@ pub(crate) fn of_app(reading: &Reading<'_>, app: &str, at: &Place) -> Read<AppTo
     };
     Ok(AppTopics {
         audit: own("audit", Cleanup::Delete(AUDIT_RETENTION))?,
-        bulletins: own("bulletins", Cleanup::Delete(BULLETIN_RETENTION))?,
+        bulletins: own("bulletins", Cleanup::Delete(HEARTBEAT_RETENTION))?,
         jobs: own("jobs", Cleanup::Compact)?,
     })
 }

@@ -244,8 +244,11 @@ impl<'a> Field<'a> {
             reading.report_with_hint(
                 Code::SecretInClear,
                 &at,
-                format!("`{}` is a secret and stands in the file", self.path),
-                "take it from outside: `{ env = \"…\" }` or `{ file = \"/run/secrets/…\" }`",
+                format!(
+                    "`{}` is a secret and must not be written in the file",
+                    self.path
+                ),
+                "use a reference: `{ env = \"…\" }` or `{ file = \"/run/secrets/…\" }`",
             );
         }
         Ok(Text {
@@ -305,8 +308,8 @@ impl<'a> Field<'a> {
             return Ok(size);
         }
         let (least, most) = (
-            size::in_words(*bounds.start()),
-            size::in_words(*bounds.end()),
+            size::format_size(*bounds.start()),
+            size::format_size(*bounds.end()),
         );
         let message = format!(
             "`{}`: {told} is out of range, from `{least}` to `{most}`",
@@ -402,7 +405,7 @@ impl<'a> Field<'a> {
                     Some(meant) => format!("did you mean `{meant}`?"),
                     None => format!("one of `{}`", known().collect::<Vec<_>>().join("`, `")),
                 };
-                let message = format!("`{}` does not know {told}", self.path);
+                let message = format!("`{}` does not accept {told}", self.path);
                 reading.report_with_hint(Code::UnknownWord, &told.at, message, hint)
             })
     }
@@ -438,12 +441,12 @@ fn scalar(value: &DeValue<'_>) -> Option<String> {
 /// Parses `field` with `read`. Returns the default if the field is missing or invalid.
 pub(crate) fn or<'a, T>(
     field: Option<Field<'a>>,
-    start: T,
+    default: T,
     read: impl FnOnce(Field<'a>) -> Read<T>,
 ) -> T {
     field
         .map_or(Ok(None), |field| read(field).map(Some))
         .ok()
         .flatten()
-        .unwrap_or(start)
+        .unwrap_or(default)
 }

@@ -19,7 +19,7 @@ const HOUR: Duration = Duration::from_secs(3_600);
 const RECOMMIT: Duration = HOUR;
 
 /// The broker default of `group.consumer.session.timeout.ms`.
-const BROKERS_OWN_SESSION: Duration = Duration::from_secs(45);
+const BROKER_SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// The values of `static-membership`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -55,22 +55,22 @@ pub(crate) fn read(
     protocol: Option<Protocol>,
 ) -> (Workers, Flow, StaticMembership) {
     let section = pipeline.section(reading, "workers", keys::WORKERS);
-    let time = |name: &str, start: Duration, bounds: &RangeInclusive<Duration>| {
-        or(section.field(name), start, |field| {
+    let time = |name: &str, default: Duration, bounds: &RangeInclusive<Duration>| {
+        or(section.field(name), default, |field| {
             field.duration(reading, bounds)
         })
     };
     let session_timeout = match (protocol, section.field("session-timeout")) {
-        (Some(Protocol::Consumer), None) => BROKERS_OWN_SESSION,
+        (Some(Protocol::Consumer), None) => BROKER_SESSION_TIMEOUT,
         (Some(Protocol::Consumer), Some(field)) => {
             let message = format!(
-                "`{}` is the brokers' own with `protocol = \"consumer\"`",
+                "`{}` is set by the brokers with `protocol = \"consumer\"`",
                 field.path
             );
             let hint =
                 "leave it out, and set `consumer.session.timeout.ms` of the group at the brokers";
             reading.report_with_hint(Code::SessionOfBrokers, &field.key_at, message, hint);
-            BROKERS_OWN_SESSION
+            BROKER_SESSION_TIMEOUT
         }
         // The broker rejects values above `group.max.session.timeout.ms`, 30 minutes by default.
         (Some(Protocol::Classic) | None, _) => {
@@ -78,8 +78,8 @@ pub(crate) fn read(
         }
     };
     // The broker rejects values above `transaction.max.timeout.ms`, 15 minutes by default.
-    let start = (SECOND * 10).min(session_timeout * 2 / 3);
-    let transaction_timeout = time("transaction-timeout", start, &(SECOND..=MINUTE * 15));
+    let default = (SECOND * 10).min(session_timeout * 2 / 3);
+    let transaction_timeout = time("transaction-timeout", default, &(SECOND..=MINUTE * 15));
     // With the consumer protocol, the session timeout is not known at compile time.
     if protocol != Some(Protocol::Consumer)
         && transaction_timeout >= session_timeout
@@ -89,8 +89,7 @@ pub(crate) fn read(
         let message = format!(
             "`transaction-timeout` `{transaction}` is not shorter than `session-timeout` `{session}`"
         );
-        let hint =
-            "a member that was given up must not hold a transaction open over its partitions";
+        let hint = "an evicted member must not keep a transaction open on its partitions";
         reading.report_with_hint(Code::TransactionTimeout, &field.at, message, hint);
     }
     let defaults = reading.edition.defaults();

@@ -27,7 +27,7 @@ impl TelemetryEvent for LaneVanished {
         let Some(by) = self.blocks else {
             info!(
                 pipeline,
-                worker, lane, "the topic of a lane is gone; everything else goes on without it"
+                worker, lane, "lane topic was deleted; continuing without it"
             );
             return;
         };
@@ -36,7 +36,8 @@ impl TelemetryEvent for LaneVanished {
             pipeline,
             worker,
             lane,
-            "the topic of a lane is gone, and what was unread in it; the lane goes on when it is back"
+            "lane topic was deleted with its unread records; the lane resumes when the topic \
+             exists again"
         );
     }
 }
@@ -62,7 +63,7 @@ impl TelemetryEvent for LaneBack {
             pipeline = t.pipeline,
             worker = t.worker,
             lane = t.lane_label(self.lane),
-            "the topic of a lane is back"
+            "lane topic exists again"
         );
     }
 }
@@ -91,8 +92,8 @@ impl TelemetryEvent for LaneRemade {
             lane = t.lane_label(lane),
             %partition,
             %left,
-            "the topic of a lane was made anew: whatever the old one held from this offset on is lost; the lane begins at \
-             the beginning of the new one"
+            "lane topic was recreated: records of the old topic from this offset on are lost; \
+             restarting from the earliest offset"
         );
     }
 }

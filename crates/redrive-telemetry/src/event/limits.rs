@@ -76,10 +76,7 @@ impl Reloaded<'_> {
                         .limits
                         .rate
                         .map_or_else(|| "none".to_owned(), |rate| rate.to_string());
-                    info!(
-                        pipeline = pipeline.name,
-                        rate, "new limits hold from now on"
-                    );
+                    info!(pipeline = pipeline.name, rate, "new limits applied");
                 }
                 for key in &needs_restart {
                     warn!(
@@ -90,7 +87,7 @@ impl Reloaded<'_> {
                 info!(
                     new_limits = limited.len(),
                     not_applied = needs_restart.len(),
-                    "the topology file is reloaded"
+                    "topology file reloaded"
                 );
             }
             Self::Refused(diagnostics) => {
@@ -109,8 +106,8 @@ impl Reloaded<'_> {
                     error!(%code, place, detail = message, hint, "the topology file has a problem");
                 }
                 error!(
-                    hint = "correct it until `redrive check` takes it, then send SIGHUP again",
-                    "the topology file is not reloaded: everything goes on as it was"
+                    hint = "fix the errors that `redrive check` reports, then send SIGHUP again",
+                    "topology file not reloaded: keeping the current configuration"
                 );
             }
         }

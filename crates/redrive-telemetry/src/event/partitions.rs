@@ -40,8 +40,8 @@ impl TelemetryEvent for TooFewPartitions<'_> {
             %partition,
             detail,
             hint = APPLY,
-            "the source has more partitions than topics of redrive's own: the task waits until they have as many; all \
-             others go on"
+            "the source has more partitions than the internal topics: this task waits until \
+             partitions are added; other tasks continue"
         );
     }
 }
@@ -61,6 +61,6 @@ impl TelemetryEvent for PartitionsFollowed {
         t.blocked_clock()
             .unblock(Part::Records, BlockedBy::Partitions, &[self.partition]);
         let (pipeline, worker, partition) = (&t.pipeline, t.worker, self.partition);
-        info!(pipeline, worker, %partition, "redrive's own topics have as many partitions as the source: the task goes on");
+        info!(pipeline, worker, %partition, "the internal topics have as many partitions as the source: task resumed");
     }
 }

@@ -67,12 +67,12 @@ impl Operated<'_> {
     /// Logs the event.
     pub fn tell(self) {
         match self {
-            Self::Listening(address) => info!(%address, "operations on dead letters are served"),
+            Self::Listening(address) => info!(%address, "admin API listening"),
             Self::Yielded(address, detail) => info!(
                 %address,
                 %detail,
-                hint = "name `http.admin-listen`",
-                "this process serves no operations on dead letters: the usual address cannot be had"
+                hint = "set `http.admin-listen`",
+                "admin API disabled: cannot bind the default address"
             ),
             Self::Interrupted {
                 pipeline,
@@ -82,7 +82,7 @@ impl Operated<'_> {
                 pipeline,
                 replay,
                 detail,
-                hint = "go on with it on the page, or with `redrive dlq replay --replay-id`",
+                hint = "resume it in the web UI, or with `redrive dlq replay --replay-id`",
                 "a replay is interrupted"
             ),
         }
@@ -116,12 +116,13 @@ impl TelemetryEvent for Published<'_> {
                 worker = t.worker,
                 detail,
                 hint = "redrive topics plan",
-                "bulletins are not written: no record waits for them, but other processes do not see this worker"
+                "cannot publish heartbeats to the bulletins topic: records are not affected, but \
+                 other processes cannot see this worker"
             ),
             Self::Again => info!(
                 pipeline = t.pipeline,
                 worker = t.worker,
-                "bulletins are written again"
+                "heartbeats are published again"
             ),
         }
     }

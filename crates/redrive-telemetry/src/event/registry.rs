@@ -31,7 +31,7 @@ impl TelemetryEvent for SchemasAwaited<'_> {
         t.blocked_clock()
             .block(Part::Records, BlockedBy::Registry, partitions);
         let (pipeline, worker, partitions) = (&t.pipeline, t.worker, super::Partitions(partitions));
-        warn!(pipeline, worker, %partitions, detail, "tasks wait for the schema registry, which is asked again");
+        warn!(pipeline, worker, %partitions, detail, "tasks wait for the schema registry; retrying");
     }
 }
 

@@ -16,7 +16,7 @@ use redrive_core::recovery::CrashEvidence;
 use redrive_core::time::Monotonic;
 
 /// The maximum number of records listed in one log line.
-const NAMED: usize = 20;
+const MAX_LISTED_RECORDS: usize = 20;
 
 /// The engine emitted a report.
 #[derive(Clone, Copy, Debug)]
@@ -40,17 +40,19 @@ impl TelemetryEvent for Reported<'_> {
                 t.blocked_clock().block(*part, (*target).into(), partitions);
                 let what = match part {
                     Part::Records => {
-                        "tasks stopped: a topic cannot be written; nothing is skipped, and they go on when it can"
+                        "tasks stopped: a topic cannot be written; nothing is skipped, and they \
+                         resume when it is writable"
                     }
                     Part::Requests => {
-                        "requests wait: a topic cannot be written; records go on, and no request is skipped"
+                        "requests wait: a topic cannot be written; record processing continues, \
+                         and no request is skipped"
                     }
                 };
                 error!(
                     pipeline = t.pipeline,
                     worker = t.worker,
                     partitions = %Partitions(partitions),
-                    target = target_word(t, *target),
+                    target = target_label(t, *target),
                     detail,
                     "{what}"
                 );
@@ -64,14 +66,14 @@ impl TelemetryEvent for Reported<'_> {
                 t.blocked_clock()
                     .unblock(*part, (*target).into(), partitions);
                 let what = match part {
-                    Part::Records => "tasks go on",
+                    Part::Records => "tasks resumed",
                     Part::Requests => "requests are answered again",
                 };
                 info!(
                     pipeline = t.pipeline,
                     worker = t.worker,
                     partitions = %Partitions(partitions),
-                    target = target_word(t, *target),
+                    target = target_label(t, *target),
                     "{what}"
                 );
             }
@@ -84,20 +86,21 @@ impl TelemetryEvent for Reported<'_> {
                     worker = t.worker,
                     %partition,
                     hint = t.resume_command(ranges),
-                    "positions-stale: the group's offsets are gone and the last stop was not in order: these records may \
-                     be handled once more; the task waits until that is accepted"
+                    "positions-stale: the group's committed offsets are missing after an unclean \
+                     shutdown, so these records may be processed again; the task waits until an \
+                     operator accepts that"
                 );
             }
             Report::RepeatsAccepted { partition } => {
                 t.pass(self.now);
                 t.blocked_clock()
                     .unblock(Part::Records, BlockedBy::PositionsStale, &[*partition]);
-                info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: the task goes on");
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "repeats accepted: task resumed");
             }
             Report::CopiesGone { partition, origins } => {
                 let first: Vec<String> = origins
                     .iter()
-                    .take(NAMED)
+                    .take(MAX_LISTED_RECORDS)
                     .map(ToString::to_string)
                     .collect();
                 error!(
@@ -106,8 +109,10 @@ impl TelemetryEvent for Reported<'_> {
                     %partition,
                     count = origins.len(),
                     origins = first.join(" "),
-                    hint = "unless they were handled under another order, they are lost: send them to the source again",
-                    "records that their keys waited for are in no tier: those keys go on without them"
+                    hint = "unless they were processed under a different ordering configuration, \
+                            they are lost: send them to the source again",
+                    "records that were blocking their keys are missing from the retry topics: \
+                     those keys continue without them"
                 );
             }
             Report::HeldLost { partition, count } => {
@@ -121,8 +126,9 @@ impl TelemetryEvent for Reported<'_> {
                     worker = t.worker,
                     %partition,
                     count,
-                    hint = "the state topic was cut or made anew, and versions may be gone too; send the records to the source again",
-                    "held records are lost: the task goes on without them"
+                    hint = "the state topic was truncated or recreated, and versions may be lost \
+                            too; send the records to the source again",
+                    "held records are lost: the task continues without them"
                 );
             }
             Report::Full { partition } => {
@@ -137,7 +143,7 @@ impl TelemetryEvent for Reported<'_> {
                         worker = t.worker,
                         %partition,
                         hint = "redrive versions ls --held",
-                        "as much is held as may be: the task reads no further from its source until some is released"
+                        "held-record limit reached; pausing the source partition"
                     );
                 }
             }
@@ -155,7 +161,7 @@ impl TelemetryEvent for Reported<'_> {
                     .inc_by(count);
                 debug!(pipeline = t.pipeline, worker = t.worker, %partition, count, "keys forgotten");
             }
-            Report::Breaker(state) => breaker(t, *state),
+            Report::Breaker(state) => log_breaker(t, *state),
             Report::Pause {
                 partition,
                 pause: Some(pause),
@@ -178,11 +184,11 @@ impl TelemetryEvent for Reported<'_> {
                 partition,
                 starts,
                 charge,
-            } => trial(t, *partition, *starts, *charge),
+            } => log_crash_isolation(t, *partition, *starts, *charge),
             Report::TrialOver { partition } => {
-                info!(pipeline = t.pipeline, worker = t.worker, %partition, "no suspect is left: the task goes on");
+                info!(pipeline = t.pipeline, worker = t.worker, %partition, "crash isolation finished: task resumed");
             }
-            Report::Answered { partition, reply } => answered(t, *partition, reply),
+            Report::Answered { partition, reply } => log_reply(t, *partition, reply),
             Report::Replayed(result, count) => t
                 .metrics
                 .families()
@@ -191,7 +197,7 @@ impl TelemetryEvent for Reported<'_> {
                 .inc_by(*count),
             Report::Settled(fates) => {
                 for fate in fates {
-                    settled(t, fate, self.now);
+                    count_fate(t, fate, self.now);
                 }
             }
             Report::Broken(breach) => {
@@ -207,7 +213,7 @@ impl TelemetryEvent for Reported<'_> {
                     worker = t.worker,
                     id,
                     detail,
-                    "an invariant is broken"
+                    "invariant violated"
                 );
             }
         }
@@ -215,7 +221,7 @@ impl TelemetryEvent for Reported<'_> {
 }
 
 /// Returns the label of a target topic, such as `output`, `retry.5s` or `dlq`.
-fn target_word(t: &Telemetry, target: Target) -> &str {
+fn target_label(t: &Telemetry, target: Target) -> &str {
     match target {
         Target::Output | Target::Named(_) => "output",
         Target::Tier(tier) => t.lane_label(Lane::Tier(tier)),
@@ -228,7 +234,7 @@ fn target_word(t: &Telemetry, target: Target) -> &str {
     }
 }
 
-fn breaker(t: &Telemetry, state: BreakerState) {
+fn log_breaker(t: &Telemetry, state: BreakerState) {
     let BreakerState::Open(trip) = state else {
         return info!(
             pipeline = t.pipeline,
@@ -239,11 +245,11 @@ fn breaker(t: &Telemetry, state: BreakerState) {
     };
     let hint = match trip {
         Trip::Failing => {
-            "look at what the handler calls; the first probe that succeeds closes it".to_owned()
+            "check the handler and its dependencies; the first successful probe closes the circuit breaker".to_owned()
         }
         Trip::Flood => {
             format!(
-                "the dead letters say why; put that right, then `redrive resume {}`",
+                "fix the cause shown in the dead letters, then run `redrive resume {}`",
                 t.pipeline
             )
         }
@@ -258,25 +264,31 @@ fn breaker(t: &Telemetry, state: BreakerState) {
     );
 }
 
-fn trial(t: &Telemetry, partition: Partition, starts: u32, charge: Option<CrashEvidence>) {
+fn log_crash_isolation(
+    t: &Telemetry,
+    partition: Partition,
+    starts: u32,
+    charge: Option<CrashEvidence>,
+) {
     let (offset, what) = match charge {
         None => (
             None,
-            "its records are handled one at a time, to find one that ends the process",
+            "processing its records one at a time to find the one that crashes the process",
         ),
         Some(CrashEvidence::Accused(offset)) => (
             Some(offset.0),
-            "the process died with this source record alone, which is tried once more",
+            "the process crashed while processing only this source record; trying it once more",
         ),
         Some(CrashEvidence::Lethal(offset)) => (
             Some(offset.0),
-            "the process died twice with this source record alone: it is a dead letter `lethal`",
+            "the process crashed twice while processing only this source record; dead-lettering \
+             it with reason `lethal`",
         ),
     };
     error!(pipeline = t.pipeline, worker = t.worker, %partition, starts, offset, "the task has reached `crash-limit`: {what}");
 }
 
-fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
+fn log_reply(t: &Telemetry, partition: Partition, reply: &Reply) {
     let Reply {
         head,
         place,
@@ -298,7 +310,7 @@ fn answered(t: &Telemetry, partition: Partition, reply: &Reply) {
     );
 }
 
-fn settled(t: &Telemetry, fate: &Fate, now: Monotonic) {
+fn count_fate(t: &Telemetry, fate: &Fate, now: Monotonic) {
     let Some(lane) = t.lane(fate.lane) else {
         return;
     };
@@ -346,8 +358,10 @@ fn dead_letters(t: &Telemetry, fate: &Fate, verdict: &Verdict, now: Monotonic) {
             pipeline = t.pipeline,
             worker = t.worker,
             partition = %fate.partition,
-            hint = "the dead letters `version-gap` say what is missing: send that, or `redrive versions skip KEY --to N`",
-            "a gap has timed out: later versions of its key are dead letters until it is filled or skipped"
+            hint = "the `version-gap` dead letters name the missing versions: send them, or run \
+                    `redrive versions skip KEY --to N`",
+            "a gap has timed out: later versions of its key are dead letters until it is filled \
+             or skipped"
         );
     }
     debug!(

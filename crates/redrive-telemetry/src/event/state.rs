@@ -22,7 +22,7 @@ pub struct SweepFailed<'a> {
 impl TelemetryEvent for SweepFailed<'_> {
     fn tell(self, t: &Telemetry) {
         let Self { partition, detail } = self;
-        warn!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a sweep failed: old keys stay until the next");
+        warn!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "key expiry scan failed: expired keys remain until the next scan");
     }
 }
 
@@ -43,8 +43,10 @@ impl TelemetryEvent for HeldMissing {
             worker = t.worker,
             %partition,
             %offset,
-            hint = "if the state topic was cut or made anew, the records that it held are lost: send them to the source again",
-            "a held record is not in the state topic any more: the task begins anew with what is there"
+            hint = "if the state topic was truncated or recreated, its held records are lost: \
+                    send them to the source again",
+            "a held record is not in the state topic any more: restoring the task from the \
+             remaining state"
         );
     }
 }
@@ -70,7 +72,7 @@ impl TelemetryEvent for StateUnusable<'_> {
         t.pass(now);
         t.blocked_clock()
             .block(Part::Records, BlockedBy::StateUnusable, &[partition]);
-        error!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a task waits: it cannot go by its state");
+        error!(pipeline = t.pipeline, worker = t.worker, %partition, detail, "a task waits: its state is unusable");
     }
 }
 

@@ -60,7 +60,7 @@ impl TelemetryEvent for RebalanceSeen<'_> {
                 worker = t.worker,
                 kind,
                 %partitions,
-                "partitions were taken without asking; what was not committed is done again by their new owner"
+                "partitions lost; their new owner reprocesses the uncommitted records"
             ),
         }
     }
@@ -101,7 +101,7 @@ impl TelemetryEvent for TaskRestores {
             next,
             end,
         } = self;
-        info!(pipeline = t.pipeline, worker = t.worker, %partition, %next, %end, "the state of a task is being read");
+        info!(pipeline = t.pipeline, worker = t.worker, %partition, %next, %end, "restoring task state");
     }
 }
 
@@ -122,10 +122,11 @@ impl TelemetryEvent for VersionsUnknown {
             worker = t.worker,
             %partition,
             %next,
-            hint = "as it must be where nothing was applied yet, or all keys were forgotten or have moved in a growth; \
-                    where the guard was turned on just now, records that wait in \
-                    tiers may follow newer ones once; else the state topic was lost",
-            "the guard knows no version of any key of this task, whose source goes on behind earlier records"
+            hint = "expected if nothing was applied yet, or all keys expired or moved during \
+                    repartitioning; if the guard was just enabled, records in retry tiers may be \
+                    applied after newer ones once; otherwise the state topic was lost",
+            "the guard knows no version of any key of this task, although earlier source records \
+             were consumed"
         );
     }
 }
@@ -147,7 +148,7 @@ impl TelemetryEvent for TaskWaits<'_> {
             worker = t.worker,
             %partition,
             detail,
-            "a task waits: the brokers do not tell what it must know to go on; it is asked until they do"
+            "a task waits: cannot fetch its offsets or state from the brokers; retrying"
         );
     }
 }
@@ -255,7 +256,8 @@ impl TelemetryEvent for RecordsLost {
             %partition,
             %from,
             %to,
-            "records were deleted before they were read: the offsets `from` up to, but without, `to`"
+            "records were deleted before they were read: offsets `from` (inclusive) to `to` \
+             (exclusive)"
         );
     }
 }
@@ -288,8 +290,9 @@ impl TelemetryEvent for LaneBehindEnd {
             %partition,
             %next,
             %end,
-            "a lane stands behind the end of its log: the topic was made anew, or has lost its end; its task waits \
-             until the group's offset fits; if it does not by itself, set it right with all workers stopped"
+            "lane offset is past the log end: the topic was recreated or truncated; the task \
+             waits until the group's offset is in range; if that does not happen, stop all \
+             workers and reset the offset"
         );
     }
 }

@@ -71,7 +71,7 @@ impl TelemetryEvent for TransactionEnded<'_> {
                     worker = t.worker,
                     records,
                     ?took,
-                    "transaction without a verdict; it is read back"
+                    "transaction outcome unknown; reading it back from the broker"
                 );
             }
         }
@@ -91,8 +91,8 @@ impl TelemetryEvent for TransactionLate {
             pipeline = t.pipeline,
             worker = t.worker,
             age = ?self.age,
-            "a transaction has been under way for long and all tasks of the worker wait for it: the coordinator does not \
-             answer, or a call of the Kafka client hangs, which /live tells in time"
+            "a long-running transaction is blocking all tasks of the worker: the coordinator is \
+             not responding, or a Kafka client call hangs, in which case /live will fail"
         );
     }
 }
@@ -144,7 +144,7 @@ impl TelemetryEvent for ProducerRemade<'_> {
             worker = t.worker,
             cause,
             detail = self.detail,
-            "producer made anew"
+            "producer recreated"
         );
     }
 }

@@ -51,13 +51,15 @@ impl TelemetryEvent for WorkerStopped<'_> {
                 pipeline = t.pipeline,
                 worker = t.worker,
                 records,
-                "worker stopped before what was settled could be committed; whoever gets its tasks does it again"
+                "worker stopped before it could commit its processed records; the next owner of \
+                 its tasks reprocesses them"
             ),
             StopReason::TwinProcess { times } => error!(
                 pipeline = t.pipeline,
                 worker = t.worker,
                 times,
-                "worker stopped: another process uses its transactional ids; give each process its own --instance"
+                "worker stopped: another process uses its transactional ids; give each process \
+                 its own --instance"
             ),
         }
     }
@@ -94,7 +96,8 @@ impl TelemetryEvent for AccessRefused<'_> {
             pipeline = t.pipeline,
             worker = t.worker,
             detail = self.detail,
-            "the brokers refuse access: READ is needed on the pipeline's topics and its group; tasks wait until it is granted"
+            "the brokers refuse access: READ is needed on the pipeline's topics and its group; \
+             tasks wait until it is granted"
         );
     }
 }
@@ -122,8 +125,9 @@ impl TelemetryEvent for MemberNameTaken<'_> {
             name = self.name,
             within = in_words(self.within),
             detail = self.detail,
-            "the group has a member of this name: the process before this one was killed and its session is not over, or another \
-             process has its instance; asked again until then, and given up after it"
+            "group instance id is in use: the previous process was killed and its session has not \
+             expired, or another process has the same instance; retrying for the time in \
+             `within`, then giving up"
         );
     }
 }
@@ -142,7 +146,7 @@ impl TelemetryEvent for MemberNameGiven {
         info!(
             pipeline = t.pipeline,
             worker = t.worker,
-            "the group has taken the member in"
+            "group instance id is free again; joined the group"
         );
     }
 }
@@ -164,7 +168,7 @@ impl TelemetryEvent for BrokerLost<'_> {
             pipeline = t.pipeline,
             worker = t.worker,
             detail = self.detail,
-            "no broker answers; nothing is lost, and work goes on when one does"
+            "no broker answers; nothing is lost, and processing resumes when one is reachable"
         );
     }
 }

@@ -26,9 +26,9 @@ const BATCH: usize = 512;
 /// How long a partial batch waits. It is short so that a killed process loses few spans.
 const DELAY: Duration = Duration::from_secs(1);
 /// How long shutdown waits for the remaining spans after the last commit.
-const LAST_CALL: Duration = Duration::from_secs(2);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(2);
 /// The minimum time between two warnings.
-const QUIET: Duration = Duration::from_secs(60);
+const WARNING_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The span exporter of a process. Dropping it flushes the queue.
 #[derive(Debug)]
@@ -48,19 +48,19 @@ impl Export {
     ) -> Self {
         let [exported, failed, dropped] = ["exported", "failed", "dropped"]
             .map(|result| metrics.families().spans.with_label_values(&[result]));
-        let tally = Arc::new(Tally {
+        let stats = Arc::new(ExportStats {
             waiting: 0.into(),
             failing: false.into(),
             exported,
             failed,
             dropped,
         });
-        let counted = Counted {
+        let counted = CountingExporter {
             exporter,
-            tally: Arc::clone(&tally),
+            stats: Arc::clone(&stats),
             now,
             warned_at: Mutex::default(),
-            told: 0.into(),
+            reported_lost: 0.into(),
         };
         let config = BatchConfigBuilder::default().with_max_queue_size(ROOM);
         let config = config
@@ -69,7 +69,7 @@ impl Export {
             .build();
         let batches = BatchSpanProcessor::new(counted, config);
         Self {
-            queue: Arc::new(Queue { batches, tally }),
+            queue: Arc::new(Queue { batches, stats }),
             spec: spec.clone(),
             now,
         }
@@ -88,13 +88,13 @@ impl Export {
 
 impl Drop for Export {
     fn drop(&mut self) {
-        let patience = if self.queue.tally.failing.load(Relaxed) {
+        let timeout = if self.queue.stats.failing.load(Relaxed) {
             Duration::ZERO
         } else {
-            LAST_CALL
+            SHUTDOWN_TIMEOUT
         };
         // Spans that are still unsent after the timeout are lost.
-        let _ = self.queue.batches.shutdown_with_timeout(patience);
+        let _ = self.queue.batches.shutdown_with_timeout(timeout);
     }
 }
 
@@ -102,7 +102,7 @@ impl Drop for Export {
 #[derive(Debug)]
 pub(super) struct Queue {
     batches: BatchSpanProcessor,
-    tally: Arc<Tally>,
+    stats: Arc<ExportStats>,
 }
 
 impl Queue {
@@ -110,19 +110,19 @@ impl Queue {
     /// span first and then drop it without counting it.
     pub(super) fn offer(&self, span: impl FnOnce() -> SpanData) {
         match self
-            .tally
+            .stats
             .waiting
             .fetch_update(Relaxed, Relaxed, |waiting| {
                 (waiting < ROOM).then_some(waiting + 1)
             }) {
             Ok(_) => self.batches.on_end(span()),
-            Err(_) => self.tally.dropped.inc(),
+            Err(_) => self.stats.dropped.inc(),
         }
     }
 }
 
 #[derive(Debug)]
-struct Tally {
+struct ExportStats {
     /// Queued spans, including those being sent.
     waiting: AtomicUsize,
     /// Whether the last batch failed.
@@ -134,25 +134,25 @@ struct Tally {
 
 /// An exporter whose results are counted and logged.
 #[derive(Debug)]
-struct Counted<E> {
+struct CountingExporter<E> {
     exporter: E,
-    tally: Arc<Tally>,
+    stats: Arc<ExportStats>,
     now: fn() -> SystemTime,
     warned_at: Mutex<Option<SystemTime>>,
     /// The number of lost spans that warnings have already reported.
-    told: AtomicU64,
+    reported_lost: AtomicU64,
 }
 
-impl<E: SpanExporter> SpanExporter for Counted<E> {
+impl<E: SpanExporter> SpanExporter for CountingExporter<E> {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
-        let (tally, count) = (&self.tally, batch.len());
+        let (stats, count) = (&self.stats, batch.len());
         let result = self.exporter.export(batch).await;
-        tally.waiting.fetch_sub(count, Relaxed);
-        tally.failing.store(result.is_err(), Relaxed);
+        stats.waiting.fetch_sub(count, Relaxed);
+        stats.failing.store(result.is_err(), Relaxed);
         let counter = if result.is_ok() {
-            &tally.exported
+            &stats.exported
         } else {
-            &tally.failed
+            &stats.failed
         };
         counter.inc_by(u64::try_from(count).unwrap_or(u64::MAX));
         self.warn_of_loss(&result);
@@ -160,27 +160,29 @@ impl<E: SpanExporter> SpanExporter for Counted<E> {
     }
 }
 
-impl<E> Counted<E> {
+impl<E> CountingExporter<E> {
     fn warn_of_loss(&self, result: &OTelSdkResult) {
         let (now, lost) = (
             (self.now)(),
-            self.tally.failed.get() + self.tally.dropped.get(),
+            self.stats.failed.get() + self.stats.dropped.get(),
         );
         let mut warned_at = self
             .warned_at
             .lock()
             .unwrap_or_else(PoisonError::into_inner);
-        let lately =
-            warned_at.is_some_and(|at| now.duration_since(at).is_ok_and(|since| since < QUIET));
-        if lately || lost == self.told.load(Relaxed) {
+        let warned_recently = warned_at.is_some_and(|at| {
+            now.duration_since(at)
+                .is_ok_and(|since| since < WARNING_INTERVAL)
+        });
+        if warned_recently || lost == self.reported_lost.load(Relaxed) {
             return;
         }
         *warned_at = Some(now);
-        let spans = lost - self.told.swap(lost, Relaxed);
+        let spans = lost - self.reported_lost.swap(lost, Relaxed);
         let (detail, hint) = match result {
             Ok(()) => (
-                "the collector was away or too slow".to_owned(),
-                "if this goes on, lower `tracing.sample`",
+                "the collector was unreachable or too slow".to_owned(),
+                "if this continues, lower `tracing.sample`",
             ),
             Err(error) => (
                 error.to_string(),

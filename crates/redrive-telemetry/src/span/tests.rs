@@ -14,9 +14,9 @@ use redrive_topology::model::Topology;
 
 /// Sends spans to the test, and blocks while the channel is full.
 #[derive(Debug)]
-struct Handing(Sender<SpanData>);
+struct ChannelExporter(Sender<SpanData>);
 
-impl SpanExporter for Handing {
+impl SpanExporter for ChannelExporter {
     async fn export(&self, batch: Vec<SpanData>) -> OTelSdkResult {
         batch.into_iter().for_each(|span| drop(self.0.send(span)));
         Ok(())
@@ -39,7 +39,12 @@ fn rig(keys: &str, (sender, spans): (Sender<SpanData>, Receiver<SpanData>)) -> R
     let (metrics, now) = (Metrics::new("shop"), || {
         UNIX_EPOCH + Duration::from_secs(1_700_000_000)
     });
-    let export = Export::start(Handing(sender), &topology.tracing.unwrap(), &metrics, now);
+    let export = Export::start(
+        ChannelExporter(sender),
+        &topology.tracing.unwrap(),
+        &metrics,
+        now,
+    );
     Rig {
         tracer: export.tracer(&Arc::new(topology.pipelines.remove(0))),
         metrics,
@@ -95,7 +100,7 @@ fn delivery(offset: i64, flags: Option<u8>) -> Delivery {
 }
 
 #[test]
-fn the_flag_of_a_record_goes_before_the_sample_unless_that_is_switched_off() {
+fn the_parent_flag_overrides_the_sample_ratio_unless_disabled() {
     for (keys, expected) in [
         ("", [true, false, true]),
         ("sample = 'off'", [false, false, true]),
@@ -118,7 +123,7 @@ fn the_flag_of_a_record_goes_before_the_sample_unless_that_is_switched_off() {
 }
 
 #[test]
-fn every_process_samples_the_same_part_of_the_records() {
+fn every_process_samples_the_same_records() {
     let [here, there] = [(); 2].map(|()| {
         let rig = rig("sample = '10%'", unbounded());
         let spans = (0..5_000).filter_map(|offset| {
@@ -134,7 +139,7 @@ fn every_process_samples_the_same_part_of_the_records() {
 }
 
 #[test]
-fn a_call_that_is_given_up_has_its_span_and_the_end_of_the_export_sends_it() {
+fn an_abandoned_call_has_a_span_that_is_flushed_on_shutdown() {
     let rig = rig("", unbounded());
     drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));
     drop(rig.export);
@@ -148,7 +153,7 @@ fn a_call_that_is_given_up_has_its_span_and_the_end_of_the_export_sends_it() {
 }
 
 #[test]
-fn an_exporter_that_hangs_holds_up_nothing_and_what_has_no_room_is_counted() {
+fn a_hung_exporter_does_not_block_and_dropped_spans_are_counted() {
     let rig = rig("", bounded(0));
     for _ in 0..export::ROOM + 5 {
         drop(rig.tracer.begin(Call::Execution, &mut delivery(0, None)));

@@ -29,7 +29,7 @@ impl Rules {
                 matches!(&pipeline.handler, HandlerSpec::Http(http) if http.code.is_none());
             if has_no_code && !placed.rule.when.code.is_empty() {
                 let message = format!(
-                    "this rule matches by `code`, and pipeline `{}` does not say where an answer has one",
+                    "this rule matches by `code`, but pipeline `{}` does not set `handler.http.code`",
                     pipeline.name
                 );
                 let hint = "add a JSON pointer like `code = \"/error/code\"` to `handler.http`";
@@ -69,7 +69,7 @@ impl Rules {
                 .map(|at| reading.line(&(at..at)).to_string())
                 .collect();
             let why = format!(
-                "all its failures are matched before, at line {}",
+                "all its failures are matched by earlier rules, at line {}",
                 lines.join(" and ")
             );
             return Some((why, "the first match wins: put the narrower rule first"));
@@ -127,10 +127,10 @@ impl Rules {
             Step::DeadLetter(_) if rule.class == Class::Unknown && self.inherited => {}
             Step::DeadLetter(_) => {
                 let message = format!(
-                    "this rule has `tiers`, and class `{}` is a dead letter at once",
+                    "this rule has `tiers`, but class `{}` is dead-lettered without retries",
                     rule.class
                 );
-                let hint = "take `tiers` out: they are for `transient`, `throttled`, and `unknown` with `verify` or `unknown = \"retry\"`";
+                let hint = "remove `tiers`: they are for `transient`, `throttled`, and `unknown` with `verify` or `unknown = \"retry\"`";
                 reading.report_with_hint(Code::TiersUnused, at, message, hint);
             }
         }
@@ -181,11 +181,11 @@ fn cannot_happen(
     (stage, cause): &Sample,
 ) -> Option<&'static str> {
     let Some(cause) = cause else {
-        return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or take the rule out");
+        return (!pipeline.decodes()).then_some("add `decode = \"json\"`, or remove the rule");
     };
     if *stage == Stage::Verify {
         let Some(verify) = pipeline.handler.verify() else {
-            return Some("add `handler.http.verify`, or take the rule out");
+            return Some("add `handler.http.verify`, or remove the rule");
         };
         let said = verify.said(slice::from_ref(rule), cause);
         return said.map(|_| "`verify` gives these statuses a meaning: take them out of its lists");

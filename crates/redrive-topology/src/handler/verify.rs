@@ -36,8 +36,8 @@ pub(super) fn read(
         ("not-applied", &[404]),
         ("pending", &[202]),
     ]
-    .map(|(list, start)| statuses(reading, section, list, start));
-    check_apart(reading, lists.iter().flatten().collect());
+    .map(|(list, default)| statuses(reading, section, list, default));
+    check_disjoint(reading, lists.iter().flatten().collect());
     let [applied, not_applied, pending] =
         lists.map(|list| list.iter().map(|listed| listed.status).collect());
     Ok(Verify {
@@ -69,7 +69,7 @@ fn url(reading: &Reading<'_>, field: &Field<'_>) -> Read<String> {
 }
 
 /// A status in one of the lists.
-struct Listed {
+struct ListedStatus {
     list: &'static str,
     status: u16,
     /// `None` for a default value.
@@ -80,12 +80,12 @@ fn statuses(
     reading: &Reading<'_>,
     section: &Section<'_>,
     list: &'static str,
-    start: &[u16],
-) -> Vec<Listed> {
+    default: &[u16],
+) -> Vec<ListedStatus> {
     let Some(field) = section.field(list) else {
-        return start
+        return default
             .iter()
-            .map(|&status| Listed {
+            .map(|&status| ListedStatus {
                 list,
                 status,
                 at: None,
@@ -94,16 +94,16 @@ fn statuses(
     };
     let items = field.one_or_more(reading);
     if items.is_empty() && list != "pending" {
-        let message = format!("`{}` is empty: no answer could say so", field.path);
+        let message = format!("`{}` is empty: no response could match it", field.path);
         reading.report_with_hint(
             Code::OutOfRange,
             &field.at,
             message,
-            format!("like `{list} = {start:?}`"),
+            format!("like `{list} = {default:?}`"),
         );
     }
     let listed = |item: Field<'_>| {
-        Some(Listed {
+        Some(ListedStatus {
             list,
             status: item.number(reading, &STATUSES).ok()?,
             at: Some(item.at),
@@ -112,9 +112,9 @@ fn statuses(
     items.into_iter().filter_map(listed).collect()
 }
 
-fn check_apart(reading: &Reading<'_>, mut all: Vec<&Listed>) {
+fn check_disjoint(reading: &Reading<'_>, mut all: Vec<&ListedStatus>) {
     all.sort_by_key(|listed| listed.at.as_ref().map(|at| at.start));
-    for Listed { list, status, at } in &all {
+    for ListedStatus { list, status, at } in &all {
         let first = all
             .iter()
             .find(|first| first.status == *status)

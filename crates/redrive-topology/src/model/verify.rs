@@ -64,10 +64,10 @@ impl Verify {
         let Cause::Status { status, .. } = cause else {
             return None;
         };
-        let looks_closer = |when: &Condition| !(when.code.is_empty() && when.headers.is_empty());
+        let is_specific = |when: &Condition| !(when.code.is_empty() && when.headers.is_empty());
         if rules
             .iter()
-            .any(|Rule { when, .. }| looks_closer(when) && when.matches(Stage::Verify, Some(cause)))
+            .any(|Rule { when, .. }| is_specific(when) && when.matches(Stage::Verify, Some(cause)))
         {
             return None;
         }
