@@ -1,4 +1,4 @@
-//! Whoever asks something of the owners of tasks: who, for what, and whether it is to be asked at all.
+//! The flags `--by`, `--ticket` and `--yes`, and sending control requests with them.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -15,45 +15,43 @@ use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::{Actor, Answers, Desk, DeskError, PATIENCE};
 use redrive_topology::model::{Pipeline, Topology};
 
-/// Who does something.
+/// Identifies the operator in the audit log.
 #[derive(Debug, clap::Args)]
 pub(super) struct Who {
-    /// Who asks, for the audit
+    /// Operator name to record in the audit log
     #[arg(long, value_name = "WHO", env = "USER")]
     by: Option<String>,
-    /// The ticket that this is done for, for the audit
+    /// Ticket to record in the audit log
     #[arg(long, value_name = "TICKET")]
     ticket: Option<String>,
 }
 
-/// What a command that asks takes.
+/// Flags of commands that send control requests.
 #[derive(Debug, clap::Args)]
 pub(super) struct Asker {
     #[command(flatten)]
     who: Who,
-    /// Ask it
+    /// Apply the change (the default is a dry run)
     #[arg(long)]
     yes: bool,
 }
 
-/// Who asks, and for which ticket, as any worker takes it.
+/// An operator name and ticket that workers will accept.
 #[derive(Debug)]
 pub(super) struct Asking(pub(super) Actor);
 
 impl Asker {
-    /// Whether it is to be asked.
     pub(super) const fn yes(&self) -> bool {
         self.yes
     }
 
-    /// Who asks.
     pub(super) fn asking(&self) -> Result<Asking, BadInput> {
         self.who.asking()
     }
 }
 
 impl Who {
-    /// As any worker takes it.
+    /// Validates the operator name and the ticket.
     pub(super) fn asking(&self) -> Result<Asking, BadInput> {
         let by = name("--by", self.by.as_deref())?.ok_or(BadInput::Nobody)?;
         Ok(Asking(Actor {
@@ -64,7 +62,7 @@ impl Who {
 }
 
 impl Asking {
-    /// As part of a command that is printed to be pasted.
+    /// Formats `--by` and `--ticket` for a suggested command.
     pub(super) fn flags(&self) -> String {
         let ticket = self
             .0
@@ -74,12 +72,11 @@ impl Asking {
         format!(" --by={}{}", quoted(&self.0.by), ticket.unwrap_or_default())
     }
 
-    /// Who asks.
     pub(super) fn by(&self) -> &str {
         &self.0.by
     }
 
-    /// Asks the owners of tasks, and prints what they answer: exit code 0 where all obeyed.
+    /// Sends the requests and prints the responses. The exit code is 0 if all were applied.
     pub(super) fn ask(
         self,
         (topology, pipeline): (&Topology, &Pipeline),
@@ -92,7 +89,7 @@ impl Asking {
         response::print(output, pipeline, file, &ids, answers, out)
     }
 
-    /// Asks the owners of tasks: the ids of the requests in their order, and the answers that came in time.
+    /// Sends the requests. Returns their IDs in order, and the responses that arrived in time.
     pub(super) fn send(
         &self,
         desk: &Desk<'_>,
@@ -102,7 +99,7 @@ impl Asking {
     }
 }
 
-/// A name for the audit, as any worker takes it.
+/// Validates a name by the rule that workers apply.
 fn name(flag: &'static str, text: Option<&str>) -> Result<Option<String>, BadInput> {
     match text {
         None => Ok(None),
@@ -116,7 +113,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_name_for_the_audit_is_short_and_plain() {
+    fn audit_names_reject_empty_long_and_control_text() {
         assert!(name("--by", Some("Ada Lovelace")).is_ok());
         for bad in ["", "a\u{1b}[2J", "\n", &"x".repeat(257)] {
             assert!(name("--by", Some(bad)).is_err(), "{bad:?}");

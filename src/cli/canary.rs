@@ -1,4 +1,4 @@
-//! `redrive canary`: one record through a pipeline of its own, which fails it once.
+//! `redrive canary`: sends one record through a dedicated pipeline that fails it once.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -11,16 +11,17 @@ use crate::runtime::canary::Canary;
 use redrive_topology::duration;
 use redrive_topology::model::Topology;
 
-/// Send one record that fails, waits in a tier and is delivered, by a pipeline of its own. No handler of yours is called
+/// Test the retry path: one record fails, waits in a tier and is delivered. Uses a dedicated
+/// pipeline and never calls your handlers
 #[derive(Debug, clap::Args)]
 pub(crate) struct CanaryArgs {
-    /// Exit code 1 where it has not come through by then
+    /// Exit with 1 if the record is not delivered within this time
     #[arg(long, value_name = "TIME", default_value = "55s", value_parser = timeout)]
     timeout: Duration,
-    /// Only make its topics, for a later canary that has no right to
+    /// Only create the canary's topics, for later runs without permission to create them
     #[arg(long, conflicts_with = "dry_run")]
     prepare: bool,
-    /// Only print its pipeline, as a topology
+    /// Only print the canary's topology
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
@@ -34,9 +35,9 @@ pub(crate) fn run(args: &CanaryArgs, topology: &Topology, out: &mut dyn Write) -
         write!(out, "{}", canary.text())?;
     } else if args.prepare {
         canary.prepare()?;
-        writeln!(out, "its topics are there")?;
+        writeln!(out, "canary topics are ready")?;
     } else {
-        // The exit code tells how it went, whether anybody reads this or not.
+        // Ignore write errors: the exit code reports the result.
         canary.send(args.timeout, |step, after| {
             drop(writeln!(out, "{:5.1} s  {step}", after.as_secs_f64()))
         })?;
@@ -45,8 +46,8 @@ pub(crate) fn run(args: &CanaryArgs, topology: &Topology, out: &mut dyn Write) -
 }
 
 fn timeout(text: &str) -> Result<Duration, &'static str> {
-    let is_fair = |time: &Duration| (1..=3_600).contains(&time.as_secs());
+    let is_in_range = |time: &Duration| (1..=3_600).contains(&time.as_secs());
     Some(duration::read(text).map_err(duration::Flaw::cause)?)
-        .filter(is_fair)
-        .ok_or("it is no time from 1s to 1h")
+        .filter(is_in_range)
+        .ok_or("expected a duration from 1s to 1h")
 }

@@ -1,4 +1,4 @@
-//! `redrive check`: compiles a topology file, without a broker, and says what it means.
+//! `redrive check`: compiles and summarizes a topology file without a broker.
 
 use std::io::{self, Write};
 use std::path::Path;
@@ -24,39 +24,42 @@ mod mask;
 mod order;
 mod payload;
 
-/// Compile a topology file and print every problem, or what it means
+/// Validate a topology file, and print its errors or a summary
 #[derive(Clone, Debug, clap::Args)]
 pub(crate) struct CheckArgs {
-    /// Print class, rule and next steps of a call that ends like this: 'status=429 retry-after=90'
+    /// Explain the class, rule and retry schedule for a call result, e.g. 'status=429
+    /// retry-after=90'
     ///
-    /// An answer is status=N or success, with code=, header.NAME= and retry-after=. No answer is timeout, cut, or
-    /// sent=false. A failure that a handler names is class= with its reason as code=. stage=verify asks about a
-    /// verification, stage=decode about a value. attempt=N and elapsed=TIME say how far the record has come.
+    /// Describe a response with status=N or success, plus code=, header.NAME= and retry-after=.
+    /// Describe a missing response with timeout, cut or sent=false. Describe a failure that the
+    /// handler classifies with class=, and its reason with code=. Use stage=verify for a verify
+    /// call and stage=decode for a decoding failure. attempt=N and elapsed=TIME set the record's
+    /// retry progress.
     #[arg(long, value_name = "PARTS")]
     explain: Option<explain::Question>,
-    /// Explain for this pipeline only
+    /// Limit --explain to this pipeline
     #[arg(long, value_name = "PIPELINE", requires = "explain")]
     pipeline: Option<String>,
-    /// How to print
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
-/// How to print what a command found.
+/// A command's output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub(crate) enum Output {
-    /// For people
+    /// Human-readable text
     Text,
-    /// For scripts
+    /// Machine-readable JSON
     Json,
 }
 
-/// Checks a topology file: exit code 0 where it compiles, 2 where not.
+/// Checks a topology file. The exit code is 0 if it compiles and 2 otherwise.
 ///
 /// # Errors
-/// Where stdout or stderr cannot be written, or the pipeline that is named does not exist.
+/// Fails if stdout or stderr cannot be written, or the named pipeline does not exist.
 pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
-    // A file that does not compile is told below, whatever was asked.
+    // Compile errors are reported below, with or without `--explain`.
     if let Some(question) = &args.explain
         && let Ok(topology) = Topology::load(file, &Process)
     {
@@ -75,15 +78,15 @@ pub(crate) fn run(file: &Path, args: &CheckArgs) -> anyhow::Result<ExitCode> {
         &mut io::stderr().lock(),
     )?;
     Ok(match verdict {
-        Verdict::Fine => ExitCode::SUCCESS,
-        Verdict::Bad => ExitCode::from(2),
+        CheckResult::Valid => ExitCode::SUCCESS,
+        CheckResult::Invalid => ExitCode::from(2),
     })
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Verdict {
-    Fine,
-    Bad,
+enum CheckResult {
+    Valid,
+    Invalid,
 }
 
 fn check(
@@ -92,46 +95,46 @@ fn check(
     environment: &dyn Environment,
     stdout: &mut dyn Write,
     stderr: &mut dyn Write,
-) -> io::Result<Verdict> {
+) -> io::Result<CheckResult> {
     match (
         Topology::load(file, environment).and_then(|topology| payload::checked(file, topology)),
         output,
     ) {
         (Ok(topology), Output::Text) => {
-            write!(stdout, "{}", topology_in_words(&topology))?;
+            write!(stdout, "{}", describe_topology(&topology))?;
             if let Some(upgrade) = Upgrade::of(&topology, file, environment) {
-                write!(stdout, "{}", upgrade.in_words())?;
+                write!(stdout, "{}", upgrade.to_text())?;
             }
-            Ok(Verdict::Fine)
+            Ok(CheckResult::Valid)
         }
         (Ok(topology), Output::Json) => {
             let upgrade = Upgrade::of(&topology, file, environment);
-            writeln!(stdout, "{:#}", in_json(file, &topology, upgrade.as_ref()))?;
-            Ok(Verdict::Fine)
+            writeln!(stdout, "{:#}", to_json(file, &topology, upgrade.as_ref()))?;
+            Ok(CheckResult::Valid)
         }
         (Err(diagnostics), output) => {
             if output == Output::Json {
-                writeln!(stdout, "{:#}", problems_in_json(file, &diagnostics))?;
+                writeln!(stdout, "{:#}", problems_to_json(file, &diagnostics))?;
             }
             writeln!(stderr, "{diagnostics}")?;
-            Ok(Verdict::Bad)
+            Ok(CheckResult::Invalid)
         }
     }
 }
 
-/// What the ladder of a pipeline comes to, where handling itself takes no time.
-struct Timeline {
+/// A pipeline's retry schedule, assuming that handler calls take no time.
+struct RetrySchedule {
     /// The waits before the second, third, … attempt.
     waits: Vec<Duration>,
     attempts: u32,
     executions: u32,
     /// From the first attempt to the last.
     longest_wait: Duration,
-    /// The reason of the dead letter at its end: the deadline may come before the end of the ladder.
+    /// The final dead letter reason. The deadline can expire before the schedule ends.
     ended_by: &'static str,
 }
 
-impl Timeline {
+impl RetrySchedule {
     fn of(pipeline: &Pipeline) -> Self {
         let policy = &pipeline.policy;
         let repeats = usize::try_from(policy.ladder.last_tier_repeats.saturating_sub(1))
@@ -183,7 +186,7 @@ impl Timeline {
     }
 }
 
-fn topology_in_words(topology: &Topology) -> String {
+fn describe_topology(topology: &Topology) -> String {
     let mut text = format!(
         "app {}, brokers {}, probes and metrics at {}\n",
         topology.app,
@@ -194,15 +197,15 @@ fn topology_in_words(topology: &Topology) -> String {
         topology
             .schema_registry
             .as_ref()
-            .map(payload::registry_in_words),
+            .map(payload::describe_registry),
     );
     for pipeline in &topology.pipelines {
-        text.push_str(&pipeline_in_words(pipeline, &topology.settings(pipeline)));
+        text.push_str(&describe_pipeline(pipeline, &topology.settings(pipeline)));
     }
     text
 }
 
-fn pipeline_in_words(pipeline: &Pipeline, settings: &PipelineSettings) -> String {
+fn describe_pipeline(pipeline: &Pipeline, settings: &PipelineSettings) -> String {
     let mut lines = vec![format!("\npipeline {}", pipeline.name)];
     let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
     line(
@@ -214,14 +217,14 @@ fn pipeline_in_words(pipeline: &Pipeline, settings: &PipelineSettings) -> String
     } else {
         ""
     };
-    line("handler", handler_in_words(&pipeline.handler) + adaptive);
+    line("handler", describe_handler(&pipeline.handler) + adaptive);
     line("source", pipeline.source.to_string());
-    payload::in_words(pipeline).for_each(|(name, what)| line(name, what));
+    payload::describe(pipeline).for_each(|(name, what)| line(name, what));
     for tier in &pipeline.tiers {
         line(&tier.label, own_topic(&tier.topic));
     }
     line("dlq", own_topic(&pipeline.dead_letter));
-    mask::in_words(&pipeline.policy.dead_letters.mask).for_each(|(name, what)| line(name, what));
+    mask::describe(&pipeline.policy.dead_letters.mask).for_each(|(name, what)| line(name, what));
     line("replay", own_topic(&pipeline.replay));
     line("state", own_topic(&pipeline.state));
     if let Some(output) = &pipeline.output {
@@ -233,23 +236,23 @@ fn pipeline_in_words(pipeline: &Pipeline, settings: &PipelineSettings) -> String
     if let Some(stale) = pipeline.policy.order.stale_output() {
         line("stale-output", stale.to_string());
     }
-    if let Some(order) = order::in_words(&pipeline.policy.order) {
+    if let Some(order) = order::describe(&pipeline.policy.order) {
         line("order", order);
     }
-    if let Some(forgetting) = order::forgetting(&pipeline.policy.order) {
+    if let Some(forgetting) = order::describe_expiry(&pipeline.policy.order) {
         line("forgets", forgetting);
     }
     if let Some(warning) = order::warning(&pipeline.policy.order) {
         line("warning", warning);
     }
-    let timeline = Timeline::of(pipeline);
+    let timeline = RetrySchedule::of(pipeline);
     let steps = if timeline.waits.is_empty() {
         "no tier".to_owned()
     } else {
         timeline.steps()
     };
     line(
-        "ladder",
+        "retries",
         format!("{steps}, then dead letter ({})", timeline.ended_by),
     );
     let deadline = in_words(pipeline.policy.deadline);
@@ -259,14 +262,14 @@ fn pipeline_in_words(pipeline: &Pipeline, settings: &PipelineSettings) -> String
             "{} attempts, {} executions; {} of waiting, deadline {deadline}",
             timeline.attempts,
             timeline.executions,
-            spoken(timeline.longest_wait)
+            format_all_units(timeline.longest_wait)
         ),
     );
     if timeline.ended_by == "exhausted"
         && !timeline.waits.is_empty()
         && timeline.longest_wait < pipeline.policy.deadline / 2
     {
-        let ends = spoken(timeline.longest_wait);
+        let ends = format_all_units(timeline.longest_wait);
         line(
             "note",
             format!(
@@ -290,48 +293,54 @@ fn start(start: &Start) -> String {
     }
 }
 
-fn handler_in_words(handler: &HandlerSpec) -> String {
+fn describe_handler(handler: &HandlerSpec) -> String {
     match handler {
         HandlerSpec::Http(http) => {
             let timeout = in_words(http.timeout);
             format!(
                 "POST {}, timeout {timeout}, {} at a time",
-                shown_url(&http.url),
+                redact_query(&http.url),
                 http.concurrency
             )
         }
         HandlerSpec::Passthrough(passthrough) => {
-            format!("passthrough, {} rules to fail", passthrough.fail.len())
+            format!("passthrough, failure rules: {}", passthrough.fail.len())
         }
         HandlerSpec::Rust { name } => format!("{name}, written in Rust"),
     }
 }
 
-/// A query may hold a key.
-fn shown_url(url: &str) -> String {
+/// Hides the query string, which may contain an API key.
+fn redact_query(url: &str) -> String {
     url.split_once('?')
         .map_or_else(|| url.to_owned(), |(url, _)| format!("{url}?***"))
 }
 
 fn own_topic(topic: &OwnTopic) -> String {
     match topic.cleanup {
-        Cleanup::Delete(retention) => format!("{}, kept {}", topic.name, spoken(retention)),
+        Cleanup::Delete(retention) => {
+            format!("{}, kept {}", topic.name, format_all_units(retention))
+        }
         Cleanup::Compact => format!("{}, compacted", topic.name),
         Cleanup::CompactDelete(retention) => {
-            format!("{}, compacted, kept {}", topic.name, spoken(retention))
+            format!(
+                "{}, compacted, kept {}",
+                topic.name,
+                format_all_units(retention)
+            )
         }
     }
 }
 
-/// A time in all its units: `7d 5s`.
-fn spoken(time: Duration) -> String {
+/// Formats a duration with all its units, e.g. `7d 5s`.
+fn format_all_units(time: Duration) -> String {
     const UNITS: [u64; 5] = [86_400_000, 3_600_000, 60_000, 1_000, 1];
     let mut rest = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
     let mut words = Vec::new();
     for unit in UNITS {
         let whole = rest - rest % unit;
         if whole > 0 {
-            // A whole number of one unit, below the next longer one, is spelled in that unit.
+            // `whole` is below the next larger unit, so it is formatted in this unit.
             words.push(in_words(Duration::from_millis(whole)));
         }
         rest -= whole;
@@ -343,7 +352,7 @@ fn spoken(time: Duration) -> String {
     }
 }
 
-fn in_json(file: &Path, topology: &Topology, upgrade: Option<&Upgrade>) -> Value {
+fn to_json(file: &Path, topology: &Topology, upgrade: Option<&Upgrade>) -> Value {
     let properties = topology
         .kafka
         .properties
@@ -353,18 +362,18 @@ fn in_json(file: &Path, topology: &Topology, upgrade: Option<&Upgrade>) -> Value
         "file": file.display().to_string(),
         "valid": true,
         "edition": topology.edition.number(),
-        "edition_2": upgrade.map(Upgrade::in_json),
+        "edition_2": upgrade.map(Upgrade::to_json),
         "app": topology.app,
         "bootstrap": topology.kafka.bootstrap,
         "properties": Value::Object(properties.collect()),
         "listen": topology.http.listen.to_string(),
         "schema_registry": topology.schema_registry.as_ref().map(|registry| &registry.urls),
-        "pipelines": topology.pipelines.iter().map(pipeline_in_json).collect::<Vec<_>>(),
+        "pipelines": topology.pipelines.iter().map(pipeline_to_json).collect::<Vec<_>>(),
     })
 }
 
-fn pipeline_in_json(pipeline: &Pipeline) -> Value {
-    let timeline = Timeline::of(pipeline);
+fn pipeline_to_json(pipeline: &Pipeline) -> Value {
+    let timeline = RetrySchedule::of(pipeline);
     let retention = |topic: &OwnTopic| match topic.cleanup {
         Cleanup::Delete(retention) | Cleanup::CompactDelete(retention) => Some(in_words(retention)),
         Cleanup::Compact => None,
@@ -386,9 +395,9 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
         "name": pipeline.name,
         "group": pipeline.group,
         "start": start(&pipeline.start),
-        "handler": handler_in_words(&pipeline.handler),
+        "handler": describe_handler(&pipeline.handler),
         "decode": pipeline.decode.as_str(),
-        "payload": payload::in_json(&pipeline.payload),
+        "payload": payload::to_json(&pipeline.payload),
         "lanes": std::iter::once(source).chain(tiers).collect::<Vec<_>>(),
         "dead_letter": {
             "topic": pipeline.dead_letter.name.as_str(),
@@ -401,10 +410,10 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
         "output": pipeline.output.as_ref().map(|topic| topic.as_str()),
         "outputs": Value::Object(outputs.collect()),
         "stale_output": pipeline.policy.order.stale_output().map(TopicName::as_str),
-        "order": order::in_json(&pipeline.policy.order),
+        "order": order::to_json(&pipeline.policy.order),
         "due": pipeline.policy.due.as_ref().map(|name| json!({ "header": name.as_str() })),
-        "failure": failure::in_json(pipeline),
-        "limits": failure::limits_in_json(&pipeline.policy.limits),
+        "failure": failure::to_json(pipeline),
+        "limits": failure::limits_to_json(&pipeline.policy.limits),
         "ladder": {
             "waits": timeline.waits.iter().copied().map(in_words).collect::<Vec<_>>(),
             "attempts": timeline.attempts,
@@ -416,7 +425,7 @@ fn pipeline_in_json(pipeline: &Pipeline) -> Value {
     })
 }
 
-fn problems_in_json(file: &Path, diagnostics: &Diagnostics) -> Value {
+fn problems_to_json(file: &Path, diagnostics: &Diagnostics) -> Value {
     let problem = |diagnostic: &redrive_topology::diagnostic::Diagnostic| {
         json!({
             "code": diagnostic.code.as_str(),

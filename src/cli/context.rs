@@ -1,4 +1,5 @@
-//! What the commands about dead letters and waiting records share: their pipeline, how they print, and what they say is next.
+//! Shared context of the dead letter and pending commands: pipeline, output format and suggested
+//! next commands.
 
 use std::fmt::Display;
 use std::io::{self, Write};
@@ -23,23 +24,23 @@ use redrive_ops::dlq::warning::{Warning, attach};
 use redrive_ops::dlq::{DlqError, Office};
 use redrive_topology::model::{Pipeline, Topology};
 
-/// What every one of these commands takes.
+/// Flags that all these commands share.
 #[derive(Debug, clap::Args)]
 pub(super) struct Common {
-    /// The pipeline; may be left out where there is one
+    /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(long, global = true, value_name = "PIPELINE", help_heading = "Options")]
     pub(super) pipeline: Option<String>,
-    /// How to print; `json` is one object per line
+    /// Output format; `json` prints one object per line
     #[arg(long, global = true, value_enum, default_value_t = Output::Text, help_heading = "Options")]
     pub(super) output: Output,
 }
 
-/// Where one command is served.
+/// The client and output settings of one command.
 #[derive(Debug)]
 pub(super) struct Counter {
     pub(super) office: Office,
     output: Output,
-    /// What names the pipeline and the file in a command that is printed to be pasted.
+    /// The `--pipeline` and `-f` flags for suggested commands.
     flags: String,
 }
 
@@ -84,7 +85,7 @@ impl Counter {
         })
     }
 
-    /// A typed filter without the pipeline name, and with full case ids.
+    /// Removes the pipeline name from the user's filter and expands case IDs.
     pub(super) fn terms(&self, shelf: &Shelf, typed: &Terms) -> Result<Terms, DlqError> {
         self.office
             .with_case_numbers(shelf, &without_pipeline(typed))
@@ -111,7 +112,7 @@ impl Counter {
         self.output == Output::Json
     }
 
-    /// A command to be pasted: `words` as they are, and each of `more` as one word of a shell.
+    /// Builds a suggested command from `words` verbatim and each of `more` shell-quoted.
     pub(super) fn command(&self, words: &str, more: &[String]) -> String {
         let more: String = more
             .iter()
@@ -120,7 +121,7 @@ impl Counter {
         harmless(&format!("redrive {words}{more}{}", self.flags))
     }
 
-    /// Ends what is printed for people with the next useful command.
+    /// Ends text output with a suggested next command.
     pub(super) fn next(&self, out: &mut dyn Write, words: &str, more: &[String]) -> io::Result<()> {
         if self.is_json() {
             Ok(())
@@ -132,12 +133,15 @@ impl Counter {
     /// Ends a dry run.
     pub(super) fn until_yes(&self, out: &mut dyn Write, flags: &str) -> Result<ExitCode> {
         if !self.is_json() {
-            writeln!(out, "nothing was done\nnext: the same command with {flags}")?;
+            writeln!(
+                out,
+                "dry run: nothing was changed\nnext: run the same command with {flags}"
+            )?;
         }
         Ok(ExitCode::SUCCESS)
     }
 
-    /// The error of a filter that takes nothing.
+    /// The error for a filter that matches nothing.
     pub(super) fn nothing(&self, what: &str, instead: &str) -> anyhow::Error {
         DlqError::NotFound(format!(
             "nothing matches: no {what}\nhint: {}",
@@ -146,7 +150,8 @@ impl Counter {
         .into()
     }
 
-    /// The same of dead letters: those that it takes may be in other states than the `usual` ones.
+    /// The error for a filter that matches no case. Cases may exist in states other than the
+    /// `usual` ones.
     pub(super) fn no_case(&self, terms: &Terms, usual: &str) -> anyhow::Error {
         let (what, instead) = match &terms.state {
             None if terms.cases.is_empty() => (
@@ -158,7 +163,7 @@ impl Counter {
         DlqError::NotFound(format!("nothing matches: no {what}\nhint: {instead}")).into()
     }
 
-    /// Lets a command that the library hints at name the pipeline and the file.
+    /// Adds the pipeline and file flags to the command in an error's hint.
     pub(super) fn pasteable(&self, mut error: anyhow::Error) -> anyhow::Error {
         if let Some(DlqError::Input(words) | DlqError::Refused(words) | DlqError::NotFound(words)) =
             error.downcast_mut()
@@ -171,7 +176,7 @@ impl Counter {
         error
     }
 
-    /// How long ago a time in milliseconds since 1970 is.
+    /// Formats the age of a Unix timestamp in milliseconds.
     pub(super) fn age(&self, at: i64) -> String {
         lasting(self.office.now().since(Timestamp::from_millis(at)))
     }
@@ -184,7 +189,7 @@ pub(super) fn pipeline_name(word: &str) -> Result<String, &'static str> {
         .ok_or("expected a pipeline name, and only one case or record")
 }
 
-/// A typed filter without the positional argument that names the pipeline.
+/// Removes the positional pipeline name from the user's filter.
 pub(super) fn without_pipeline(typed: &Terms) -> Terms {
     let cases = typed
         .cases
@@ -198,8 +203,8 @@ pub(super) fn without_pipeline(typed: &Terms) -> Terms {
     }
 }
 
-/// The open transactions that hide the end of a topic, for commands that read it without an [`Office`]. Call it before the read.
-/// Errors are ignored: the read reports its own.
+/// The open transactions that hide the end of a topic, for commands that read it without an
+/// [`Office`]. Call it before the read. Errors are ignored: the read reports its own.
 pub(super) fn open_transactions(
     topology: &Topology,
     pipeline: &Pipeline,
@@ -214,18 +219,18 @@ pub(super) fn open_transactions(
         .collect()
 }
 
-/// One line of NDJSON.
+/// Writes one line of NDJSON.
 pub(super) fn json_line(out: &mut dyn Write, value: &impl Serialize) -> io::Result<()> {
     serde_json::to_writer(&mut *out, value)?;
     writeln!(out)
 }
 
-/// A time in milliseconds since 1970, for people.
+/// Formats a Unix timestamp in milliseconds as RFC 3339.
 pub(super) fn time(at: i64) -> String {
     Timestamp::from_millis(at).to_rfc3339()
 }
 
-/// Like `1200 recovered, 3 stale`.
+/// Formats counts, e.g. `1200 recovered, 3 stale`.
 pub(super) fn counts<'a>(counts: impl IntoIterator<Item = (impl Display, &'a u64)>) -> String {
     let all: Vec<String> = counts
         .into_iter()
@@ -255,7 +260,7 @@ pub(super) fn print_warnings(warnings: &[Warning]) {
     }
 }
 
-/// Of a flag only its value is quoted.
+/// Shell-quotes an argument. In `--flag=value`, only the value is quoted.
 fn argument(word: &str) -> String {
     match word
         .split_once('=')

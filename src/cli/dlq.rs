@@ -1,4 +1,4 @@
-//! `redrive dlq`: dead letters and their cases. What is done is the [library](redrive_ops::dlq)'s; here is what is typed and printed.
+//! Arguments and output of `redrive dlq`. The logic is in [`redrive_ops::dlq`].
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -18,7 +18,7 @@ mod jobs;
 pub(super) mod replay;
 pub(super) mod show;
 
-/// Find, understand, claim, replay and close dead letters
+/// List, inspect, claim, replay and close dead letters
 #[derive(Debug, clap::Args)]
 pub(crate) struct DlqArgs {
     #[command(flatten)]
@@ -29,31 +29,33 @@ pub(crate) struct DlqArgs {
 
 #[derive(Debug, Subcommand)]
 enum DlqCommand {
-    /// List the newest: open ones, and without any filter those of the last 24 hours
+    /// List dead letters, newest first. Default: open cases, from the last 24 hours if no filter is
+    /// given
     Ls(find::ListArgs),
-    /// Count those that await a person by state, class, reason, last failure, detail, origin and schema id
+    /// Count unresolved dead letters by state, class, reason, last failure, detail, origin and
+    /// schema ID
     Groups(find::GroupsArgs),
-    /// Show one case: its record, and everything that has happened to it
+    /// Show a case with its record and history
     Show(show::ShowArgs),
-    /// Print those that await a person as NDJSON, which `import` reads back
+    /// Export unresolved dead letters as NDJSON, which `import` accepts
     Export(find::FindArgs),
-    /// Make dead letters of this pipeline from what `export` has printed. Needs --yes
+    /// Import dead letters from the output of `export`. Dry run without --yes
     Import(import::ImportArgs),
-    /// Make dead letters of this pipeline from those of another system. Needs --yes
+    /// Import dead letters from another system's topic. Dry run without --yes
     ImportFrom(import::ImportFromArgs),
-    /// Take open cases, so that nobody else replays or closes them. Needs --yes
+    /// Claim open cases, so that nobody else can replay or close them. Dry run without --yes
     Claim(change::ClaimArgs),
-    /// Give claimed cases back, whoever has them. Needs --yes
+    /// Release claimed cases, regardless of who claimed them. Dry run without --yes
     Release(change::ChangeArgs),
-    /// End cases without a replay. Needs --yes
+    /// Close cases without replaying them. Dry run without --yes
     Close(change::CloseArgs),
-    /// Open closed cases again. Needs --yes
+    /// Reopen closed cases. Dry run without --yes
     Reopen(change::ChangeArgs),
-    /// Replay one dead letter with a corrected value, where `allow-edit` is set. Needs --yes
+    /// Replay one dead letter with a corrected value (requires `allow-edit`). Dry run without --yes
     Edit(replay::EditArgs),
-    /// Send dead letters through the pipeline again, and watch what becomes of them. A dry run until --yes is given
+    /// Replay dead letters through the pipeline and report the results. Dry run without --yes
     Replay(replay::ReplayArgs),
-    /// Show and steer replays
+    /// List, inspect and control replay jobs
     #[command(subcommand)]
     Jobs(jobs::JobsCommand),
 }
@@ -77,7 +79,6 @@ impl DlqCommand {
     }
 }
 
-/// Does what the arguments ask for.
 pub(crate) fn run(
     args: &DlqArgs,
     topology: &Topology,

@@ -1,10 +1,11 @@
-//! The writer behind all output and logs, which may repeat any text of a record.
+//! The writer for all output and logs, which can contain arbitrary record data.
 
 use std::io::{self, Write};
 
 use redrive_core::invisible;
 
-/// Escapes [invisible characters](invisible). Each write must end on a character boundary, as those of `write!` and serde do.
+/// Escapes [invisible characters](invisible). Each write must end on a character boundary, as those
+/// of `write!` and serde do.
 #[derive(Debug)]
 pub(super) struct Escaped<W>(pub(super) W);
 

@@ -1,9 +1,9 @@
-//! The topology file as part of a command that is printed to be pasted.
+//! The `-f FILE` flag in suggested commands.
 
 use std::fmt;
 use std::path::Path;
 
-/// Shown as ` -f FILE`, quoted for a shell where it must be; the default shows nothing.
+/// Displays as ` -f FILE`, shell-quoted if necessary. The default value displays nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FileFlag<'a>(pub(super) Option<&'a Path>);
 
@@ -17,7 +17,7 @@ impl fmt::Display for FileFlag<'_> {
     }
 }
 
-/// A text as one word of a shell.
+/// Quotes text as one shell word.
 pub(super) fn quoted(text: &str) -> String {
     if !text.is_empty()
         && text
@@ -35,7 +35,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_shell_reads_the_same_file() {
+    fn the_path_is_quoted_for_a_shell() {
         let shown =
             ["a/b.toml", "-x", "it's $x"].map(|path| FileFlag(Some(Path::new(path))).to_string());
         assert_eq!(shown, [" -f a/b.toml", " -f ./-x", r" -f 'it'\''s $x'"]);

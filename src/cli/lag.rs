@@ -1,4 +1,4 @@
-//! `redrive lag`: what is due, waits, is stuck or at risk; and `redrive lag ack`.
+//! `redrive lag` and `redrive lag ack`.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -23,26 +23,27 @@ pub(super) mod table;
 
 use table::Rows;
 
-/// Show what is due, what waits, what is stuck or at risk, with or without workers. Exit code 1 where a person is needed
+/// Show due, waiting, stuck and at-risk records, with or without running workers. Exits with 1 if a
+/// pipeline needs attention
 #[derive(Debug, clap::Args)]
 pub(crate) struct LagArgs {
     #[command(subcommand)]
     command: Option<LagCommand>,
     #[command(flatten)]
     survey: SurveyArgs,
-    /// Also a row for every partition that has anything left
+    /// Also show each partition that has lag
     #[arg(long)]
     partitions: bool,
 }
 
 #[derive(Debug, clap::Subcommand)]
 enum LagCommand {
-    /// Acknowledge lost records, which ends the state LOST. Only says what it would ask until --yes is given
+    /// Acknowledge lost records to clear the LOST state. Dry run without --yes
     Ack(RequestArgs),
 }
 
 impl LagArgs {
-    /// The pipeline may be named before `ack` or behind it.
+    /// The pipeline may be named before or after `ack`.
     fn named<'a>(&'a self, ack: &'a RequestArgs) -> Result<Option<&'a str>, BadInput> {
         match (self.survey.pipeline.as_deref(), ack.pipeline.as_deref()) {
             (Some(one), Some(other)) if one != other => Err(BadInput::WhichPipeline {
@@ -78,7 +79,7 @@ pub(crate) fn run(
     }
 }
 
-/// Covers the losses that are there now, and none that comes later.
+/// Acknowledges the current losses only, not later ones.
 fn acknowledge(
     args: &RequestArgs,
     pipeline: &Pipeline,
@@ -93,7 +94,7 @@ fn acknowledge(
         .unwrap_or_default();
     if lag.losses.is_empty() && lag.total.is_none_or(|total| total.lost > 0) {
         bail!(
-            "nothing of `{name}` is acknowledged: {}\nhint: {}{file}",
+            "cannot acknowledge losses of `{name}`: {}\nhint: {}{file}",
             lag.reason,
             lag.next
         );
@@ -131,7 +132,7 @@ fn acknowledge(
             for loss in &lag.losses {
                 writeln!(
                     out,
-                    "task {} has lost {} offsets, the last at {}: that would be acknowledged",
+                    "task {} has lost {} offsets, the last at {}; would acknowledge this loss",
                     loss.partition,
                     loss.records,
                     Timestamp::from_millis(loss.at).to_rfc3339()
@@ -155,7 +156,7 @@ mod tests {
     use crate::cli::{Cli, Command};
 
     #[test]
-    fn a_pipeline_that_is_named_before_ack_is_not_passed_over() {
+    fn the_pipeline_can_be_named_before_or_after_ack() {
         let named = |line: &str| {
             let Command::Lag(args) = Cli::parse_from(line.split(' ')).command else {
                 panic!("{line}")

@@ -1,7 +1,8 @@
 //! The command line: one file per subcommand.
 //!
-//! Owns arguments, what is printed, and exit codes: 0 fine; 1 failed, differences found, or needs a person; 2 bad input
-//! or configuration; 3 fatal client error. stdout is data, stderr is talk.
+//! This module owns the arguments, the output and the exit codes: 0 success; 1 failed, differences
+//! found, or needs attention; 2 invalid input or configuration; 3 fatal client error. Data goes to
+//! stdout and diagnostics go to stderr.
 
 use std::fmt;
 use std::io::{self, Write as _};
@@ -50,7 +51,7 @@ mod versions;
 #[derive(Debug, Parser)]
 #[command(name = "redrive", version, arg_required_else_help = true)]
 struct Cli {
-    /// The topology file
+    /// Path to the topology file
     #[arg(
         short = 'f',
         long = "file",
@@ -70,12 +71,14 @@ enum Command {
     Run(run::RunArgs),
     Canary(canary::CanaryArgs),
     Lag(lag::LagArgs),
-    /// Show the state of pipelines with their workers, pauses, breakers and rates. Exit code 1 where a person is needed
+    /// Show each pipeline's state, workers, pauses, circuit breakers and rates. Exits with 1 if a
+    /// pipeline needs attention
     Status(lag::report::SurveyArgs),
     Page(page::PageArgs),
-    /// Call the handler of a pipeline no more until it is resumed, across restarts. Only says what it would ask until --yes is given
+    /// Pause handler calls until the pipeline is resumed, even across restarts. Dry run without
+    /// --yes
     Pause(pause::RequestArgs),
-    /// Lift a pause and close open breakers. Only says what it would ask until --yes is given
+    /// Resume a paused pipeline and close open circuit breakers. Dry run without --yes
     Resume(resume::ResumeArgs),
     Dlq(dlq::DlqArgs),
     Pending(pending::PendingArgs),
@@ -86,113 +89,63 @@ enum Command {
     Version(version::VersionArgs),
 }
 
-/// What was typed cannot be done as it stands: exit code 2.
+/// Invalid command-line input (exit code 2).
 #[derive(Debug, thiserror::Error)]
 enum BadInput {
-    /// No topology file was named.
-    #[error("no topology file is named\nhint: -f FILE, or REDRIVE_TOPOLOGY")]
+    #[error("no topology file given\nhint: pass -f FILE, or set REDRIVE_TOPOLOGY")]
     NoFile,
-    /// What is ordered at fail points cannot be done.
     #[cfg(feature = "fail-points")]
     #[error(transparent)]
     FailPoint(#[from] redrive_kafka::fail_point::BadOrder),
-    /// No pipeline has this name.
-    #[error("there is no pipeline `{name}`\nhint: there are `{known}`")]
-    NoPipeline {
-        /// The name.
-        name: String,
-        /// Those that there are.
-        known: String,
-    },
-    /// It is not said which pipeline is meant.
-    #[error("which pipeline is not said\nhint: there are `{known}`")]
-    WhichPipeline {
-        /// Those that there are.
-        known: String,
-    },
-    /// A range that cannot be one of this pipeline.
+    #[error("there is no pipeline `{name}`\nhint: available pipelines: `{known}`")]
+    NoPipeline { name: String, known: String },
+    #[error("cannot tell which pipeline is meant\nhint: name exactly one of `{known}`")]
+    WhichPipeline { known: String },
     #[error("range `{text}`: {why}")]
-    Range {
-        /// The range.
-        text: String,
-        /// What is wrong.
-        why: String,
-    },
-    /// Nobody asks.
+    Range { text: String, why: String },
     #[error("no operator name\nhint: pass --by NAME, or set $USER")]
     Nobody,
-    /// A name that no worker takes.
+    /// A name that workers would reject.
     #[error("`{flag}` takes 1 to {LONGEST_NAME} bytes without control characters")]
-    Name {
-        /// Which.
-        flag: &'static str,
-    },
-    /// Text that is no id of a request.
-    #[error("`{text}` is no id of a request\nhint: ids look like `3-18bcfe56800-00000000000000ab`")]
-    NoRequest {
-        /// The text.
-        text: String,
-    },
-    /// A pipeline is to grow that keeps nothing of keys.
+    Name { flag: &'static str },
+    #[error("`{text}` is not a request id\nhint: ids look like `3-18bcfe56800-00000000000000ab`")]
+    NoRequest { text: String },
+    /// `topics grow` was run on a pipeline without per-key state.
     #[error(
-        "pipeline `{name}` has no state of keys to move\nhint: `redrive topics apply` lets its topics follow the source"
+        "pipeline `{name}` has no per-key state to move\nhint: `redrive topics apply` adds partitions to match the source"
     )]
-    NothingToMove {
-        /// The pipeline.
-        name: String,
-    },
-    /// What is known of keys is asked of a pipeline that keeps nothing of them.
+    NothingToMove { name: String },
+    /// `versions` was run on a pipeline without per-key state.
     #[error(
-        "pipeline `{name}` keeps nothing of keys\nhint: `guard` or `while-retrying = \"park\"` under [pipeline.{name}.order]"
+        "pipeline `{name}` has no per-key state\nhint: set `guard` or `while-retrying = \"park\"` under [pipeline.{name}.order]"
     )]
-    NoVersions {
-        /// The pipeline.
-        name: String,
-    },
-    /// A list of which it is not said what is to be in it.
-    #[error("which keys are to be listed is not said\nhint: --held")]
+    NoVersions { name: String },
+    /// `versions ls` was run without `--held`.
+    #[error("no keys selected\nhint: pass --held")]
     WhichKeys,
-    /// Versions are to be skipped where none are counted.
+    /// `versions skip` was run on a pipeline without the contiguous guard.
     #[error(
-        "pipeline `{name}` counts no versions\nhint: only under `guard = \"contiguous\"` does a key wait for one"
+        "pipeline `{name}` has no version gaps to skip\nhint: keys wait for missing versions only with `guard = \"contiguous\"`"
     )]
-    NotCounted {
-        /// The pipeline.
-        name: String,
-    },
-    /// It is not known which task has a key.
+    NotCounted { name: String },
+    /// The task that owns a key cannot be determined.
     #[error("{what}\nhint: {hint}")]
-    WhichTask {
-        /// What is known of the key.
-        what: String,
-        /// What to do.
-        hint: String,
-    },
-    /// Text that is no base64.
-    #[error("`{text}` is no base64\nhint: leave --base64 out where the key is text")]
-    NoBase64 {
-        /// The text.
-        text: String,
-    },
-    /// The log filter cannot be read.
-    #[error("`{filter}` is no log level: {why}\nhint: error, warn, info, debug or trace")]
-    LogLevel {
-        /// The filter.
-        filter: String,
-        /// What is wrong.
-        why: String,
-    },
+    WhichTask { what: String, hint: String },
+    #[error("`{text}` is not valid base64\nhint: omit --base64 if the key is text")]
+    NoBase64 { text: String },
+    #[error("`{filter}` is not a valid log level: {why}\nhint: error, warn, info, debug or trace")]
+    LogLevel { filter: String, why: String },
 }
 
-/// Does what the command line of this process asks for, and says with which code it ends.
+/// Runs the command given on the process's command line and returns its exit code.
 pub fn main() -> ExitCode {
     let matches = ignoring_case(Cli::command()).get_matches();
     let Cli { file, command } =
         Cli::from_arg_matches(&matches).unwrap_or_else(|error| error.exit());
     note_assumed_zones(&matches);
-    match carry_out(file.as_deref(), &command) {
+    match dispatch(file.as_deref(), &command) {
         Ok(code) => code,
-        Err(error) => told(&error),
+        Err(error) => report_error(&error),
     }
 }
 
@@ -222,7 +175,7 @@ fn note_assumed_zones(matches: &ArgMatches) {
     }
 }
 
-fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode> {
+fn dispatch(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode> {
     let named = || file.ok_or(BadInput::NoFile);
     let out = &mut escaped::Escaped(io::stdout());
     match command {
@@ -265,7 +218,7 @@ fn carry_out(file: Option<&Path>, command: &Command) -> anyhow::Result<ExitCode>
     }
 }
 
-/// The pipeline that is meant; it need not be named where there is one.
+/// Finds a pipeline by name. The name is optional if the topology has only one pipeline.
 fn pipeline_of<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pipeline, BadInput> {
     let pipelines = &topology.pipelines;
     let known = || {
@@ -288,7 +241,7 @@ fn pipeline_of<'a>(topology: &'a Topology, name: Option<&str>) -> Result<&'a Pip
     }
 }
 
-/// Does something with a topology, or tells everything that is wrong with its file.
+/// Loads the topology and runs `then`, or prints all diagnostics and returns exit code 2.
 fn compiled(
     file: &Path,
     then: impl FnOnce(&Topology) -> anyhow::Result<ExitCode>,
@@ -302,25 +255,25 @@ fn compiled(
     }
 }
 
-/// A line on stderr. Whether anybody reads it changes nothing of what is done.
+/// Prints a line to stderr. Write errors are ignored so that they cannot abort a command.
 fn talk(words: fmt::Arguments<'_>) {
     let _ = writeln!(io::stderr(), "{words}");
 }
 
-/// Tells people what went wrong, and the code that says so to scripts.
-fn told(error: &anyhow::Error) -> ExitCode {
+/// Prints the error and returns its exit code.
+fn report_error(error: &anyhow::Error) -> ExitCode {
     if error
         .downcast_ref::<io::Error>()
         .is_some_and(|error| error.kind() == io::ErrorKind::BrokenPipe)
     {
-        // Whoever read stdout has seen enough.
+        // The reader closed stdout, as `head` does.
         return ExitCode::SUCCESS;
     }
     talk(format_args!("error: {}", in_words(error)));
     ExitCode::from(code(error))
 }
 
-/// The code that says to scripts what kind of error it was.
+/// Maps an error to its exit code.
 fn code(error: &anyhow::Error) -> u8 {
     if let Some(error) = error.downcast_ref::<RunError>() {
         return error.ended.code();
@@ -341,13 +294,13 @@ fn code(error: &anyhow::Error) -> u8 {
     }
 }
 
-/// An error and its causes on one line, their hints below.
+/// Formats an error and its causes on one line, with their hints below.
 fn in_words(error: &anyhow::Error) -> String {
     let (mut line, mut hints) = (String::new(), String::new());
     for cause in error.chain() {
         let text = cause.to_string();
         let (what, more) = text.split_once('\n').unwrap_or((&text, ""));
-        // Some errors already say what lies behind them.
+        // Some errors already include their cause.
         if !line.contains(what) {
             line.push_str(if line.is_empty() { "" } else { ": " });
             line.push_str(what);

@@ -1,4 +1,4 @@
-//! `redrive pause`, and what it shares with a plain `redrive resume`: one request to every task, one summary.
+//! `redrive pause` and plain `redrive resume`: sends a request to every task and prints a summary.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -10,27 +10,27 @@ use crate::cli::args::Asker;
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::pipeline_of;
-use crate::cli::response::Line;
+use crate::cli::response::RequestResult;
 use redrive_core::control::{Command, RequestStatus};
 use redrive_core::time::in_words;
 use redrive_kafka::ops::control_client::{Desk, PATIENCE};
 use redrive_ops::lag::task_list::{grouped, named};
 use redrive_topology::model::Topology;
 
-/// Whom a request is for, and who asks.
+/// The target pipeline and the operator of a request.
 #[derive(Debug, clap::Args)]
 pub(crate) struct RequestArgs {
-    /// The pipeline; may be left out where there is one
+    /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(value_name = "PIPELINE")]
     pub(super) pipeline: Option<String>,
     #[command(flatten)]
     pub(super) asker: Asker,
-    /// How to print
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     pub(super) output: Output,
 }
 
-/// Pauses every task: exit code 0 where all obeyed.
+/// Pauses every task. The exit code is 0 if all tasks applied the request.
 pub(crate) fn run(
     args: &RequestArgs,
     topology: &Topology,
@@ -40,7 +40,7 @@ pub(crate) fn run(
     ask_all(&Command::Pause, args, topology, file, out)
 }
 
-/// Asks the same of every task.
+/// Sends the same request to every task.
 pub(super) fn ask_all(
     command: &Command,
     args: &RequestArgs,
@@ -55,7 +55,7 @@ pub(super) fn ask_all(
             Output::Text => {
                 writeln!(
                     out,
-                    "every task of `{name}` would be asked: {command}  (by {})",
+                    "would send `{command}` to every task of `{name}`  (by {})",
                     asking.by()
                 )?;
                 writeln!(
@@ -79,23 +79,26 @@ pub(super) fn ask_all(
     let tasks = desk.tasks()?;
     let (ids, mut answers) =
         asking.send(&desk, tasks.reachable().map(|task| (task, command.clone())))?;
-    let lines: Vec<Line> = ids.iter().map(|id| Line::of(id, &mut answers)).collect();
+    let lines: Vec<RequestResult> = ids
+        .iter()
+        .map(|id| RequestResult::of(id, &mut answers))
+        .collect();
     let not_asked: Vec<i32> = tasks.unreachable().map(|task| task.0).collect();
-    let obeyed = lines.iter().filter(|line| is_obeyed(line)).count();
+    let applied = lines.iter().filter(|line| is_applied(line)).count();
     match args.output {
         Output::Text => {
             writeln!(
                 out,
-                "{command} `{name}`: obeyed by {obeyed} of {} tasks",
+                "{command} `{name}`: applied by {applied} of {} tasks",
                 tasks.all
             )?;
-            exceptions(&lines, out)?;
+            print_unapplied(&lines, out)?;
             if not_asked.is_empty() {
                 writeln!(out, "next: redrive status {name}{file}")?;
             } else {
                 writeln!(
                     out,
-                    "{}  not asked: {TOO_FEW_PARTITIONS}; ask again once they have followed",
+                    "{}  not sent: {TOO_FEW_PARTITIONS}; retry once they have been expanded",
                     named(&not_asked)
                 )?;
                 writeln!(out, "next: redrive topics plan{file}")?;
@@ -107,30 +110,30 @@ pub(super) fn ask_all(
             json!({ "pipeline": name, "answers": lines, "not_asked": not_asked })
         )?,
     }
-    Ok(ExitCode::from(u8::from(obeyed < tasks.all)))
+    Ok(ExitCode::from(u8::from(applied < tasks.all)))
 }
 
-/// Why a task cannot be asked.
+/// Why no request can be sent to a task.
 const TOO_FEW_PARTITIONS: &str = "the source has more partitions than redrive's own topics";
 
-fn is_obeyed(line: &Line) -> bool {
+fn is_applied(line: &RequestResult) -> bool {
     line.result == RequestStatus::Obeyed.as_str()
 }
 
-/// One line for all tasks that have not obeyed for one reason.
-fn exceptions(lines: &[Line], out: &mut dyn Write) -> io::Result<()> {
-    let why = |line: &Line| match line.result {
+/// Prints the tasks that did not apply the request, grouped by reason.
+fn print_unapplied(lines: &[RequestResult], out: &mut dyn Write) -> io::Result<()> {
+    let why = |line: &RequestResult| match line.result {
         "queued" => format!(
-            "queued: no answer within {}; a worker that starts obeys before its first record",
+            "queued: no response within {}; the next worker to start applies it before its first record",
             in_words(PATIENCE)
         ),
         result => format!("{result}: {}", line.words),
     };
-    let said = lines
+    let reasons = lines
         .iter()
-        .filter(|line| !is_obeyed(line))
+        .filter(|line| !is_applied(line))
         .filter_map(|line| Some((line.partition?, why(line))));
-    grouped(said)
+    grouped(reasons)
         .iter()
         .try_for_each(|(why, tasks)| writeln!(out, "{}  {why}", named(tasks)))
 }

@@ -25,7 +25,7 @@ use redrive_ops::dlq::pending::{Intent, Pending};
 use redrive_ops::dlq::view::Sight;
 use redrive_topology::model::Topology;
 
-/// Show records that wait in tiers, and have them handled now or never
+/// List, expedite or cancel records that are waiting in retry tiers
 #[derive(Debug, clap::Args)]
 pub(crate) struct PendingArgs {
     #[command(flatten)]
@@ -36,62 +36,62 @@ pub(crate) struct PendingArgs {
 
 #[derive(Debug, Subcommand)]
 enum PendingCommand {
-    /// List them, the first that is due first
+    /// List waiting records, earliest due time first
     Ls {
-        /// So many rows
+        /// Maximum number of rows
         #[arg(long, value_name = "N", default_value_t = 50)]
         limit: usize,
         #[command(flatten)]
-        which: Which,
+        selection: PendingFilterArgs,
         #[command(flatten)]
         sight: SightArgs,
     },
-    /// Show one
+    /// Show a waiting record
     #[command(allow_missing_positional = true)]
     Show {
-        /// The pipeline, as with --pipeline
+        /// Pipeline name (same as --pipeline)
         #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
         pipeline_name: Option<String>,
-        /// Like retry.10m/3/17
+        /// The record as TIER/PARTITION/OFFSET, e.g. retry.10m/3/17
         record: String,
         #[command(flatten)]
         sight: SightArgs,
     },
-    /// Have them handled now. Needs --yes
+    /// Retry waiting records now. Dry run without --yes
     Expedite(WithdrawArgs),
-    /// End them as dead letters `cancelled`, with closed cases. Needs --yes
+    /// Cancel waiting records: they become `cancelled` dead letters with closed cases. Dry run
+    /// without --yes
     Cancel(WithdrawArgs),
 }
 
 #[derive(Debug, clap::Args)]
 struct WithdrawArgs {
-    /// All of them: needed where there is no filter
+    /// Select everything. Required if no filter is given
     #[arg(long)]
     all: bool,
     #[command(flatten)]
     asker: Asker,
     #[command(flatten)]
-    which: Which,
+    selection: PendingFilterArgs,
 }
 
-/// Which waiting records are meant: the filter of dead letters, as far as it says anything of them.
+/// Selects waiting records, using the parts of the dead letter filter that apply to them.
 #[derive(Debug, clap::Args)]
 #[command(
-    mut_arg("cases", |names| names.value_name("RECORD").help("These, like retry.10m/3/17. A pipeline name selects the pipeline")),
+    mut_arg("cases", |names| names.value_name("RECORD").help("Specific records, e.g. retry.10m/3/17. A pipeline name selects the pipeline")),
     mut_arg("group", |flag| flag.hide(true)),
     mut_arg("state", |flag| flag.hide(true)),
     mut_arg("owner", |flag| flag.hide(true)),
     mut_arg("replayed_by", |flag| flag.hide(true))
 )]
-struct Which {
+struct PendingFilterArgs {
     #[command(flatten)]
     terms: Terms,
-    /// Only in this tier, like retry.10m
+    /// Only records in this tier, e.g. retry.10m
     #[arg(long, value_name = "TIER")]
     lane: Option<String>,
 }
 
-/// Does what the arguments ask for.
 pub(crate) fn run(
     args: &PendingArgs,
     topology: &Topology,
@@ -99,23 +99,25 @@ pub(crate) fn run(
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let positional = match &*args.command {
-        PendingCommand::Ls { which, .. }
-        | PendingCommand::Expedite(WithdrawArgs { which, .. })
-        | PendingCommand::Cancel(WithdrawArgs { which, .. }) => which.terms.cases.as_slice(),
+        PendingCommand::Ls { selection, .. }
+        | PendingCommand::Expedite(WithdrawArgs { selection, .. })
+        | PendingCommand::Cancel(WithdrawArgs { selection, .. }) => {
+            selection.terms.cases.as_slice()
+        }
         PendingCommand::Show { pipeline_name, .. } => pipeline_name.as_slice(),
     };
     let counter = &args.common.open(topology, positional, file)?;
     let done = match &*args.command {
         PendingCommand::Ls {
             limit,
-            which,
+            selection,
             sight,
         } => {
-            let which = &which.without_pipeline();
+            let selection = &selection.without_pipeline();
             list(
-                which,
+                selection,
                 *limit,
-                sight.sight(counter, which.words())?,
+                sight.sight(counter, selection.words())?,
                 counter,
                 out,
             )
@@ -135,7 +137,7 @@ pub(crate) fn run(
     done
 }
 
-impl Which {
+impl PendingFilterArgs {
     fn without_pipeline(&self) -> Self {
         Self {
             terms: without_pipeline(&self.terms),
@@ -178,21 +180,21 @@ impl Which {
 }
 
 fn list(
-    which: &Which,
+    selection: &PendingFilterArgs,
     limit: usize,
     sight: Sight,
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     let (mut first, mut all) = (BTreeMap::new(), 0_usize);
-    which.each(counter, |pending| {
+    selection.each(counter, |pending| {
         all += 1;
         first.insert((pending.due, all), pending);
         if first.len() > limit {
             first.pop_last();
         }
     })?;
-    if all == 0 && !which.words().is_empty() {
+    if all == 0 && !selection.words().is_empty() {
         return Err(counter.nothing("waiting record", "pending ls"));
     }
     let listed = |pending: &Pending| {
@@ -207,7 +209,7 @@ fn list(
     if counter.is_json() {
         first
             .values()
-            .try_for_each(|pending| json_line(out, &in_json(pending, sight, counter)))?;
+            .try_for_each(|pending| json_line(out, &to_json(pending, sight, counter)))?;
     } else if let Some(soonest) = first.values().next() {
         let head = [row(&["RECORD", "DUE", "ATTEMPTS"]), record_head(sight)].concat();
         table::print(out, [head].into_iter().chain(first.values().map(listed)))?;
@@ -230,11 +232,11 @@ fn show(name: &str, sight: Sight, counter: &Counter, out: &mut dyn Write) -> Res
         },
         None,
     );
-    Which { terms, lane: None }.each(counter, |pending| found = Some(pending))?;
+    PendingFilterArgs { terms, lane: None }.each(counter, |pending| found = Some(pending))?;
     let pending =
         found.ok_or_else(|| counter.nothing(&format!("record waits at `{name}`"), "pending ls"))?;
     if counter.is_json() {
-        json_line(out, &in_json(&pending, sight, counter))?;
+        json_line(out, &to_json(&pending, sight, counter))?;
     } else {
         let head = [
             ("record", Some(pending.to_string())),
@@ -266,18 +268,19 @@ fn withdraw(
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let (which, actor, mut wishes) = (
-        &args.which.without_pipeline(),
+    let (selection, actor, mut wishes) = (
+        &args.selection.without_pipeline(),
         &args.asker.asking()?.0,
         Vec::new(),
     );
-    needs_filter(which.words().is_empty() && !args.all)?;
-    which.each(counter, |pending| {
+    needs_filter(selection.words().is_empty() && !args.all)?;
+    selection.each(counter, |pending| {
         wishes.extend(intent.wish(&pending.to_string()))
     })?;
-    if args.asker.yes() && which.words() == which.terms.cases {
-        // Of one that is named and waits no more, its owner says that it is too late.
-        let gone: Vec<&String> = which
+    if args.asker.yes() && selection.words() == selection.terms.cases {
+        // Also send requests for named records that are no longer waiting. The owning task responds
+        // that it is too late.
+        let gone: Vec<&String> = selection
             .terms
             .cases
             .iter()
@@ -292,13 +295,13 @@ fn withdraw(
         )
     {
         talk(format_args!(
-            "warning: later versions of their keys go on waiting\nhint: `redrive versions skip KEY --to N` lets them go"
+            "warning: later versions of these keys stay blocked\nhint: `redrive versions skip KEY --to N` releases them"
         ));
     }
     let action = Action {
         actor,
         what: word.to_owned(),
-        filter: which.words(),
+        filter: selection.words(),
     };
     ask(
         &action,
@@ -319,8 +322,8 @@ fn due(pending: &Pending, counter: &Counter) -> String {
     }
 }
 
-/// As a dead letter, with what a waiting record has in place of a case.
-fn in_json(pending: &Pending, sight: Sight, counter: &Counter) -> Value {
+/// The JSON of a dead letter, with the waiting record's fields in place of the case fields.
+fn to_json(pending: &Pending, sight: Sight, counter: &Counter) -> Value {
     let mut line = json!(counter.office.line(&pending.letter, sight));
     if let Some(members) = line.as_object_mut() {
         members.retain(|name, _| {

@@ -1,4 +1,4 @@
-//! `redrive answer`: what became of requests that were asked before.
+//! `redrive answer`: shows the responses to earlier control requests.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -15,21 +15,21 @@ use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::{Answers, Desk, PATIENCE};
 use redrive_topology::model::{Pipeline, Topology};
 
-/// Show what became of requests to the owner of a task
+/// Show the results of earlier control requests, such as a queued pause
 #[derive(Debug, clap::Args)]
 pub(crate) struct AnswerArgs {
-    /// The ids of the requests, as printed when they were asked
+    /// Request IDs, as printed when the requests were sent
     #[arg(required = true, value_name = "ID")]
     ids: Vec<String>,
-    /// The pipeline that was asked; may be left out where there is one
+    /// Pipeline that the requests were sent to. Optional if the topology has only one pipeline
     #[arg(long, value_name = "PIPELINE")]
     pipeline: Option<String>,
-    /// How to print
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
-/// Prints the answers: exit code 0 where all were obeyed.
+/// Prints the responses. The exit code is 0 if all requests were applied.
 pub(crate) fn run(
     args: &AnswerArgs,
     topology: &Topology,
@@ -60,9 +60,9 @@ fn id(text: &str) -> Result<RequestId, BadInput> {
     })
 }
 
-/// What became of one request.
+/// The result of one request.
 #[derive(Debug, Serialize)]
-pub(super) struct Line {
+pub(super) struct RequestResult {
     pub(super) partition: Option<i32>,
     request: String,
     /// `obeyed`, `refused`, `queued`, or `unreadable`.
@@ -72,7 +72,7 @@ pub(super) struct Line {
     writer: Option<String>,
 }
 
-impl Line {
+impl RequestResult {
     pub(super) fn of(id: &RequestId, answers: &mut Answers) -> Self {
         let line = |result, words| Self {
             partition: id.asked().map(|(Partition(partition), _)| partition),
@@ -99,7 +99,7 @@ impl Line {
     }
 }
 
-/// Prints what became of each request, and what to do next. Exit code 1 where one was not obeyed.
+/// Prints each request's result and the next step. The exit code is 1 unless all were applied.
 pub(super) fn print(
     output: Output,
     pipeline: &Pipeline,
@@ -108,31 +108,34 @@ pub(super) fn print(
     mut answers: Answers,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    let lines: Vec<Line> = ids.iter().map(|id| Line::of(id, &mut answers)).collect();
+    let lines: Vec<RequestResult> = ids
+        .iter()
+        .map(|id| RequestResult::of(id, &mut answers))
+        .collect();
     match output {
-        Output::Text => in_text(pipeline, file, &lines, out)?,
+        Output::Text => print_text(pipeline, file, &lines, out)?,
         Output::Json => {
             let listed = serde_json::json!({ "pipeline": pipeline.name, "answers": lines });
             writeln!(out, "{listed:#}")?;
         }
     }
-    let obeyed = lines
+    let all_applied = lines
         .iter()
         .all(|line| line.result == RequestStatus::Obeyed.as_str());
-    Ok(if obeyed {
+    Ok(if all_applied {
         ExitCode::SUCCESS
     } else {
         ExitCode::from(1)
     })
 }
 
-fn in_text(
+fn print_text(
     pipeline: &Pipeline,
     file: FileFlag<'_>,
-    lines: &[Line],
+    lines: &[RequestResult],
     out: &mut dyn Write,
 ) -> io::Result<()> {
-    for Line {
+    for RequestResult {
         partition,
         request,
         result,
@@ -153,7 +156,7 @@ fn in_text(
     if queued.is_empty() {
         writeln!(
             out,
-            "next: every request and its answer is in the audit topic of the app"
+            "next: see the app's audit topic for all requests and responses"
         )
     } else {
         writeln!(

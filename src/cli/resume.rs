@@ -1,4 +1,4 @@
-//! `redrive resume`: lets tasks go on that wait for a person.
+//! `redrive resume`: resumes tasks that are waiting for an operator.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::Write;
@@ -18,15 +18,15 @@ use redrive_topology::model::{Pipeline, Topology};
 /// Arguments of `redrive resume`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct ResumeArgs {
-    /// Instead, let tasks go on that are `positions-stale`. Records that may be handled once more, `topic/partition/from-to`:
-    /// exactly what the task printed when it stopped
+    /// Resume `positions-stale` tasks instead, accepting that these records may be handled again.
+    /// Pass the `topic/partition/from-to` ranges exactly as the task logged them when it stopped
     #[arg(long, num_args = 1.., value_name = "RANGE")]
     accept_repeats: Vec<String>,
     #[command(flatten)]
     request: RequestArgs,
 }
 
-/// Asks the owners of the tasks to go on: exit code 0 where all obeyed.
+/// Sends the resume requests. The exit code is 0 if all were applied.
 pub(crate) fn run(
     args: &ResumeArgs,
     topology: &Topology,
@@ -40,7 +40,7 @@ pub(crate) fn run(
     let commands = commands(pipeline, &args.accept_repeats)?;
     let asking = args.request.asker.asking()?;
     if !args.request.asker.yes() {
-        would_ask(args, pipeline, &asking, file, &commands, out)?;
+        print_dry_run(args, pipeline, &asking, file, &commands, out)?;
         return Ok(ExitCode::SUCCESS);
     }
     asking.ask(
@@ -52,7 +52,7 @@ pub(crate) fn run(
     )
 }
 
-/// One command for each task that a range is of.
+/// Builds one command for each task that the ranges refer to.
 fn commands(
     pipeline: &Pipeline,
     ranges: &[String],
@@ -71,7 +71,7 @@ fn commands(
         let range: OffsetRange = text.parse().map_err(|_| {
             bad(
                 text,
-                "it is no `topic/partition/from-to` with `from` below `to`".to_owned(),
+                "expected `topic/partition/from-to` with `from` below `to`".to_owned(),
             )
         })?;
         let name = range.topic.as_str();
@@ -94,7 +94,7 @@ fn commands(
         .collect())
 }
 
-fn would_ask(
+fn print_dry_run(
     args: &ResumeArgs,
     pipeline: &Pipeline,
     asking: &Asking,
@@ -106,10 +106,7 @@ fn would_ask(
     match args.request.output {
         Output::Text => {
             for (Partition(partition), command) in commands {
-                writeln!(
-                    out,
-                    "task {partition}  would be asked: {command}  (by {by})"
-                )?;
+                writeln!(out, "task {partition}  would send: {command}  (by {by})")?;
             }
             let ranges: Vec<String> = args
                 .accept_repeats

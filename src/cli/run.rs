@@ -1,4 +1,4 @@
-//! `redrive run`: the workers of a topology, until they are told to stop.
+//! `redrive run`: runs a topology's workers until shutdown.
 
 use std::path::Path;
 use std::process::ExitCode;
@@ -12,20 +12,21 @@ use redrive_handler::Handlers;
 use redrive_topology::environment::Process;
 use redrive_topology::model::Topology;
 
-/// Run the pipelines of a topology until SIGTERM or SIGINT. SIGHUP reloads their limits and the log level
+/// Run the topology's pipelines until SIGTERM or SIGINT. SIGHUP reloads the limits and the log
+/// level
 #[derive(Debug, clap::Args)]
 pub(crate) struct RunArgs {
-    /// The number of this process: the same after a restart, and no other running process's. Where it is not given: the
-    /// number at the end of the host name, else 0
+    /// Instance number, which must be stable across restarts and unique among running processes.
+    /// Default: the number at the end of the host name, or 0
     #[arg(long, value_name = "N", env = "REDRIVE_INSTANCE")]
     instance: Option<u32>,
     #[command(flatten)]
     log: LogArgs,
 }
 
-/// Runs all pipelines. Exit code 0 once everything settled is committed.
+/// Runs all pipelines. The exit code is 0 once all completed work is committed.
 pub(crate) fn run(args: &RunArgs, file: &Path) -> anyhow::Result<ExitCode> {
-    let reload = Reload::on_sighup(file, Process).context("signals cannot be received")?;
+    let reload = Reload::on_sighup(file, Process).context("cannot install signal handlers")?;
     compiled(file, |topology| work(args, topology, reload))
         .or_else(|error| args.log.end_with(error))
 }
@@ -42,7 +43,7 @@ fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<E
     } else {
         topology.clone().for_unnamed_instance()
     };
-    let shutdown = Shutdown::on_signals().context("signals cannot be received")?;
+    let shutdown = Shutdown::on_signals().context("cannot install signal handlers")?;
     runtime::run_reloading(
         topology,
         &Handlers::new(),
@@ -53,7 +54,7 @@ fn work(args: &RunArgs, topology: &Topology, reload: Reload) -> anyhow::Result<E
     Ok(ExitCode::SUCCESS)
 }
 
-/// The host name, as the kernel or else the environment knows it; empty where neither does.
+/// The host name from the kernel or else the environment. Empty if neither has one.
 #[expect(
     clippy::disallowed_methods,
     reason = "part of the command line: it stands in for --instance"
@@ -65,9 +66,9 @@ fn host_name() -> String {
         .unwrap_or_default()
 }
 
-/// The number at the end of a host name, such as a pod's ordinal; 0 where there is none, or one too large.
+/// The number at the end of a host name, such as a pod's ordinal. 0 if it is missing or too large.
 fn trailing_number(host: &str) -> u32 {
-    // Only the host's own label: `redrive-3.redrive.shop.svc`.
+    // Use only the first label of a name like `redrive-3.redrive.shop.svc`.
     let label = host.trim().split('.').next().unwrap_or_default();
     let name = label.trim_end_matches(|letter: char| letter.is_ascii_digit());
     label

@@ -1,4 +1,4 @@
-//! `redrive status`: the lag of pipelines, and how their tasks and workers are.
+//! `redrive status`: each pipeline's lag and the state of its tasks and workers.
 
 use std::fmt;
 use std::io::Write;
@@ -16,7 +16,7 @@ use redrive_ops::lag::report::{Calls, Paused, PipelineLag, Worker};
 use redrive_ops::lag::task_list::named;
 use redrive_topology::model::Topology;
 
-/// Exit code 1 where a person is needed.
+/// The exit code is 1 if a pipeline needs attention.
 pub(crate) fn run(
     args: &SurveyArgs,
     topology: &Topology,
@@ -37,8 +37,8 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
     } in &lag.paused
     {
         let (by, ticket) = (
-            behind(" by ", by.as_ref()),
-            behind(", ticket ", ticket.as_ref()),
+            prefixed(" by ", by.as_ref()),
+            prefixed(", ticket ", ticket.as_ref()),
         );
         line(
             "paused",
@@ -56,9 +56,9 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
     }
     if !lag.on_trial.is_empty() {
         line(
-            "on trial",
+            "isolating",
             format!(
-                "{}: one record at a time, to find a lethal one",
+                "{}: one record at a time, to find a poison pill that crashes the process",
                 named(&lag.on_trial)
             ),
         );
@@ -80,7 +80,7 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
         } else {
             format!("{open}{breaker}{}", since(*at))
         };
-        let limit = behind("  concurrency limit ", *concurrency_limit);
+        let limit = prefixed("  concurrency limit ", *concurrency_limit);
         line(
             "worker",
             format!("{name}  {}  breaker {breaker}{limit}", named(tasks)),
@@ -90,14 +90,14 @@ fn lines(lag: &PipelineLag) -> Vec<String> {
     lag.together
         .iter()
         .filter(|_| lag.workers.len() > 1)
-        .for_each(|calls| line("together", used(calls)));
+        .for_each(|calls| line("total", used(calls)));
     lines
 }
 
 fn used(calls: &Calls) -> String {
     let rate = match calls.rate.zip(calls.tokens) {
         Some((rate, tokens)) => format!("rate {rate:.2}/s, {tokens:.1} tokens"),
-        None => "no rate".to_owned(),
+        None => "no rate limit".to_owned(),
     };
     let of = |share: Share| {
         let used = calls
@@ -110,13 +110,13 @@ fn used(calls: &Calls) -> String {
 }
 
 fn since(millis: Option<i64>) -> String {
-    behind(
+    prefixed(
         " since ",
         millis.map(|millis| Timestamp::from_millis(millis).to_rfc3339()),
     )
 }
 
-fn behind(words: &str, value: Option<impl fmt::Display>) -> String {
+fn prefixed(words: &str, value: Option<impl fmt::Display>) -> String {
     value
         .map(|value| format!("{words}{value}"))
         .unwrap_or_default()

@@ -1,4 +1,4 @@
-//! Columns for people, of texts that anybody may have written into a record.
+//! Text tables. Cells can contain untrusted record data.
 
 use std::io::{self, Write};
 
@@ -16,7 +16,7 @@ pub(super) fn print(
     let mut widths: Vec<usize> = Vec::new();
     for row in &rows {
         widths.resize(widths.len().max(row.len()), 0);
-        // Nothing stands behind the last, so it may be as long as it likes.
+        // The last cell needs no padding, so it does not affect the column width.
         for (width, cell) in widths.iter_mut().zip(row).take(row.len().saturating_sub(1)) {
             *width = cell.chars().count().max(*width);
         }
@@ -41,33 +41,32 @@ pub(super) fn print(
     Ok(())
 }
 
-/// A row of words.
 pub(super) fn row(cells: &[&str]) -> Vec<String> {
     cells.iter().map(|cell| (*cell).to_owned()).collect()
 }
 
-/// With escapes for whatever would steer a terminal, or turn the direction of the text.
+/// Escapes terminal control characters and invisible characters such as bidi overrides.
 pub(super) fn harmless(text: &str) -> String {
     let mut shown = String::with_capacity(text.len());
-    for letter in text.chars() {
-        if letter.is_control() || is_invisible(letter) {
-            shown.extend(letter.escape_default());
+    for character in text.chars() {
+        if character.is_control() || is_invisible(character) {
+            shown.extend(character.escape_default());
         } else {
-            shown.push(letter);
+            shown.push(character);
         }
     }
     shown
 }
 
-/// At most so many letters, and `…` where there were more.
-pub(super) fn cut(text: &str, most: usize) -> String {
-    let mut letters = text.chars();
-    let mut kept: String = letters.by_ref().take(most).collect();
-    kept.extend(letters.next().map(|_| '…'));
+/// Truncates to `max_chars` characters and appends `…` if any were removed.
+pub(super) fn cut(text: &str, max_chars: usize) -> String {
+    let mut characters = text.chars();
+    let mut kept: String = characters.by_ref().take(max_chars).collect();
+    kept.extend(characters.next().map(|_| '…'));
     kept
 }
 
-/// The first `head` and the last `tail` letters, with `…` in place of the others.
+/// Keeps the first `head` and last `tail` characters, with `…` in place of the rest.
 pub(super) fn cut_middle(text: &str, head: usize, tail: usize) -> String {
     match text
         .chars()
@@ -88,7 +87,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn columns_are_aligned_and_nothing_steers_the_terminal() {
+    fn columns_are_aligned_and_control_characters_are_escaped() {
         let mut out = Vec::new();
         print(
             &mut out,
@@ -106,7 +105,7 @@ mod tests {
     }
 
     #[test]
-    fn a_text_is_cut_between_letters() {
+    fn text_is_truncated_at_character_boundaries() {
         assert_eq!([cut("größer", 3), cut("größer", 6)], ["grö…", "größer"]);
         assert_eq!(
             [cut_middle("größer", 1, 3), cut_middle("größer", 3, 3)],

@@ -3,7 +3,7 @@ use clap::CommandFactory;
 use super::*;
 
 #[test]
-fn the_arguments_fit_together() {
+fn the_clap_definition_is_valid() {
     Cli::command().debug_assert();
 }
 
@@ -12,7 +12,7 @@ fn an_error_is_one_line_with_its_hints_below() {
     let error = anyhow::Error::new(BadInput::NoFile).context("check failed");
     assert_eq!(
         in_words(&error),
-        "check failed: no topology file is named\nhint: -f FILE, or REDRIVE_TOPOLOGY"
+        "check failed: no topology file given\nhint: pass -f FILE, or set REDRIVE_TOPOLOGY"
     );
     let error = anyhow::anyhow!("refused").context("no broker: refused");
     assert_eq!(in_words(&error), "no broker: refused");

@@ -1,4 +1,4 @@
-//! `redrive topics plan|apply|grow`: the topics of a topology in Kafka.
+//! `redrive topics`: plans, creates and grows a topology's Kafka topics.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -19,7 +19,7 @@ use redrive_topology::model::Topology;
 
 mod grow;
 
-/// Show or make the topics that redrive needs.
+/// Plan and create the topics that redrive needs
 #[derive(Debug, Args)]
 pub(crate) struct TopicsArgs {
     #[command(subcommand)]
@@ -28,29 +28,33 @@ pub(crate) struct TopicsArgs {
 
 #[derive(Debug, Subcommand)]
 enum TopicsCommand {
-    /// List what is to be created, grown, raised or refused. Exit code 0: nothing to do, 1: changes, 2: refused.
+    /// List the topic changes that are needed or refused. Exit code 0: no changes, 1: changes, 2:
+    /// refused
     Plan {
-        /// Exit code 0 wherever `redrive run` would start: also where a source has grown, or no broker answers.
+        /// Exit with 0 whenever `redrive run` would start, even if a source has gained partitions
+        /// or no broker is reachable
         #[arg(long)]
         before_run: bool,
         #[command(flatten)]
-        view: View,
+        view: OutputArgs,
     },
-    /// Do what plan lists. Never deletes or shrinks a topic. The only setting that it changes is max.message.bytes of its own topics.
+    /// Apply the plan. Never deletes or shrinks a topic. The only setting it changes is
+    /// max.message.bytes of redrive's own topics
     Apply {
-        /// Only list it, as plan does.
+        /// Only list the changes, like `plan`
         #[arg(long)]
         dry_run: bool,
         #[command(flatten)]
-        view: View,
+        view: OutputArgs,
     },
-    /// Move the state of a guarded or parking pipeline after its source has got more partitions. Workers must be stopped.
+    /// Repartition the per-key state of a guarded or parking pipeline after its source has gained
+    /// partitions. Stop the workers first
     Grow(grow::GrowArgs),
 }
 
 #[derive(Debug, Args)]
-struct View {
-    /// How the list is printed.
+struct OutputArgs {
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
@@ -83,7 +87,7 @@ pub(crate) fn run(
         } => {
             let plan = admin::plan(topology)?;
             print(&plan, view.output, out)?;
-            Ok(planned(plan.verdict()))
+            Ok(exit_code(plan.verdict()))
         }
         TopicsCommand::Apply {
             dry_run: false,
@@ -94,17 +98,18 @@ pub(crate) fn run(
             match plan.verdict() {
                 Verdict::Nothing => Ok(ExitCode::SUCCESS),
                 Verdict::Refused => {
-                    told(
+                    print_outcome(
                         view.output,
-                        "nothing is made as long as something is refused",
+                        "no changes applied: resolve the refusals first",
                         out,
                     )?;
-                    Ok(planned(Verdict::Refused))
+                    Ok(exit_code(Verdict::Refused))
                 }
                 Verdict::Changes => {
-                    admin::apply(topology, &plan)
-                        .context("not everything was done; plan shows what is left")?;
-                    told(view.output, "done", out)?;
+                    admin::apply(topology, &plan).context(
+                        "some changes were not applied; `redrive topics plan` lists them",
+                    )?;
+                    print_outcome(view.output, "done", out)?;
                     Ok(ExitCode::SUCCESS)
                 }
             }
@@ -112,7 +117,8 @@ pub(crate) fn run(
     }
 }
 
-/// A check before the start must not keep a process down that would have worked, or waited for its brokers.
+/// Runs the pre-start check. It must not block a process that would have worked or waited for its
+/// brokers.
 fn before_run(
     topology: &Topology,
     output: Output,
@@ -126,7 +132,7 @@ fn before_run(
     {
         Err(VerifyError::Admin(error @ AdminError::Unreachable { .. })) => {
             talk(format_args!(
-                "warning: `redrive run` will wait for the brokers, and look at the topics then: {error}"
+                "warning: `redrive run` will wait for the brokers, and check the topics then: {error}"
             ));
         }
         verified => verified.map_err(RunError::from)?,
@@ -134,15 +140,15 @@ fn before_run(
     Ok(ExitCode::SUCCESS)
 }
 
-/// What apply came to, for people: scripts read the exit code.
-fn told(output: Output, what: &str, out: &mut dyn Write) -> io::Result<()> {
+/// Prints the outcome in text mode only. Scripts use the exit code.
+fn print_outcome(output: Output, what: &str, out: &mut dyn Write) -> io::Result<()> {
     match output {
         Output::Text => writeln!(out, "{what}"),
         Output::Json => Ok(()),
     }
 }
 
-fn planned(verdict: Verdict) -> ExitCode {
+fn exit_code(verdict: Verdict) -> ExitCode {
     match verdict {
         Verdict::Nothing => ExitCode::SUCCESS,
         Verdict::Changes => ExitCode::from(1),
@@ -154,21 +160,21 @@ fn print(plan: &Plan, output: Output, out: &mut dyn Write) -> io::Result<()> {
     match output {
         Output::Text => text(plan, out),
         Output::Json => {
-            serde_json::to_writer_pretty(&mut *out, &Listed::from(plan))?;
+            serde_json::to_writer_pretty(&mut *out, &PlanJson::from(plan))?;
             writeln!(out)
         }
     }
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct PlanJson<'a> {
     verdict: Verdict,
     topics: &'a [Step],
     raises: &'a [Raise],
     warnings: &'a [Warning],
 }
 
-impl<'a> From<&'a Plan> for Listed<'a> {
+impl<'a> From<&'a Plan> for PlanJson<'a> {
     fn from(plan: &'a Plan) -> Self {
         Self {
             verdict: plan.verdict(),
@@ -250,7 +256,7 @@ fn text(plan: &Plan, out: &mut dyn Write) -> io::Result<()> {
     };
     writeln!(
         out,
-        "{} to create, {} to grow, {raises}{} refused, {} as they must be",
+        "{} to create, {} to grow, {raises}{} refused, {} unchanged",
         count(|change| matches!(change, Change::Create(_))),
         count(|change| matches!(change, Change::Grow { .. })),
         count(|change| matches!(change, Change::Refuse(_) | Change::Hold { .. })),

@@ -1,4 +1,4 @@
-//! `redrive trace`: one event through source, tiers, output, dead letters and cases.
+//! `redrive trace`: follows one event through the source, tiers, output, dead letters and cases.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -13,23 +13,24 @@ use redrive_ops::dlq::DlqError;
 use redrive_ops::dlq::filter::time_of;
 use redrive_topology::model::Topology;
 
-/// Follow one event through source, tiers, output, dead letters and cases
+/// Trace one event through the source, retry tiers, output, dead letters and cases
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
 pub(crate) struct TraceArgs {
-    /// The pipeline, as with --pipeline
+    /// Pipeline name (same as --pipeline)
     #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
     pipeline_name: Option<String>,
-    /// Its `redrive-event-id` header, like orders/3/17 or, in edition 2, orders/3/17-9f86d081884c7d65
+    /// The event's `redrive-event-id` header, e.g. orders/3/17 or, in edition 2,
+    /// orders/3/17-9f86d081884c7d65
     event_id: String,
-    /// Read the topics only from then on: so long ago, like 2h, or a time like '2026-05-01 03:00' (UTC unless it has an offset)
+    /// Start reading at this age (2h) or time ('2026-05-01 03:00', UTC unless it has an offset)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
     #[command(flatten)]
     common: Common,
 }
 
-/// Exit code 1 where nothing is known of the event.
+/// The exit code is 1 if the event is not found.
 pub(crate) fn run(
     args: &TraceArgs,
     topology: &Topology,
@@ -48,7 +49,7 @@ pub(crate) fn run(
         if args.event_id.parse::<CaseId>().is_ok() {
             let show = counter.command("dlq show", std::slice::from_ref(&args.event_id));
             return Err(DlqError::NotFound(format!(
-                "nothing matches: that is a case, no event\nhint: {show}"
+                "nothing matches: that is a case id, not an event id\nhint: {show}"
             ))
             .into());
         }

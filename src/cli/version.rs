@@ -1,11 +1,11 @@
-//! `redrive version`: what this is, and what its Kafka client can do.
+//! `redrive version`: the version and the Kafka client's features.
 
 use std::io::Write;
 use std::process::ExitCode;
 
 use redrive_kafka::client::build;
 
-/// What of the client's features matters to people, its word for it, and what it takes to have it.
+/// Reported features: display name, librdkafka's name, and build requirement.
 const FEATURES: [(&str, &str, &str); 5] = [
     ("tls", "ssl", "feature `tls`"),
     ("sasl-plain", "sasl_plain", "feature `tls`"),
@@ -17,12 +17,11 @@ const FEATURES: [(&str, &str, &str); 5] = [
 /// Print the version
 #[derive(Clone, Copy, Debug, clap::Args)]
 pub(crate) struct VersionArgs {
-    /// Also print the Kafka client's version and what it was built with
+    /// Also print the Kafka client's version and build features
     #[arg(long)]
     features: bool,
 }
 
-/// Prints the version.
 pub(crate) fn run(args: VersionArgs, out: &mut dyn Write) -> anyhow::Result<ExitCode> {
     writeln!(out, "redrive {}", env!("CARGO_PKG_VERSION"))?;
     if args.features {
@@ -31,12 +30,12 @@ pub(crate) fn run(args: VersionArgs, out: &mut dyn Write) -> anyhow::Result<Exit
         writeln!(out, "client-features {}", client.features.join(","))?;
         for (name, feature, needs) in FEATURES {
             let has = client.features.iter().any(|found| found == feature);
-            let said = if has {
+            let support = if has {
                 "yes".to_owned()
             } else {
                 format!("no (built without {needs})")
             };
-            writeln!(out, "{name} {said}")?;
+            writeln!(out, "{name} {support}")?;
         }
     }
     Ok(ExitCode::SUCCESS)

@@ -1,6 +1,6 @@
-//! `redrive versions`: what is applied of keys, what is held behind them and why, and what to do about it.
+//! `redrive versions`: inspects the applied versions and held records of keys, and skips gaps.
 //!
-//! Reads the state topic itself: no worker need run.
+//! Reads the state topic directly, so no worker has to be running.
 
 use std::io::Write;
 use std::process::ExitCode;
@@ -14,22 +14,23 @@ use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
 use redrive_topology::model::{Pipeline, Topology};
 
+mod collect;
 #[cfg(test)]
 mod fixture;
-mod gather;
+mod hold_reason;
+mod key_format;
 mod keys;
 mod list;
 mod show;
 mod skip;
 mod verify;
-mod why;
-mod words;
 
-/// Show what is applied of keys, what is held behind them, why, and until when
+/// Show a key's applied version and held records, with why and how long they are held
 #[derive(Debug, clap::Args)]
 #[command(subcommand_negates_reqs = true)]
 pub(crate) struct VersionsArgs {
-    /// The order keys: the keys of the records, decoded if `decode-key` has a schema, or what `order.key` names. One that is called like a subcommand stands after `--`
+    /// Order keys: record keys (decoded if `decode-key` has a schema), or the field that
+    /// `order.key` names. Put `--` before a key that has the name of a subcommand
     #[arg(required = true, value_name = "KEY")]
     keys: Vec<String>,
     #[command(flatten)]
@@ -45,27 +46,27 @@ enum VersionsCommand {
     Skip(skip::SkipArgs),
 }
 
-/// What every one of these commands takes.
+/// Flags that all `versions` commands share.
 #[derive(Clone, Debug, clap::Args)]
 struct Common {
-    /// Keys are typed in base64
+    /// Keys are given in base64
     #[arg(long, global = true)]
     base64: bool,
-    /// The pipeline; may be left out where there is one
+    /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(long, global = true, value_name = "PIPELINE")]
     pipeline: Option<String>,
-    /// How to print
+    /// Output format
     #[arg(long, global = true, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
 impl Common {
-    /// The bytes of a key as it was typed.
+    /// Parses a key argument.
     fn key(&self, text: &str) -> Result<Vec<u8>, BadInput> {
-        words::key(text, self.base64)
+        key_format::key(text, self.base64)
     }
 
-    /// The pipeline that is meant.
+    /// Finds the pipeline and checks that it has per-key state.
     fn pipeline<'a>(&self, topology: &'a Topology) -> Result<&'a Pipeline, BadInput> {
         let pipeline = pipeline_of(topology, self.pipeline.as_deref())?;
         match pipeline.policy.order.keeps_state() {
@@ -77,7 +78,6 @@ impl Common {
     }
 }
 
-/// Does what the arguments ask for.
 pub(crate) fn run(
     args: &VersionsArgs,
     topology: &Topology,

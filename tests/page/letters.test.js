@@ -191,7 +191,7 @@ describe('the section of dead letters', () => {
     answers['POST ls'][1].letters = [letter(fields)];
     answers['POST show'] = [200, dossier({}, fields)];
     answers['POST groups'][1].by.detail = group(raw);
-    for (const [view, told, times] of [['list', /Select this page/, 2], ['groups', /1,200 dead/, 1], ['case?id=x', /Time line/, 4]]) {
+    for (const [view, told, times] of [['list', /Select this page/, 2], ['groups', /1,200 dead/, 1], ['case?id=x', /Timeline/, 4]]) {
       await open(view);
       await says(page, told);
       assert.equal((await page.locator('main').textContent()).split(escaped).length - 1, times, view);
@@ -200,7 +200,7 @@ describe('the section of dead letters', () => {
 
   test('shows a case with its time line, values only when asked, and changes it by the claim-version that it has shown', async () => {
     await open(`case?id=${encodeURIComponent(ID)}`);
-    await shows('case', /Value <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* Time line .* written to the source .* dead → open/);
+    await shows('case', /Value <412 bytes json> .* trace base64:AP8B blank empty gone absent token \*\*\* Timeline .* written to the source .* dead → open/);
     assert.deepEqual(last('POST show'), { case: ID });
     answers['POST show'] = [200, dossier({ claim_version: 4 }, { value: '{"sum":12}' })];
     await click('Show values');
@@ -232,12 +232,12 @@ describe('the section of dead letters', () => {
     await fill('Ticket', 'OPS-1');
     answers['POST replay'] = [202, job()];
     await click('Replay 1,197');
-    await shows('job', /replay-1 running 300 of 1,197 sent · 280 ended · 20 under way/);
+    await shows('job', /replay-1 running 300 of 1,197 sent · 280 ended · 20 in flight/);
     assert.deepEqual(last('POST replay'),
       { filter: PINNED, options: { canary: 50, verified: false }, digest: 'd-1', ticket: 'OPS-1', yes: true });
 
     await fill('New rate', '5/s');
-    for (const [label, verb, state] of [['Pause', 'pause', 'paused'], ['Resume', 'resume', 'interrupted'], ['Go on here', 'go-on', 'running']]) {
+    for (const [label, verb, state] of [['Pause', 'pause', 'paused'], ['Resume', 'resume', 'interrupted'], ['Resume here', 'go-on', 'running']]) {
       answers[`POST jobs/replay-1/${verb}`] = () => answers['GET jobs/replay-1'] = [200, job({ state })];
       await click(label);
       await says(page, new RegExp(`replay-1 ${state}`));
@@ -268,7 +268,7 @@ describe('the section of dead letters', () => {
 
   test('offers a viewer nothing that it may not do', async () => {
     answers['GET session'] = [200, person('viewer')];
-    for (const [view, told] of [['case?id=x', /Values are for operators/], ['job?id=replay-1', /running/], ['replay', /Replay is for operators/], ['close', /Close is for operators/]]) {
+    for (const [view, told] of [['case?id=x', /Values require the operator role/], ['job?id=replay-1', /running/], ['replay', /Replay requires the operator role/], ['close', /Close requires the operator role/]]) {
       await open(view);
       await says(page, told);
       assert.deepEqual(await buttons(), []);
@@ -281,7 +281,7 @@ describe('the section of dead letters', () => {
     answers = { ...JSON.parse(JSON.stringify(usual()), marked), 'GET session': [200, person('admin')] };
     answers['POST show'][1].runbook = 'javascript:alert(1)';
     await look(page, 400, 'light');
-    for (const [view, told] of [['list', /Select this page/], ['groups', /1,200 dead/], ['jobs', /300 of 1,197/], ['job?id=replay-1', /under way/], ['case?id=x', /Time line/]]) {
+    for (const [view, told] of [['list', /Select this page/], ['groups', /1,200 dead/], ['jobs', /300 of 1,197/], ['job?id=replay-1', /in flight/], ['case?id=x', /Timeline/]]) {
       await open(view);
       await says(page, told);
       await unfold(page);

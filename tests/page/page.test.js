@@ -15,7 +15,7 @@ const TOLD = {
   'busy': [/payments ▲ BEHIND .* also ▲ DEAD_LETTERS 1208 open dead letters Next redrive dlq groups/, /breaker closed/, /Due 51,026 the oldest for 42s/, /Drained in 1m 22s/, /λ arrivals 1,240\/s μ completions 2,150\/s/,
     /2,389\/s, limit 3,000\/s/, /38 behind their keys/, /source \/ 7 has 6,200 due/, /replay 0 due/,
     /1,204 open, the oldest 2h 3 claimed, the oldest 10m 40 replaying 1 evidence-lost 880 recovered 2 wont-fix/,
-    /▲ Retention may delete the evidence of a case in 1d 1h.* Owned by team-payments. Runbook/],
+    /▲ Retention may delete the dead letter of a case in 1d 1h.* Owned by team-payments. Runbook/],
   'waiting-only': [/Due 0 nothing is late/, /not late; the next is due in 2s/, /Stuck Nothing/, /At risk Nothing/, /5.3K until 20m/, /Keeps up/],
   'stalled': [/STALLED needs attention/, /Stuck for 4m/, /also ▲ BEHIND/, /Does not drain/, /At risk Not yet/],
   'breaker-open': [/Stuck 12 tasks paused by the breaker/, /Breaker open on 3 of 3 workers: failing/, /Next redrive status payments/,
@@ -23,11 +23,11 @@ const TOLD = {
   'retention-risk': [/At risk in 25m/, /source ▲ 25m left of 6h/, /Drained in 2h/],
   'empty': [/No pipeline needs attention/, /✓ OK nothing is due/, /Due 0 .* Waiting 0 .* Stuck Nothing .* At risk Nothing/],
   'lost': [/At risk 1,204 lost/, /Lost · task 3/, /Next redrive lag ack payments/],
-  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast None until a worker is heard/,
-    /Cases of dead letters Not known/],
+  'stopped': [/Stuck Everything/, /Handler No worker is alive/, /Forecast Needs a worker heartbeat/,
+    /Dead letter cases Not known/],
   'unknown': [/did not answer/, /Due Not known .* Waiting Not known .* Stuck Not known .* At risk Not known/],
   'several': [/2 pipelines need attention/, /Stuck 1 task blocked: dlq/, /Stuck for 3m [\d,]+ behind an open transaction/,
-    /Paused · tasks 1, 2 · by on-call .* ticket OPS-1/, /Restoring · task 5 On trial · task 6/,
+    /Paused · tasks 1, 2 · by on-call .* ticket OPS-1/, /Restoring · task 5 Isolating · task 6/,
     /Dead letters · blocked/, /source \/ 7 has 500 uncommitted/],
 };
 
@@ -118,7 +118,7 @@ describe('the page', () => {
     const cases = [
       [{ ...paused, total: risk.total, needs_attention: true, findings: [...paused.findings, ...risk.findings] }, /1 pipeline needs attention.* At risk in 25m/],
       [{ ...risk, total: { ...risk.total, expires_in_seconds: null } }, /At risk The backlog/],
-      [{ ...unknown, total: risk.total, lanes: risk.lanes }, /Stuck Not known .* No worker is heard/],
+      [{ ...unknown, total: risk.total, lanes: risk.lanes }, /Stuck Not known .* No worker heartbeats/],
       [{ ...blocked, total: null, lanes: [], blocked: [{ tasks: [], by: 'broker', why: '' }] }, /Due Not known .* Stuck A worker blocked: broker/],
     ];
     for (const [pipeline, told] of cases) {
@@ -186,7 +186,7 @@ describe('the page', () => {
   });
 
   test('says that the connection is lost, keeps the last numbers, and comes back after a 502', async () => {
-    await says(page, /Waiting for the first numbers/);
+    await says(page, /Waiting for data/);
     await show(STATES['waiting-only']);
     server.fail();
     await says(page, /Not live Connection lost.* as of 2026-01-15 09:30:00 UTC .* Due 0/);

@@ -24,7 +24,7 @@ const TERMS = {
 };
 const OPTIONS = {
   'rate': ['Rate', '20/s'], 'canary': ['Canary', '50'], 'stop-after-failures': ['Stop after failures', '5'],
-  'stop-at-failure-rate': ['Stop at failure rate', '2%'], 'limit': ['Only the oldest', '1000'], 'expect': ['Expect', 'recovered=90'],
+  'stop-at-failure-rate': ['Stop at failure rate', '2%'], 'limit': ['Limit (oldest first)', '1000'], 'expect': ['Expect', 'recovered=90'],
   'to': ['Wait in tier', 'retry.5s'],
 };
 /** What can be done with a selection: a label, and the role that it takes. Each is a view. */
@@ -59,8 +59,8 @@ function typed(fields, known) {
 /** The answer; throws the server's words where nothing was done. */
 async function ask(path, body, method = body ? 'POST' : 'GET') {
   const response = await fetch(path, { method, headers: { 'content-type': 'application/json' }, body: body && JSON.stringify(body) })
-    .catch(() => { throw new Error(`The server has not answered${body?.yes ? ': this may have been done or not' : ''}`); });
-  const answer = await response.json().catch(() => ({ error: `The answer cannot be read (status ${response.status})` }));
+    .catch(() => { throw new Error(`No response from the server${body?.yes ? ': the change may or may not have been applied' : ''}`); });
+  const answer = await response.json().catch(() => ({ error: `Cannot read the response (status ${response.status})` }));
   if (response.status === 401) session = null;
   if (!response.ok || answer?.error) throw Object.assign(new Error(answer.error), { hint: answer.hint, counts: answer.counts });
   return answer;
@@ -128,7 +128,7 @@ function enter(body) {
 }
 
 const notDone = ({ result, words, request }) =>
-  ['warn', `Not done yet, ${result}: ${words}. \`redrive answer ${request}\` tells what becomes of it.`];
+  ['warn', `Not done yet, ${result}: ${words}. \`redrive answer ${request}\` shows the result.`];
 
 /** Runs a dry run, and keeps its result unless a field was edited meanwhile. */
 async function preview(place, verb, body) {
@@ -222,8 +222,8 @@ function news({ problem, stale, done, busy, found, preview }) {
   return h('div.spaced', { key: 'news', role: 'status' },
     [...warnings].map(([message, hint]) => told('warn', `Warning: ${message}`, hint)),
     problem ? told('bad', problem.message, problem.hint)
-      : stale ? told('warn', `Not live. ${stale.message}`, 'What you see may no longer be true.')
-        : done ? told(...done) : busy && h('p.soft', 'Asking…'));
+      : stale ? told('warn', `Not live. ${stale.message}`, 'The data shown may be out of date.')
+        : done ? told(...done) : busy && h('p.soft', 'Loading…'));
 }
 
 function grid(title, rows, columns) {
@@ -295,7 +295,7 @@ function listView(place) {
       h('div.row', h('span.soft', `${ids.length ? `${count(before + 1)}–${count(before + ids.length)}` : 'No more'} of ${unread ? 'at least ' : ''}${count(total)}`),
         cursors.length > 0 && turn('Newer', cursors.slice(0, -1)), next && turn('Older', [...cursors, next]))),
     lettersGrid('Dead letters, the newest first', letters, of => row(of.case)),
-    lost.length > 0 && grid('Cases without evidence', lost, { Case: row, State: () => stateBadge('evidence-lost') }),
+    lost.length > 0 && grid('Cases whose dead letter was deleted', lost, { Case: row, State: () => stateBadge('evidence-lost') }),
   ];
 }
 
@@ -325,19 +325,19 @@ function caseView(place) {
     letter ? [
       facts([['Failure', `${letter.class} ${reason(letter)}, after ${plural(letter.attempts, 'attempt')}`], ['Detail', letter.detail && h('code', letter.detail)],
         ['Event id', letter.event_id], ['Operation id', letter.operation_id],
-        ['Version', letter.version != null ? `${letter.version}; applied is ${applied ?? 'none'}` : null], ['Schema id', letter.schema_id],
+        ['Version', letter.version != null ? `${letter.version}; applied version: ${applied ?? 'none'}` : null], ['Schema id', letter.schema_id],
         ['Replayed', letter.replays ? plural(letter.replays, 'time') : null],
         ['Replay', letter.replay_id && h('a', { href: to('job', { id: letter.replay_id }) }, letter.replay_id)],
-        ['Stands at', letter.place], ['Key', bytes(letter.decoded_key ?? letter.key)], ['Value', letter.payload_ref ? `only in the source, at ${letter.payload_ref}` : bytes(letter.decoded_value ?? letter.value)],
+        ['Location', letter.place], ['Key', bytes(letter.decoded_key ?? letter.key)], ['Value', letter.payload_ref ? `only in the source, at ${letter.payload_ref}` : bytes(letter.decoded_value ?? letter.value)],
         ['Not decoded', letter.not_decoded]]),
-      h('div.row', { key: 'sight' }, !may('operator') ? h('small', 'Values are for operators.')
+      h('div.row', { key: 'sight' }, !may('operator') ? h('small', 'Values require the operator role.')
         : [place.sight ? reveal('Hide values', undefined) : reveal('Show values', { values: true }),
-          may('admin') && place.sight?.values && [reveal('Unmask', { unmask: true }), h('small', 'Unmasking is noted in the audit.')]]),
+          may('admin') && place.sight?.values && [reveal('Unmask', { unmask: true }), h('small', 'Unmasking is recorded in the audit log.')]]),
       foreign.length > 0 && [h('h3', 'Headers'), headers(foreign)],
     ] : h('p.soft', 'Retention has deleted its dead letter.'),
-    h('h3', 'Time line'),
+    h('h3', 'Timeline'),
     h('ol.story', timeline.map(({ at, place, what }) => h('li', h('small', `${time(at)} · ${place}`), what))),
-    own?.length > 0 && h('details', { key: 'own' }, h('summary', { style: 'padding-left: 0' }, 'Headers of redrive'), headers(own)),
+    own?.length > 0 && h('details', { key: 'own' }, h('summary', { style: 'padding-left: 0' }, 'redrive headers'), headers(own)),
   ];
 }
 
@@ -361,7 +361,7 @@ function changeForm(id, state) {
 function actionView(place) {
   const { view, query, found: { filter, total, groups, letters } } = place;
   const [label, role] = ACTIONS[view];
-  if (!may(role)) return h('p.soft', `${label} is for operators.`);
+  if (!may(role)) return h('p.soft', `${label} requires the operator role.`);
   const terms = Object.keys(TERMS).filter(name => name in query)
     .map(name => name === 'cases' ? plural(filter.cases.length, 'named case') : `${name} = ${query[name]}`);
   const ofAll = shown => shown < total ? `${count(shown)} of ${count(total)}` : `all ${count(total)}`;
@@ -385,7 +385,7 @@ function replayForm({ found, preview: result }) {
   return form('replay',
     h('div.fields', field('ticket', ['Ticket', 'OPS-1234']), Object.entries(OPTIONS).map(([name, kind]) => field(name, kind))),
     h('small', 'A ticket is required. The other fields are optional.'),
-    confirmation('verified', 'It was checked by hand that the work of those of class `unknown` was not done'),
+    confirmation('verified', 'I have verified that the records of class `unknown` were not applied'),
     found.warnings?.some(({ kind }) => kind === 'history-lost')
       && confirmation('lost', 'Also replay cases whose history is lost, although they may already be recovered or closed'),
     h('div', button('Preview', 'preview', preview ? '' : 'main')),
@@ -393,7 +393,7 @@ function replayForm({ found, preview: result }) {
       h('p.large', figure(preview.to_send, `of ${count(preview.matched)} would be sent`)),
       facts([['Groups', counts(preview.groups)], ['To', preview.destination],
         ['Rate', preview.rate == null ? 'as fast as they are handled' : `${rate(preview.rate)}, for about ${span(preview.seconds)}`],
-        ['Foreseen', counts(preview.foreseen)], ['Replayed before', preview.replayed_before ? count(preview.replayed_before) : null],
+        ['Predicted', counts(preview.foreseen)], ['Replayed before', preview.replayed_before ? count(preview.replayed_before) : null],
         ['Left out', counts(preview.left_out, word => `as ${why[word]}`)]]),
       refusal ? told('warn', refusal, hint) : h('div', button(`Replay ${count(preview.to_send)}`, 'start', 'main'))));
 }
@@ -416,35 +416,35 @@ function exportForm({ found }) {
   return form('export',
     h('div.fields', field('values', ['Values', values]), may('admin') && field('ticket', ['Ticket', 'OPS-1234']),
       h('div', button(`Export ${count(found.total)}`, 'start', 'main'))),
-    h('small', prose('One line of JSON for each, as `redrive dlq export` writes it.'), may('admin') && ' Unmasking is noted in the audit.'));
+    h('small', prose('One line of JSON for each, as `redrive dlq export` writes it.'), may('admin') && ' Unmasking is recorded in the audit log.'));
 }
 
 const jobBadge = job => stateBadge(job.state, job.state === 'done' ? job.success ? 'good' : 'bad' : undefined);
 
 function jobsView({ found: { jobs } }) {
-  return !jobs.length ? h('p', 'There has been no replay.') : grid('Replays', jobs, {
+  return !jobs.length ? h('p', 'No replays yet.') : grid('Replays', jobs, {
     Replay: of => h('a', { href: to('job', { id: of.id }) }, of.id), State: jobBadge, Sent: of => `${count(of.sent)} of ${count(of.planned)}`,
-    Results: of => wraps(counts(of.results) || '–'), Begun: of => time(of.started), By: of => of.by, Ticket: of => of.ticket ?? '–',
+    Results: of => wraps(counts(of.results) || '–'), Started: of => time(of.started), By: of => of.by, Ticket: of => of.ticket ?? '–',
   });
 }
 
 function jobView({ found: job }) {
   const ended = job.sent - job.under_way;
-  const verbs = { running: ['Pause', 'pause'], paused: ['Resume', 'resume'], interrupted: ['Go on here', 'go-on'] };
+  const verbs = { running: ['Pause', 'pause'], paused: ['Resume', 'resume'], interrupted: ['Resume here', 'go-on'] };
   const lines = all => all.length ? h('ul', all.map(line => h('li', prose(line)))) : null;
   return [
     h('div.row', h('h3', { style: 'margin: 0' }, job.id), jobBadge(job),
-      h('span', prose(job.why ?? (job.state === 'interrupted' ? 'no process runs it' : job.state === 'done' && !job.success ? 'not as expected' : '')))),
-    h('div', h('p.large', figure(job.sent, `of ${count(job.planned)} sent`), ' · ', figure(ended, 'ended'), ' · ', figure(job.under_way, 'under way')),
+      h('span', prose(job.why ?? (job.state === 'interrupted' ? 'no process is running this job' : job.state === 'done' && !job.success ? 'not as expected' : '')))),
+    h('div', h('p.large', figure(job.sent, `of ${count(job.planned)} sent`), ' · ', figure(ended, 'ended'), ' · ', figure(job.under_way, 'in flight')),
       bar(job.planned, ended, job.under_way)),
-    facts([['Results', counts(job.results) || 'none yet'], ['Not as expected', lines(job.differences)], ['Troubles', lines(job.troubles)],
+    facts([['Results', counts(job.results) || 'none yet'], ['Not as expected', lines(job.differences)], ['Problems', lines(job.troubles)],
       ['Not sent', hasEnded(job) && job.planned > job.sent ? count(job.planned - job.sent) : null], ['Left out', counts(job.left_out)],
       ['Rate', job.rate == null ? 'as fast as they are handled' : rate(job.rate)], ['Filter', h('code', job.filter.join(' ') || 'all')],
-      ['Begun', `${time(job.started)} by ${job.by}${job.ticket ? `, ticket ${job.ticket}` : ''}`]]),
+      ['Started', `${time(job.started)} by ${job.by}${job.ticket ? `, ticket ${job.ticket}` : ''}`]]),
     may('operator') && !hasEnded(job) && form('steer',
       h('div.fields', field('rate', ['New rate', '20/s']), h('div', button('Set the rate', 'rate'))),
-      h('div.row', button(...verbs[job.state]), button('Cancel', 'cancel'), h('small', 'What was sent is not undone.'))),
-    h('p', h('a', { href: to('list', { 'replayed-by': job.id }) }, 'Its cases')),
+      h('div.row', button(...verbs[job.state]), button('Cancel', 'cancel'), h('small', 'Records already sent are not recalled.'))),
+    h('p', h('a', { href: to('list', { 'replayed-by': job.id }) }, 'Cases in this replay')),
   ];
 }
 
@@ -466,7 +466,7 @@ function lettersView(place) {
 
 function signInView() {
   return h('section.card.part.spaced', { 'key': 'sign-in', 'aria-label': 'Sign in' }, h('h2', 'Sign in'), news(signing), session === null && form('sign-in',
-    h('p', prose('With your token of `http.tokens-file`. The browser keeps it until it is closed, where no script can read it.')),
+    h('p', prose('Enter your token from `http.tokens-file`. It is stored in a session cookie that scripts cannot read.')),
     h('div.fields', field('token', ['Token', ''], '', { type: 'password', required: '' }), h('div', button('Sign in', 'sign-in', 'main')))));
 }
 

@@ -71,7 +71,7 @@ impl Upgrade {
         })
     }
 
-    pub(super) fn in_words(&self) -> String {
+    pub(super) fn to_text(&self) -> String {
         let changes = self.changes.iter().map(
             |Change {
                  pipeline,
@@ -91,7 +91,7 @@ impl Upgrade {
         format!("\nedition 2 would change (upgrade steps: docs/editions.md)\n{lines}")
     }
 
-    pub(super) fn in_json(&self) -> Value {
+    pub(super) fn to_json(&self) -> Value {
         let changes = self.changes.iter().map(
             |Change {
                  pipeline,

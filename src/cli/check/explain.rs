@@ -1,15 +1,15 @@
-//! `redrive check --explain`: what a pipeline makes of one failure, and of a record that goes on failing like that.
+//! `redrive check --explain`: shows how a pipeline handles a record that keeps failing in one way.
 //!
-//! Decides nothing: class and steps come from the functions that a worker asks. Calls take no time here, and the
-//! breaker is closed.
+//! The class and steps come from the same functions that workers use. Calls are assumed to take no
+//! time, and the circuit breaker to be closed.
 
 use std::io::{self, Write};
 use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::cli::check::failure::{rule_in_words, rule_place};
-use crate::cli::check::{Output, spoken};
+use crate::cli::check::failure::{describe_rule, rule_place};
+use crate::cli::check::{Output, format_all_units};
 use question::Call;
 pub(super) use question::Question;
 use redrive_core::class::{Class, Reason};
@@ -23,10 +23,10 @@ use redrive_topology::model::{HandlerSpec, Pipeline, VerifyStatus};
 
 mod question;
 
-/// Of more attempts than fit a screen, people see the first ones and the last.
-const SHOWN: usize = 12;
+/// Maximum number of attempts in text output: the first ones and the last.
+const MAX_ATTEMPTS_SHOWN: usize = 12;
 
-/// Answers the question for each of these pipelines.
+/// Prints the explanation for each pipeline.
 pub(super) fn print(
     question: &Question,
     pipelines: &[Pipeline],
@@ -39,37 +39,39 @@ pub(super) fn print(
     match output {
         Output::Text => {
             let texts: Vec<_> = all
-                .map(|(pipeline, told)| told.in_words(pipeline))
+                .map(|(pipeline, explanation)| explanation.to_text(pipeline))
                 .collect();
             writeln!(out, "{}", texts.join("\n\n"))
         }
         Output::Json => {
-            let values: Vec<_> = all.map(|(pipeline, told)| told.in_json(pipeline)).collect();
+            let values: Vec<_> = all
+                .map(|(pipeline, explanation)| explanation.to_json(pipeline))
+                .collect();
             writeln!(out, "{:#}", json!({ "pipelines": values }))
         }
     }
 }
 
 enum Explanation {
-    /// No failure: a word for scripts, and what it means.
+    /// Not a failure: the JSON outcome and its description.
     Plain(&'static str, &'static str),
-    Failed(Course),
+    Failed(FailurePath),
 }
 
-/// What follows a failure.
-struct Course {
+/// The steps that follow a failure.
+struct FailurePath {
     failure: Classified,
     /// The work is verified before it is executed again.
     verifies: bool,
     /// The longest wait before each further call within one attempt.
     in_place: Vec<Duration>,
-    steps: Vec<Timed>,
+    steps: Vec<TimedStep>,
 }
 
-struct Timed {
-    /// `None` for what is no attempt.
+struct TimedStep {
+    /// `None` if the step does not count as an attempt.
     attempt: Option<u32>,
-    /// Since the first attempt began.
+    /// Time since the first attempt began.
     at: Duration,
     step: Step,
 }
@@ -87,15 +89,15 @@ impl Explanation {
                 }
             )
         };
-        let course = |failure| Course::of(policy, question, failure);
-        let no_attempt = |failure, step| Course {
+        let failure_path = |failure| FailurePath::of(policy, question, failure);
+        let no_attempt = |failure, step| FailurePath {
             in_place: Vec::new(),
-            steps: vec![Timed {
+            steps: vec![TimedStep {
                 attempt: None,
                 at: question.elapsed,
                 step,
             }],
-            ..course(failure)
+            ..failure_path(failure)
         };
         Self::Failed(match &question.call {
             Call::Decoding if !pipeline.decodes() => {
@@ -109,15 +111,15 @@ impl Explanation {
             Call::Execution(answer) => {
                 let is_named = matches!(answer.cause, Cause::Named { .. });
                 let failure = classify(rules, answer);
-                // Only the HTTP handler shows its successes to the rules.
+                // Rules apply to successful responses only with the HTTP handler.
                 let is_http = matches!(pipeline.handler, HandlerSpec::Http(_));
                 if is_2xx(answer) && (failure.rule.is_none() || !is_http) {
                     return Self::Plain("success", "the record is done");
                 }
                 if is_named && is_http {
-                    return Self::Plain("impossible", "an HTTP handler names no class");
+                    return Self::Plain("impossible", "an HTTP handler cannot return a class");
                 }
-                course(failure)
+                failure_path(failure)
             }
             Call::Verification(answer) => {
                 let Some(verify) = pipeline.handler.verify() else {
@@ -127,10 +129,10 @@ impl Explanation {
                     (Some(VerifyStatus::Applied), failure)
                         if is_2xx(answer) && failure.rule.is_some() =>
                     {
-                        Course {
+                        FailurePath {
                             in_place: Vec::new(),
                             verifies: true,
-                            ..course(failure)
+                            ..failure_path(failure)
                         }
                     }
                     (Some(VerifyStatus::Applied), _) => {
@@ -149,8 +151,8 @@ impl Explanation {
                         };
                         let step = route::after_pending(
                             policy,
-                            moment(question.elapsed),
-                            Some(moment(policy.deadline)),
+                            timestamp_at(question.elapsed),
+                            Some(timestamp_at(policy.deadline)),
                         );
                         no_attempt(
                             Classified {
@@ -161,36 +163,36 @@ impl Explanation {
                             step,
                         )
                     }
-                    (None, _) => Course {
+                    (None, _) => FailurePath {
                         verifies: true,
-                        ..course(classify_unverified(rules, answer))
+                        ..failure_path(classify_unverified(rules, answer))
                     },
                 }
             }
         })
     }
 
-    fn in_words(&self, pipeline: &Pipeline) -> String {
+    fn to_text(&self, pipeline: &Pipeline) -> String {
         let mut lines = vec![format!("pipeline {}", pipeline.name)];
         let mut line = |name: &str, what: String| lines.push(format!("  {name:<12} {what}"));
         match self {
             Self::Plain(word, meaning) => line(word, (*meaning).to_owned()),
-            Self::Failed(course) => course.tell(pipeline, line),
+            Self::Failed(failure_path) => failure_path.write_lines(pipeline, line),
         }
         lines.join("\n")
     }
 
-    fn in_json(&self, pipeline: &Pipeline) -> Value {
-        let Course {
+    fn to_json(&self, pipeline: &Pipeline) -> Value {
+        let FailurePath {
             failure,
             verifies,
             in_place,
             steps,
         } = match self {
             Self::Plain(word, _) => return json!({ "name": pipeline.name, "outcome": word }),
-            Self::Failed(course) => course,
+            Self::Failed(failure_path) => failure_path,
         };
-        let steps = steps.iter().map(|Timed { attempt, at, step }| match step {
+        let steps = steps.iter().map(|TimedStep { attempt, at, step }| match step {
             Step::Tier { tier, wait } => {
                 let lane = pipeline.lane_label(Lane::Tier(*tier));
                 json!({ "attempt": attempt, "at": in_words(*at), "to": lane, "wait": in_words(*wait) })
@@ -212,16 +214,16 @@ impl Explanation {
     }
 }
 
-impl Course {
+impl FailurePath {
     fn of(policy: &Policy, question: &Question, failure: Classified) -> Self {
-        let (class, deadline) = (failure.verdict.class, Some(moment(policy.deadline)));
+        let (class, deadline) = (failure.verdict.class, Some(timestamp_at(policy.deadline)));
         let (mut at, mut steps) = (question.elapsed, Vec::new());
         let has_time = failure.retry_after.is_none()
             && route::fits_in_place(
                 &policy.in_place,
                 Duration::ZERO,
                 Duration::ZERO,
-                moment(at),
+                timestamp_at(at),
                 deadline,
             );
         let in_place =
@@ -230,8 +232,8 @@ impl Course {
                 Next::Over => None,
             });
         for attempt in question.attempt.. {
-            let step = route::after_attempt(policy, &failure, attempt, moment(at), deadline);
-            steps.push(Timed {
+            let step = route::after_attempt(policy, &failure, attempt, timestamp_at(at), deadline);
+            steps.push(TimedStep {
                 attempt: Some(attempt),
                 at,
                 step: step.clone(),
@@ -242,7 +244,7 @@ impl Course {
             }
             // A record is at least as old as its first attempt.
             if policy.failure.expires_after.is_some_and(|limit| at > limit) {
-                steps.push(Timed {
+                steps.push(TimedStep {
                     attempt: None,
                     at,
                     step: Step::DeadLetter(Reason::Expired),
@@ -258,11 +260,11 @@ impl Course {
         }
     }
 
-    fn tell(&self, pipeline: &Pipeline, mut line: impl FnMut(&str, String)) {
+    fn write_lines(&self, pipeline: &Pipeline, mut line: impl FnMut(&str, String)) {
         let (policy, Verdict { class, reason }) = (&pipeline.policy, &self.failure.verdict);
         line("class", format!("{class}, reason {reason}"));
         let rule = self.failure.rule.and_then(|place| {
-            let words = rule_in_words(policy, policy.failure.rules.get(place)?);
+            let words = describe_rule(policy, policy.failure.rules.get(place)?);
             Some(format!(
                 "{} ({}): {words}",
                 place + 1,
@@ -273,15 +275,20 @@ impl Course {
         if self.verifies {
             line(
                 "verify",
-                "before any further execution: applied ends it, only not-applied lets it run"
+                "before any further execution: applied completes the record, only not-applied allows another call"
                     .to_owned(),
             );
         }
-        let waits: Vec<_> = self.in_place.iter().copied().map(spoken).collect();
+        let waits: Vec<_> = self
+            .in_place
+            .iter()
+            .copied()
+            .map(format_all_units)
+            .collect();
         let again = format!(
             "again after up to {}, within {}",
             waits.join(", then "),
-            spoken(policy.in_place.budget)
+            format_all_units(policy.in_place.budget)
         );
         line(
             "in place",
@@ -291,7 +298,7 @@ impl Course {
                 again
             },
         );
-        for (number, Timed { attempt, at, step }) in (1..).zip(&self.steps) {
+        for (number, TimedStep { attempt, at, step }) in (1..).zip(&self.steps) {
             let label = attempt.map_or_else(
                 || "no attempt".to_owned(),
                 |attempt| format!("attempt {attempt}"),
@@ -301,22 +308,25 @@ impl Course {
                     format!(
                         "{}, waits {}",
                         pipeline.lane_label(Lane::Tier(*tier)),
-                        spoken(*wait)
+                        format_all_units(*wait)
                     )
                 }
                 Step::DeadLetter(reason) => format!("dead letter ({reason})"),
             };
-            if number < SHOWN || number == self.steps.len() {
-                line(&label, format!("at {} → {then}", spoken(*at)));
-            } else if number == SHOWN {
-                line("…", format!("{} more", self.steps.len() - SHOWN));
+            if number < MAX_ATTEMPTS_SHOWN || number == self.steps.len() {
+                line(&label, format!("at {} → {then}", format_all_units(*at)));
+            } else if number == MAX_ATTEMPTS_SHOWN {
+                line(
+                    "…",
+                    format!("{} more", self.steps.len() - MAX_ATTEMPTS_SHOWN),
+                );
             }
         }
     }
 }
 
-/// So long after the first attempt began.
-fn moment(elapsed: Duration) -> Timestamp {
+/// The timestamp `elapsed` after the first attempt began.
+fn timestamp_at(elapsed: Duration) -> Timestamp {
     Timestamp::from_millis(0).plus(elapsed)
 }
 

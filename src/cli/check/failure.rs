@@ -1,10 +1,10 @@
-//! What `redrive check` says of rules, verification, limits, due times and expiry.
+//! The `redrive check` output for rules, verification, limits, due times and expiry.
 
 use std::ops::RangeInclusive;
 
 use serde_json::{Map, Value, json};
 
-use crate::cli::check::shown_url;
+use crate::cli::check::redact_query;
 use redrive_core::class::{Class, ReasonName};
 use redrive_core::classify::classify;
 use redrive_core::limits::{ByShare, Fraction, Limits};
@@ -15,7 +15,7 @@ use redrive_core::rule::{Rule, Stage};
 use redrive_core::time::in_words;
 use redrive_topology::model::{HandlerSpec, Pipeline, PipelineSettings, Verify};
 
-/// Lines for people, each with its label.
+/// Labelled lines of text output.
 pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(String, String)> {
     let policy = &pipeline.policy;
     let rules = policy
@@ -27,7 +27,7 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
         .map(|((rule, line), number)| {
             (
                 format!("rule {number}"),
-                format!("{} ({})", rule_in_words(policy, rule), rule_place(*line)),
+                format!("{} ({})", describe_rule(policy, rule), rule_place(*line)),
             )
         });
     let Limits {
@@ -40,13 +40,13 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
     } = &policy.limits;
     let ByShare { new, retry, replay } = shares.0;
     let rate = rate.map(|rate| {
-        let whose = group.as_ref().map_or_else(
+        let scope = group.as_ref().map_or_else(
             || "all workers".to_owned(),
             |group| format!("group {group}"),
         );
         let site = (*site_share != Fraction::default())
             .then(|| format!(", {} of it at this site", percent(*site_share)));
-        format!("{rate} for {whose} together{}", site.unwrap_or_default())
+        format!("{rate} for {scope} together{}", site.unwrap_or_default())
     });
     let divides = rate.is_some() || *shares != Limits::default().shares;
     let breaker = breaker.map(|breaker| {
@@ -67,10 +67,10 @@ pub(super) fn lines(pipeline: &Pipeline, settings: &PipelineSettings) -> Vec<(St
     let others = [
         (
             "code",
-            code(pipeline).map(|place| format!("`{place}` of the answer")),
+            code(pipeline).map(|place| format!("`{place}` of the response")),
         ),
         ("unknown", Some(unknown(policy).to_owned())),
-        ("verify", pipeline.handler.verify().map(verify_in_words)),
+        ("verify", pipeline.handler.verify().map(describe_verify)),
         (
             "due",
             policy
@@ -139,7 +139,7 @@ pub(super) fn transient_statuses(pipeline: &Pipeline) -> Vec<u16> {
 }
 
 /// `status 429 or 503 → throttled, tiers 1m 10m`
-pub(super) fn rule_in_words(policy: &Policy, rule: &Rule) -> String {
+pub(super) fn describe_rule(policy: &Policy, rule: &Rule) -> String {
     let when = &rule.when;
     let any_of = |name, words: Vec<String>| {
         (!words.is_empty()).then(|| format!("{name} {}", words.join(" or ")))
@@ -168,7 +168,7 @@ pub(super) fn rule_in_words(policy: &Policy, rule: &Rule) -> String {
     format!("{} → {}{reason}{tiers}", parts.join(", "), rule.class)
 }
 
-pub(super) fn in_json(pipeline: &Pipeline) -> Value {
+pub(super) fn to_json(pipeline: &Pipeline) -> Value {
     let policy = &pipeline.policy;
     let rules = policy
         .failure
@@ -198,7 +198,7 @@ pub(super) fn in_json(pipeline: &Pipeline) -> Value {
         "code": code(pipeline),
         "unknown": unknown(policy),
         "verify": pipeline.handler.verify().map(|verify| json!({
-            "url": shown_url(&verify.url),
+            "url": redact_query(&verify.url),
             "method": verify.method.as_str(),
             "timeout": in_words(verify.timeout),
             "applied": verify.applied,
@@ -211,7 +211,7 @@ pub(super) fn in_json(pipeline: &Pipeline) -> Value {
     })
 }
 
-pub(super) fn limits_in_json(limits: &Limits) -> Value {
+pub(super) fn limits_to_json(limits: &Limits) -> Value {
     let ByShare { new, retry, replay } = limits.shares.0;
     json!({
         "rate": limits.rate.map(|rate| rate.to_string()),
@@ -228,7 +228,7 @@ pub(super) fn limits_in_json(limits: &Limits) -> Value {
     })
 }
 
-/// What is valid, and may not be what was meant.
+/// Warnings about settings that are valid but probably unintended.
 fn warnings(pipeline: &Pipeline) -> Vec<String> {
     let policy = &pipeline.policy;
     let mut warnings = Vec::new();
@@ -245,9 +245,9 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
              and the next owner then calls for the same key while it still runs; raise `drain` above `timeout`"
         ));
     }
-    let goes_by_origin =
+    let uses_default_id =
         policy.identity.operation_id.is_none() && policy.identity.event_id.is_none();
-    if goes_by_origin
+    if uses_default_id
         && pipeline
             .handler
             .verify()
@@ -283,14 +283,14 @@ fn warnings(pipeline: &Pipeline) -> Vec<String> {
         let repeated = repeated.collect::<Vec<_>>().join(", ");
         if !repeated.is_empty() {
             warnings.push(format!(
-                "work that may be done is repeated after {repeated}: unless the handler is idempotent, leave these class `unknown`"
+                "work that may already be done is repeated after {repeated}: unless the handler is idempotent, leave these class `unknown`"
             ));
         }
     }
     warnings
 }
 
-fn verify_in_words(
+fn describe_verify(
     Verify {
         url,
         method,
@@ -300,7 +300,7 @@ fn verify_in_words(
         pending,
     }: &Verify,
 ) -> String {
-    let (method, url, timeout) = (method.as_str(), shown_url(url), in_words(*timeout));
+    let (method, url, timeout) = (method.as_str(), redact_query(url), in_words(*timeout));
     format!(
         "{method} {url}, timeout {timeout}; applied {applied:?}, not-applied {not_applied:?}, pending {pending:?}"
     )

@@ -1,9 +1,9 @@
-//! What the entries of `dead-letter.mask` mean.
+//! Describes the entries of `dead-letter.mask`.
 
 use redrive_core::mask::Mask;
 
 /// One line for each entry, with its label.
-pub(super) fn in_words(mask: &Mask) -> impl Iterator<Item = (&'static str, String)> {
+pub(super) fn describe(mask: &Mask) -> impl Iterator<Item = (&'static str, String)> {
     let names = mask.headers.iter().map(|name| name.as_str()).map(|name| {
         if looks_like_a_pattern(name) {
             ("warning", format!("mask `{name}` is taken as one literal name; write one name or path per entry, without patterns"))
@@ -18,7 +18,8 @@ pub(super) fn in_words(mask: &Mask) -> impl Iterator<Item = (&'static str, Strin
     )
 }
 
-/// Whether a name is probably a glob, a regular expression or a list. `*` is supported only as a whole step.
+/// Whether a name is probably a glob, a regular expression or a list. `*` is supported only as a
+/// whole step.
 fn looks_like_a_pattern(name: &str) -> bool {
     name.contains([',', '\\', '{', '(', '|', '^', '?', '+'])
         || name
@@ -45,7 +46,7 @@ mod tests {
                 headers: names.map(HeaderName::new).to_vec(),
             };
             assert_eq!(
-                in_words(&mask).map(|(label, _)| label).collect::<Vec<_>>(),
+                describe(&mask).map(|(label, _)| label).collect::<Vec<_>>(),
                 [label; 4]
             );
         }

@@ -1,4 +1,4 @@
-//! What the order of a pipeline means, in words and in JSON.
+//! Describes a pipeline's ordering policy as text and JSON.
 
 use serde_json::{Value, json};
 
@@ -6,10 +6,10 @@ use redrive_core::policy::{
     Contiguous, Equal, First, Guard, Latest, OnExhausted, OrderKey, OrderPolicy, Source,
     TombstoneVersion,
 };
-use redrive_core::time::in_words as in_words_of_time;
+use redrive_core::time::in_words;
 
-/// What the order of a pipeline means; `None` where nothing but the key of a record is asked for.
-pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
+/// Describes the ordering policy. `None` for plain ordering by record key.
+pub(super) fn describe(order: &OrderPolicy) -> Option<String> {
     let key = match &order.key {
         OrderKey::Record => "by record key".to_owned(),
         OrderKey::Partition => "by partition".to_owned(),
@@ -19,7 +19,7 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
         None => "",
         Some(OnExhausted::Continue) => ", parked behind a record that waits in a tier",
         Some(OnExhausted::Follow) => {
-            ", parked behind a record that waits in a tier and dead with it"
+            ", parked behind a record that waits in a tier and dead-lettered with it"
         }
     };
     match &order.guard {
@@ -31,12 +31,12 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
             first,
             stale_output: _,
         }) => {
-            let version: Vec<_> = version.iter().map(source_in_words).collect();
+            let version: Vec<_> = version.iter().map(describe_source).collect();
             let first = match first {
                 First::Any => "any version".to_owned(),
                 First::At(first) => format!("version {first}"),
             };
-            let (version, gap) = (version.join(" or "), in_words_of_time(*gap_timeout));
+            let (version, gap) = (version.join(" or "), in_words(*gap_timeout));
             Some(format!(
                 "{key}, contiguous versions in {version} from {first} on, gaps wait {gap}"
             ))
@@ -47,15 +47,17 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
             tombstone,
             stale_output: _,
         }) => {
-            let version: Vec<_> = version.iter().map(source_in_words).collect();
+            let version: Vec<_> = version.iter().map(describe_source).collect();
             let equal = match equal {
-                Equal::Conflict => "another value under it is a dead letter",
-                Equal::Apply => "another value under it is handled",
-                Equal::Drop => "another value under it is dropped",
+                Equal::Conflict => "conflicting values are dead-lettered",
+                Equal::Apply => "conflicting values are handled",
+                Equal::Drop => "conflicting values are dropped",
             };
             let tombstone = match tombstone {
                 TombstoneVersion::DeadLetter => "",
-                TombstoneVersion::Next => ", a tombstone without one is the next",
+                TombstoneVersion::Next => {
+                    ", a tombstone without a version counts as the next version"
+                }
             };
             Some(format!(
                 "{key}, latest version in {}, {equal}{tombstone}{parks}",
@@ -65,49 +67,50 @@ pub(super) fn in_words(order: &OrderPolicy) -> Option<String> {
     }
 }
 
-/// When keys are forgotten, and what becomes of one that comes back.
-pub(super) fn forgetting(order: &OrderPolicy) -> Option<String> {
-    let after = in_words_of_time(order.forget_after?);
+/// Describes when key state expires and how a returning key is treated.
+pub(super) fn describe_expiry(order: &OrderPolicy) -> Option<String> {
+    let after = in_words(order.forget_after?);
     Some(format!(
         "a key {after} after its last effect; from then on it is a new key, and old versions count as new"
     ))
 }
 
-/// What is allowed, and right for few.
+/// Warns about `forget-after` with the contiguous guard, which is valid but rarely intended.
 pub(super) fn warning(order: &OrderPolicy) -> Option<String> {
-    let after = in_words_of_time(order.forget_after?);
+    let after = in_words(order.forget_after?);
     let Guard::Contiguous(rules) = &order.guard else {
         return None;
     };
     let then = match rules.first {
         First::Any => {
-            "starts a new count with whichever version comes first, and a gap before that is not seen"
+            "restarts at the first version that arrives, so an earlier gap goes undetected"
                 .to_owned()
         }
         First::At(first) => {
-            format!("waits for version {first} again, and its records become dead letters `version-gap`")
+            format!(
+                "waits for version {first} again, and its records become dead letters `version-gap`"
+            )
         }
     };
     Some(format!(
-        "a key that goes on after {after} {then}: keep `forget-after` only where keys end for good"
+        "a key that returns after {after} {then}: use `forget-after` only if keys never return"
     ))
 }
 
-pub(super) fn source_in_words(source: &Source) -> String {
+pub(super) fn describe_source(source: &Source) -> String {
     match source {
         Source::Header(name) => format!("header {}", name.as_str()),
         Source::Value(pointer) => format!("`{pointer}` of the value"),
     }
 }
 
-/// The order of a pipeline, for scripts.
-pub(super) fn in_json(order: &OrderPolicy) -> Value {
+pub(super) fn to_json(order: &OrderPolicy) -> Value {
     let key = match &order.key {
         OrderKey::Record => json!("record-key"),
         OrderKey::Partition => json!("partition"),
         OrderKey::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),
     };
-    let mut value = guard_in_json(&order.guard, key);
+    let mut value = guard_to_json(&order.guard, key);
     let on_exhausted = order.parks().map(|on_exhausted| match on_exhausted {
         OnExhausted::Continue => "continue",
         OnExhausted::Follow => "follow",
@@ -119,7 +122,7 @@ pub(super) fn in_json(order: &OrderPolicy) -> Value {
             table.insert("on_exhausted".to_owned(), json!(on_exhausted));
         }
         if let Some(after) = order.forget_after {
-            table.insert("forget_after".to_owned(), json!(in_words_of_time(after)));
+            table.insert("forget_after".to_owned(), json!(in_words(after)));
         }
         table.extend(warning(order).map(|warning| ("warning".to_owned(), json!(warning))));
         if order.holds() {
@@ -130,7 +133,7 @@ pub(super) fn in_json(order: &OrderPolicy) -> Value {
     value
 }
 
-fn guard_in_json(guard: &Guard, key: Value) -> Value {
+fn guard_to_json(guard: &Guard, key: Value) -> Value {
     match guard {
         Guard::None => json!({ "key": key, "guard": "none" }),
         Guard::Contiguous(Contiguous {
@@ -141,8 +144,8 @@ fn guard_in_json(guard: &Guard, key: Value) -> Value {
         }) => json!({
             "key": key,
             "guard": "contiguous",
-            "version": version.iter().map(source_in_json).collect::<Vec<_>>(),
-            "gap_timeout": in_words_of_time(*gap_timeout),
+            "version": version.iter().map(source_to_json).collect::<Vec<_>>(),
+            "gap_timeout": in_words(*gap_timeout),
             "first": match first {
                 First::Any => json!("any"),
                 First::At(first) => json!(first.0),
@@ -156,7 +159,7 @@ fn guard_in_json(guard: &Guard, key: Value) -> Value {
         }) => json!({
             "key": key,
             "guard": "latest",
-            "version": version.iter().map(source_in_json).collect::<Vec<_>>(),
+            "version": version.iter().map(source_to_json).collect::<Vec<_>>(),
             "equal": match equal {
                 Equal::Conflict => "conflict",
                 Equal::Apply => "apply",
@@ -170,7 +173,7 @@ fn guard_in_json(guard: &Guard, key: Value) -> Value {
     }
 }
 
-fn source_in_json(source: &Source) -> Value {
+fn source_to_json(source: &Source) -> Value {
     match source {
         Source::Header(name) => json!({ "header": name.as_str() }),
         Source::Value(pointer) => json!({ pointer.notation().as_str(): pointer.as_str() }),

@@ -1,4 +1,4 @@
-//! What `check` says of payloads.
+//! The payload section of `redrive check`.
 
 use std::path::Path;
 
@@ -12,7 +12,7 @@ use redrive_topology::model::{
     Body, Format, OutputSchema, Payload, Pipeline, SchemaRegistry, Topology,
 };
 
-/// The topology, if the schemas that stand in it can be read. No registry is asked.
+/// Validates the topology's inline schemas without contacting a registry.
 pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagnostics> {
     let name = file.display().to_string();
     let errors = topology
@@ -29,16 +29,16 @@ pub(super) fn checked(file: &Path, topology: Topology) -> Result<Topology, Diagn
     }
 }
 
-pub(super) fn registry_in_words(registry: &SchemaRegistry) -> String {
+pub(super) fn describe_registry(registry: &SchemaRegistry) -> String {
     let (urls, after) = (
         registry.urls.join(", "),
         time::in_words(registry.unknown_after),
     );
-    format!("schemas from {urls}; one that is unknown there is waited for {after}\n")
+    format!("schemas from {urls}; waits up to {after} for an unknown schema\n")
 }
 
-/// The lines of a pipeline, of what is not left as it is.
-pub(super) fn in_words(pipeline: &Pipeline) -> impl Iterator<Item = (&'static str, String)> {
+/// Labelled lines for the payload settings that differ from raw bytes.
+pub(super) fn describe(pipeline: &Pipeline) -> impl Iterator<Item = (&'static str, String)> {
     let Payload {
         decode_key,
         schemas,
@@ -72,7 +72,7 @@ pub(super) fn in_words(pipeline: &Pipeline) -> impl Iterator<Item = (&'static st
         .filter_map(|(name, what)| Some((name, what?)))
 }
 
-pub(super) fn in_json(
+pub(super) fn to_json(
     Payload {
         decode_key,
         schemas,

@@ -1,10 +1,10 @@
 use super::*;
 use redrive_topology::environment::Unreadable;
 
-/// One file, and one variable.
-struct Given(&'static str);
+/// An environment with one file and one variable.
+struct FakeEnvironment(&'static str);
 
-impl Environment for Given {
+impl Environment for FakeEnvironment {
     fn variable(&self, name: &str) -> Result<String, Unreadable> {
         let known = (name == "KAFKA_PASSWORD").then(|| "hunter2".to_owned());
         known.ok_or_else(|| Unreadable {
@@ -47,12 +47,12 @@ order = { key = { json = "/customer" }, co-partitioned = true, guard = "latest",
 retry = { tiers = ["1h"], last-tier-repeats = 100 }
 "#;
 
-fn checked(text: &'static str, output: Output) -> (Verdict, String, String) {
+fn checked(text: &'static str, output: Output) -> (CheckResult, String, String) {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let verdict = check(
         Path::new("shop.toml"),
         output,
-        &Given(text),
+        &FakeEnvironment(text),
         &mut stdout,
         &mut stderr,
     )
@@ -65,9 +65,9 @@ fn checked(text: &'static str, output: Output) -> (Verdict, String, String) {
 }
 
 #[test]
-fn a_topology_that_compiles_is_told_in_words() {
+fn a_valid_topology_is_summarized_as_text() {
     let (verdict, stdout, stderr) = checked(SHOP, Output::Text);
-    assert_eq!((verdict, stderr.as_str()), (Verdict::Fine, ""));
+    assert_eq!((verdict, stderr.as_str()), (CheckResult::Valid, ""));
     assert_eq!(
         stdout,
         "\
@@ -85,8 +85,8 @@ pipeline payments
   state        shop.payments.state, compacted
   output       payments.applied
   stale-output payments.stale
-  order        by record key, latest version in header rev or header at, another value under it is a dead letter
-  ladder       5s → 1m → 10m ×3, then dead letter (exhausted)
+  order        by record key, latest version in header rev or header at, conflicting values are dead-lettered
+  retries      5s → 1m → 10m ×3, then dead letter (exhausted)
   at most      6 attempts, 18 executions; 31m 5s of waiting, deadline 2h
   note         retries end after 31m 5s; `last-tier-repeats = \"until-deadline\"` continues them for 2h
   unknown      dead-letter
@@ -94,15 +94,15 @@ pipeline payments
 
 pipeline audit
   group        shop.audit, starts at the offsets of group old
-  handler      passthrough, 0 rules to fail
+  handler      passthrough, failure rules: 0
   source       audit
   decode       json
   retry.1h     shop.audit.retry.1h, kept 7d 1h
   dlq          shop.audit.dlq, kept 14d
   replay       shop.audit.replay, kept 7d
   state        shop.audit.state, compacted
-  order        by `/customer` of the value, latest version in `/v` of the value, another value under it is a dead letter
-  ladder       1h ×24, then dead letter (deadline)
+  order        by `/customer` of the value, latest version in `/v` of the value, conflicting values are dead-lettered
+  retries      1h ×24, then dead letter (deadline)
   at most      25 attempts, 25 executions; 1d of waiting, deadline 1d
   unknown      dead-letter
   crash-limit  5 starts without progress, then one record at a time
@@ -144,7 +144,7 @@ fn check_says_if_a_file_would_not_compile_as_edition_2() {
         .replace("\"2h\"", "\"20s\"")
         .leak();
     let (verdict, stdout, _) = checked(text, Output::Text);
-    assert_eq!(verdict, Verdict::Fine);
+    assert_eq!(verdict, CheckResult::Valid);
     assert!(
         stdout.contains("it would not compile, line 16: deadline `20s` is shorter"),
         "{stdout}"
@@ -158,40 +158,40 @@ fn check_says_if_a_file_would_not_compile_as_edition_2() {
 }
 
 #[test]
-fn a_topology_that_compiles_is_told_in_json_without_secrets() {
+fn a_valid_topology_is_printed_as_json_without_secrets() {
     let (verdict, stdout, _) = checked(SHOP, Output::Json);
-    let told: Value = serde_json::from_str(&stdout).unwrap();
-    assert_eq!(verdict, Verdict::Fine);
-    assert_eq!(told["valid"], true);
-    assert_eq!(told["properties"]["sasl.password"], "***");
+    let printed: Value = serde_json::from_str(&stdout).unwrap();
+    assert_eq!(verdict, CheckResult::Valid);
+    assert_eq!(printed["valid"], true);
+    assert_eq!(printed["properties"]["sasl.password"], "***");
     assert_eq!(
-        told["pipelines"][0]["lanes"][1],
+        printed["pipelines"][0]["lanes"][1],
         json!({ "lane": "retry.5s", "topic": "shop.payments.retry.5s", "delay": "5s", "retention": "604805s" })
     );
     assert_eq!(
-        told["pipelines"][0]["ladder"],
+        printed["pipelines"][0]["ladder"],
         json!({
             "waits": ["5s", "1m", "10m", "10m", "10m"], "attempts": 6, "executions": 18,
             "longest_wait": "1865s", "deadline": "2h", "ended_by": "exhausted",
         })
     );
     assert_eq!(
-        told["pipelines"][0]["order"],
+        printed["pipelines"][0]["order"],
         json!({
             "key": "record-key", "guard": "latest", "version": [{ "header": "rev" }, { "header": "at" }],
             "equal": "conflict", "tombstone_without_version": "dead-letter", "while_retrying": "overtake",
         })
     );
-    assert_eq!(told["pipelines"][0]["stale_output"], "payments.stale");
-    let order = &told["pipelines"][1]["order"];
+    assert_eq!(printed["pipelines"][0]["stale_output"], "payments.stale");
+    let order = &printed["pipelines"][1]["order"];
     assert_eq!(
         [&order["key"], &order["version"][0]],
         [&json!({ "json": "/customer" }), &json!({ "json": "/v" })]
     );
     assert_eq!(
         [
-            &told["pipelines"][0]["decode"],
-            &told["pipelines"][1]["decode"]
+            &printed["pipelines"][0]["decode"],
+            &printed["pipelines"][1]["decode"]
         ],
         ["bytes", "json"]
     );
@@ -201,29 +201,32 @@ fn a_topology_that_compiles_is_told_in_json_without_secrets() {
 #[test]
 fn problems_go_to_stderr_and_in_json_to_stdout_too() {
     let (verdict, stdout, stderr) = checked("app = 5", Output::Text);
-    assert_eq!((verdict, stdout.as_str()), (Verdict::Bad, ""));
+    assert_eq!((verdict, stdout.as_str()), (CheckResult::Invalid, ""));
     assert!(stderr.starts_with("error[missing-key]"), "{stderr}");
     assert!(stderr.ends_with("`shop.toml` has 3 problems\n"), "{stderr}");
 
     let (verdict, stdout, stderr) = checked("app = 5", Output::Json);
-    let told: Value = serde_json::from_str(&stdout).unwrap();
-    assert_eq!((verdict, &told["valid"]), (Verdict::Bad, &json!(false)));
-    assert_eq!(told["diagnostics"][2]["code"], "wrong-type");
+    let printed: Value = serde_json::from_str(&stdout).unwrap();
+    assert_eq!(
+        (verdict, &printed["valid"]),
+        (CheckResult::Invalid, &json!(false))
+    );
+    assert_eq!(printed["diagnostics"][2]["code"], "wrong-type");
     assert!(stderr.contains("error[wrong-type]"));
 }
 
 #[test]
-fn a_file_that_is_missing_is_a_problem_of_its_own() {
+fn a_missing_file_is_reported_as_unreadable() {
     let (mut stdout, mut stderr) = (Vec::new(), Vec::new());
     let verdict = check(
         Path::new("no.toml"),
         Output::Text,
-        &Given(""),
+        &FakeEnvironment(""),
         &mut stdout,
         &mut stderr,
     )
     .unwrap();
-    assert_eq!(verdict, Verdict::Bad);
+    assert_eq!(verdict, CheckResult::Invalid);
     assert!(
         String::from_utf8(stderr)
             .unwrap()
@@ -232,14 +235,17 @@ fn a_file_that_is_missing_is_a_problem_of_its_own() {
 }
 
 #[test]
-fn times_are_spoken_in_all_their_units() {
-    let spoken =
-        [0, 5, 1_000, 90_061_001, 86_400_000].map(|millis| spoken(Duration::from_millis(millis)));
-    assert_eq!(spoken, ["0ms", "5ms", "1s", "1d 1h 1m 1s 1ms", "1d"]);
+fn durations_are_formatted_with_all_units() {
+    let format_all_units = [0, 5, 1_000, 90_061_001, 86_400_000]
+        .map(|millis| format_all_units(Duration::from_millis(millis)));
+    assert_eq!(
+        format_all_units,
+        ["0ms", "5ms", "1s", "1d 1h 1m 1s 1ms", "1d"]
+    );
 }
 
 #[test]
-fn forgetting_is_told_with_a_warning_where_versions_are_counted() {
+fn forget_after_with_the_contiguous_guard_gets_a_warning() {
     const FORGETS: &str = r#"
 app = "shop"
 kafka.bootstrap = ["a:9092"]
@@ -254,19 +260,19 @@ order = { guard = "contiguous", version = { header = "rev" }, gap-timeout = "1m"
         (Output::Text, "forgets      a key 30d after"),
         (Output::Json, r#""forget_after": "30d""#),
     ] {
-        let mut told = Vec::new();
+        let mut printed = Vec::new();
         check(
             Path::new("shop.toml"),
             output,
-            &Given(FORGETS),
-            &mut told,
+            &FakeEnvironment(FORGETS),
+            &mut printed,
             &mut io::stderr(),
         )
         .unwrap();
-        let told = String::from_utf8(told).unwrap();
+        let printed = String::from_utf8(printed).unwrap();
         assert!(
-            told.contains(words) && told.contains("waits for version 1 again"),
-            "{told}"
+            printed.contains(words) && printed.contains("waits for version 1 again"),
+            "{printed}"
         );
     }
 }
@@ -292,13 +298,13 @@ bootstrap = ["a:9092"]
 "#;
 
 #[test]
-fn the_failure_policy_is_told_in_words_with_its_warnings() {
+fn the_failure_policy_is_printed_as_text_with_warnings() {
     let (_, stdout, stderr) = checked(RULED, Output::Text);
     let policy = "
   rule 1       status 429 or 503 → throttled, tiers 1m 10m (line 4)
   rule 2       code no funds or 51, header x-final: yes → permanent, reason declined (line 5)
   rule 3       stage response, sent true, status 5xx → transient (line 6)
-  code         `/code` of the answer
+  code         `/code` of the response
   unknown      verify
   verify       GET http://a/{operation-id}?***, timeout 5s; applied [200, 204], not-applied [404], pending [202]
   due          at the time in header deliver-at
@@ -319,9 +325,9 @@ fn the_failure_policy_is_told_in_words_with_its_warnings() {
 }
 
 #[test]
-fn the_failure_policy_is_told_in_json_without_secrets() {
+fn the_failure_policy_is_printed_as_json_without_secrets() {
     let (_, stdout, _) = checked(RULED, Output::Json);
-    let told: Value = serde_json::from_str(&stdout).unwrap();
+    let printed: Value = serde_json::from_str(&stdout).unwrap();
     for (place, expected) in [
         ("/failure/rules/0/tiers", json!(["1m", "10m"])),
         ("/failure/rules/1/header", json!({ "x-final": "yes" })),
@@ -337,7 +343,7 @@ fn the_failure_policy_is_told_in_json_without_secrets() {
         ),
     ] {
         assert_eq!(
-            told["pipelines"][0].pointer(place),
+            printed["pipelines"][0].pointer(place),
             Some(&expected),
             "{place}"
         );

@@ -18,15 +18,16 @@ use redrive_ops::dlq::filter::Terms;
 use redrive_ops::dlq::select::Shelf;
 use redrive_topology::duration;
 
-/// So many are named to people.
-const NAMED: usize = 20;
+/// Maximum number of records listed in text output.
+const MAX_LISTED: usize = 20;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ChangeArgs {
-    /// All of them: needed where there is no filter
+    /// Select everything. Required if no filter is given
     #[arg(long)]
     all: bool,
-    /// The claim-version that `show` has printed: it is refused where the case has changed since. Default: the one found now
+    /// Refuse the change if the case has changed since `show` printed this claim-version. Default:
+    /// the current one
     #[arg(long, value_name = "N")]
     claim_version: Option<u32>,
     #[command(flatten)]
@@ -37,7 +38,7 @@ pub(super) struct ChangeArgs {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ClaimArgs {
-    /// For how long; then they are open again
+    /// Duration of the claim. The cases reopen when it expires
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = lease)]
     lease: Duration,
     #[command(flatten)]
@@ -46,16 +47,17 @@ pub(super) struct ClaimArgs {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct CloseArgs {
-    /// failed, compensated, duplicate, stale, wont-fix or cancelled
+    /// Final state: failed, compensated, duplicate, stale, wont-fix or cancelled
     #[arg(long = "as", value_name = "STATE", value_parser = closed)]
     end: State,
-    /// Why, for whoever looks later
+    /// Reason for closing, stored with the case
     #[arg(long, value_parser = clap::builder::NonEmptyStringValueParser::new())]
     note: String,
-    /// Under `guard = "contiguous"`: count their versions as applied, so that later ones go on
+    /// With `guard = "contiguous"`: mark the cases' versions as applied, which releases later
+    /// versions
     #[arg(long, conflicts_with = "keep_blocked")]
     skip_version: bool,
-    /// Under `guard = "contiguous"`: let later versions go on waiting
+    /// With `guard = "contiguous"`: keep later versions blocked
     #[arg(long)]
     keep_blocked: bool,
     #[command(flatten)]
@@ -65,7 +67,7 @@ pub(super) struct CloseArgs {
 fn lease(text: &str) -> Result<Duration, &'static str> {
     Some(duration::read(text).map_err(duration::Flaw::cause)?)
         .filter(|lease| lease.as_secs() > 0)
-        .ok_or("it is no time from 1s, like 30m or 2d")
+        .ok_or("expected a duration of at least 1s, like 30m or 2d")
 }
 
 fn closed(word: &str) -> Result<State, &'static str> {
@@ -96,7 +98,7 @@ pub(super) fn close(args: &CloseArgs, counter: &Counter, out: &mut dyn Write) ->
     )
 }
 
-/// A change that ends no case.
+/// Runs a change that does not close a case.
 pub(super) fn plain(
     what: &Change,
     args: &ChangeArgs,
@@ -136,63 +138,67 @@ fn change(
     )
 }
 
-/// Nothing is done to all by accident.
+/// Requires a filter or `--all`, to prevent an accidental bulk change.
 pub(in crate::cli) fn needs_filter(is_missing: bool) -> Result<(), DlqError> {
     if is_missing {
         Err(DlqError::Input(
-            "there is no filter\nhint: name one, or say --all".to_owned(),
+            "no filter given\nhint: pass a filter, or --all".to_owned(),
         ))
     } else {
         Ok(())
     }
 }
 
-/// Asks, or without `yes` says what it would; `look` is the command that shows how things stand. Exit code 0 where all obey.
+/// Sends the requests, or prints a dry run without `yes`. `status_command` is the command that shows the
+/// current state. The exit code is 0 if all requests were applied.
 pub(in crate::cli) fn ask(
     action: &Action<'_>,
     wishes: &[Wish],
     yes: bool,
-    look: &str,
+    status_command: &str,
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
     if !yes {
         return if wishes.is_empty() {
-            Err(counter.nothing("record", look))
+            Err(counter.nothing("record", status_command))
         } else {
-            foretell(action, wishes, counter, out)
+            print_dry_run(action, wishes, counter, out)
         };
     }
     let responses = counter.office.ask(action, wishes)?;
-    let (obeyed, others): (Vec<&Response>, Vec<_>) =
+    let (applied, others): (Vec<&Response>, Vec<_>) =
         responses.iter().partition(|response| response.is_obeyed());
     if counter.is_json() {
         responses
             .iter()
             .try_for_each(|response| json_line(out, response))?;
     } else {
-        let told = |response: &&Response| {
+        let to_row = |response: &&Response| {
             vec![
                 response.subject.clone(),
                 format!("{}: {}", response.result, response.words),
             ]
         };
-        table::print(out, others.iter().chain(&obeyed).take(NAMED).map(told))?;
+        table::print(
+            out,
+            others.iter().chain(&applied).take(MAX_LISTED).map(to_row),
+        )?;
         writeln!(out, "{}: {}", action.what, counts(&tally(&responses)))?;
     }
     let queued = others.iter().filter(|response| response.result == QUEUED);
     match queued
-        .take(NAMED)
+        .take(MAX_LISTED)
         .map(|response| response.request.clone())
         .collect::<Vec<_>>()
     {
-        ids if ids.is_empty() => counter.next(out, look, &[])?,
+        ids if ids.is_empty() => counter.next(out, status_command, &[])?,
         ids => counter.next(out, "answer", &ids)?,
     }
     Ok(ExitCode::from(u8::from(!others.is_empty())))
 }
 
-fn foretell(
+fn print_dry_run(
     action: &Action<'_>,
     wishes: &[Wish],
     counter: &Counter,
@@ -205,9 +211,9 @@ fn foretell(
             .try_for_each(|wish| json_line(out, &line(wish)))?;
         return Ok(ExitCode::SUCCESS);
     }
-    let (free, hindered): (Vec<&Wish>, Vec<_>) =
+    let (free, blocked): (Vec<&Wish>, Vec<_>) =
         wishes.iter().partition(|wish| wish.obstacle.is_none());
-    let told = |wish: &&Wish| {
+    let to_row = |wish: &&Wish| {
         let why = wish
             .obstacle
             .as_ref()
@@ -217,13 +223,16 @@ fn foretell(
             .then(|| "and its version would count as applied".to_owned());
         vec![wish.subject.clone(), why.or(skips).unwrap_or_default()]
     };
-    table::print(out, hindered.iter().chain(&free).take(NAMED).map(told))?;
+    table::print(
+        out,
+        blocked.iter().chain(&free).take(MAX_LISTED).map(to_row),
+    )?;
     let (what, by) = (&action.what, &action.actor.by);
     writeln!(
         out,
-        "{what}: {} would be obeyed, {} refused  (by {by})",
+        "{what}: {} would be applied, {} refused  (by {by})",
         free.len(),
-        hindered.len()
+        blocked.len()
     )?;
     counter.until_yes(out, "--yes")
 }

@@ -21,26 +21,27 @@ use redrive_ops::dlq::group::{Group, Kind};
 use redrive_ops::dlq::select::{Page, Shelf};
 use redrive_ops::dlq::view::{Line, Shown, Sight};
 
-/// Where dead letters are looked for.
+/// Selects the topic to read dead letters from.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Another system")]
 pub(in crate::cli) struct ShelfArgs {
-    /// Read this topic of another system in place of the pipeline's own
+    /// Read another system's dead letter topic instead of the pipeline's own
     #[arg(long)]
     topic: Option<String>,
-    /// spring, connect, streams, share-group, karafka or wolverine. Default: what the headers of each record show
+    /// Header format: spring, connect, streams, share-group, karafka or wolverine. Default: detect
+    /// it for each record
     #[arg(long = "as", value_name = "SYSTEM", requires = "topic")]
     system: Option<System>,
 }
 
-/// How much of a record is shown.
+/// Selects the redaction level.
 #[derive(Debug, clap::Args)]
 #[command(next_help_heading = "Values")]
 pub(in crate::cli) struct SightArgs {
-    /// Show values and headers, but for what `dead-letter.mask` names
+    /// Show values and headers, except those masked by `dead-letter.mask`
     #[arg(long)]
     show_values: bool,
-    /// Show that too. It is noted in the audit
+    /// Also show masked data. This is recorded in the audit log
     #[arg(long)]
     unmask: bool,
     #[command(flatten)]
@@ -59,7 +60,7 @@ pub(super) struct FindArgs {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
-    /// So many rows
+    /// Maximum number of rows
     #[arg(long, value_name = "N", default_value_t = 50, value_parser = clap::value_parser!(u16).range(1..=10_000))]
     limit: u16,
     #[command(flatten)]
@@ -68,7 +69,7 @@ pub(super) struct ListArgs {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct GroupsArgs {
-    /// So many groups of each kind
+    /// Maximum number of groups of each kind
     #[arg(long, value_name = "N", default_value_t = 10)]
     limit: usize,
     #[command(flatten)]
@@ -84,7 +85,7 @@ impl ShelfArgs {
         })
     }
 
-    /// A case with these flags, as the words of a command.
+    /// The case ID followed by these flags, as command arguments.
     fn with(&self, case: &str) -> Vec<String> {
         let topic = self.topic.iter().map(|topic| format!("--topic={topic}"));
         let system = self
@@ -97,14 +98,14 @@ impl ShelfArgs {
             .collect()
     }
 
-    /// The topic, where it is that of another system.
+    /// The topic, if it belongs to another system.
     pub(super) fn foreign(&self) -> Option<&str> {
         self.topic.as_deref()
     }
 }
 
 impl SightArgs {
-    /// What may be seen of the records that these words name.
+    /// Returns the redaction level. Unmasking writes an audit entry with `filter`.
     pub(in crate::cli) fn sight(&self, counter: &Counter, filter: Vec<String>) -> Result<Sight> {
         if !self.unmask {
             return Ok(if self.show_values {
@@ -139,7 +140,7 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
     } else {
         terms.since.clone()
     };
-    // A group is listed with the states that it was counted with.
+    // List a group with the same states that `groups` counted.
     let states = if terms.group.is_empty() {
         &[State::Open]
     } else {
@@ -174,7 +175,7 @@ pub(super) fn list(args: &ListArgs, counter: &Counter, out: &mut dyn Write) -> R
     if counter.is_json() {
         lines.iter().try_for_each(|line| json_line(out, line))?;
     } else if lines.is_empty() {
-        writeln!(out, "no case of the last 24 hours is open")?;
+        writeln!(out, "no open cases in the last 24 hours")?;
     } else {
         let head = [row(&["CASE", "AGE", "STATE"]), record_head(sight)].concat();
         table::print(
@@ -264,14 +265,14 @@ pub(super) fn groups(
         .office
         .groups(&shelf.shelf(), &terms.read(AWAITING, counter.office.now())?)?;
     if groups.total == 0 && !terms.is_empty() {
-        return Err(counter.no_case(terms, "awaits a person"));
+        return Err(counter.no_case(terms, "is unresolved"));
     }
     if counter.is_json() {
         counter.json_result(out, &groups)?;
         return Ok(ExitCode::SUCCESS);
     }
     let which = if terms.is_empty() {
-        "await a person"
+        "are unresolved"
     } else {
         "match"
     };
@@ -352,7 +353,7 @@ pub(super) fn export(args: &FindArgs, counter: &Counter, out: &mut dyn Write) ->
     })?;
     written.and_then(|()| out.flush())?;
     if all == 0 {
-        return Err(counter.no_case(&terms, "awaits a person"));
+        return Err(counter.no_case(&terms, "is unresolved"));
     }
     talk(format_args!("{all} dead letters"));
     if partial > 0 {
@@ -362,7 +363,7 @@ pub(super) fn export(args: &FindArgs, counter: &Counter, out: &mut dyn Write) ->
             "--unmask"
         };
         talk(format_args!(
-            "warning: parts of {partial} are not shown, so `import` does not take them\nhint: {flag}"
+            "warning: {partial} of them are redacted, so `import` will reject them\nhint: {flag}"
         ));
     }
     Ok(ExitCode::SUCCESS)

@@ -23,7 +23,7 @@ use redrive_ops::dlq::select::Shelf;
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportArgs {
-    /// What `export --show-values` has printed; `-` is standard input
+    /// File with the output of `export --show-values`, or `-` for standard input
     #[arg(value_name = "NDJSON")]
     lines: PathBuf,
     #[command(flatten)]
@@ -32,9 +32,10 @@ pub(super) struct ImportArgs {
 
 #[derive(Debug, clap::Args)]
 pub(super) struct ImportFromArgs {
-    /// The dead letter topic of the other system. It is only read
+    /// The other system's dead letter topic. It is not modified
     topic: String,
-    /// spring, connect, streams, share-group, karafka or wolverine. Default: what the headers of each record show
+    /// Header format: spring, connect, streams, share-group, karafka or wolverine. Default: detect
+    /// it for each record
     #[arg(long = "as", value_name = "SYSTEM")]
     system: Option<System>,
     #[command(flatten)]
@@ -51,11 +52,11 @@ pub(super) fn from_file(
     let path = &args.lines;
     let unreadable =
         |error| DlqError::Input(format!("`{}` cannot be read: {error}", path.display()));
-    // It is read twice, and a pipe only once.
+    // The input is read twice, so a pipe has to be buffered.
     let kept = match path.to_str() {
-        Some("-") => Some(whole(io::stdin().lock())?),
+        Some("-") => Some(buffer_stream(io::stdin().lock())?),
         _ if path.is_file() => None,
-        _ => Some(whole(BufReader::new(
+        _ => Some(buffer_stream(BufReader::new(
             File::open(path).map_err(unreadable)?,
         ))?),
     };
@@ -74,12 +75,12 @@ pub(super) fn from_file(
     )
 }
 
-/// Keeps a stream in memory, but no further than its first bad line.
-fn whole(reader: impl BufRead) -> Result<Bytes, DlqError> {
+/// Buffers a stream in memory. Fails at the first invalid line.
+fn buffer_stream(reader: impl BufRead) -> Result<Bytes, DlqError> {
     let (mut kept, mut lines) = (String::new(), 0);
     for entry in file::entries(reader) {
         let file::Entry { number, text, .. } = entry?;
-        // Blank lines count in later messages.
+        // Keep blank lines so that later errors have the right line numbers.
         kept.extend((lines + 1..number).map(|_| '\n'));
         kept.push_str(&text);
         lines = number;
@@ -153,7 +154,7 @@ fn import(
     }
     if done.results.contains_key("queued") {
         talk(format_args!(
-            "queued: no worker is running; one that starts makes them dead letters"
+            "queued: no worker is running; the next worker to start completes the import"
         ));
     }
     counter.next(out, "dlq groups", &[])?;

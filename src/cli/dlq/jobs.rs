@@ -17,42 +17,42 @@ use redrive_ops::dlq::replay::plan::why_in_words;
 
 #[derive(Debug, Subcommand)]
 pub(super) enum JobsCommand {
-    /// List replays, edits and resends, the newest first
+    /// List replay, edit and resend jobs, newest first
     Ls {
-        /// The pipeline, as with --pipeline
+        /// Pipeline name (same as --pipeline)
         #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
         pipeline_name: Option<String>,
-        /// So many rows
+        /// Maximum number of rows
         #[arg(long, value_name = "N", default_value_t = 50)]
         limit: usize,
     },
-    /// Show the report of one. Exit code 1 where it has ended otherwise than expected
+    /// Show a job's report. Exits with 1 if the job ended with an unexpected result
     Show {
-        /// The job
+        /// Job ID
         id: ReplayId,
     },
-    /// Let it send nothing until it is resumed. Acts at once
+    /// Pause a job. Takes effect without --yes
     Pause(SteerArgs),
-    /// Lift a pause. Acts at once
+    /// Resume a paused job. Takes effect without --yes
     Resume(SteerArgs),
-    /// End it for good; what was sent is not undone. Acts at once
+    /// Cancel a job permanently. Records already sent are not recalled. Takes effect without --yes
     Cancel(SteerArgs),
-    /// Give it another rate. Acts at once
+    /// Change a job's rate. Takes effect without --yes
     Rate {
         #[command(flatten)]
         job: SteerArgs,
-        /// Like 20/s or 100/5m
+        /// New rate, e.g. 20/s or 100/5m
         rate: String,
     },
 }
 
 #[derive(Debug, clap::Args)]
 pub(super) struct SteerArgs {
-    /// The job
+    /// Job ID
     id: ReplayId,
     #[command(flatten)]
     who: Who,
-    /// Not needed; whoever is used to it must not lose time
+    /// Ignored. Accepted so that a habitual --yes does not fail an urgent command
     #[arg(long = "yes", hide = true)]
     _yes: bool,
 }
@@ -133,7 +133,7 @@ fn list(limit: usize, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode
     Ok(ExitCode::SUCCESS)
 }
 
-/// Says what a job has sent and what not, and what has become of it.
+/// Prints a job's progress and results.
 pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::Result<()> {
     if counter.is_json() {
         return json_line(out, job);
@@ -160,7 +160,10 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
     let mut all = vec![
         (
             "job",
-            Some(format!("{id}, begun {} by {by}{ticket}", time(job.started))),
+            Some(format!(
+                "{id}, started {} by {by}{ticket}",
+                time(job.started)
+            )),
         ),
         ("state", Some(format!("{}{why}", state.as_str()))),
         (
@@ -173,7 +176,7 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
         ("sent", Some(format!("{sent} of {planned}"))),
         ("results", Some(counts(&job.results))),
         (
-            "under way",
+            "in flight",
             Some(job.under_way())
                 .filter(|count| *count > 0)
                 .map(|count| count.to_string()),
@@ -197,7 +200,7 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
     all.extend(
         job.troubles
             .iter()
-            .map(|trouble| ("trouble", Some(trouble.clone()))),
+            .map(|trouble| ("problem", Some(trouble.clone()))),
     );
     all.extend(
         job.differences
@@ -212,7 +215,7 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
             .expect
             .as_ref()
             .filter(|_| is_as_expected)
-            .map(|expect| format!("{expect}: so it is")),
+            .map(|expect| format!("{expect}: met")),
     ));
     facts(out, all)?;
     let next = match state {
@@ -224,7 +227,7 @@ pub(super) fn report(job: &Job, counter: &Counter, out: &mut dyn Write) -> io::R
     counter.next(out, &next, &[])
 }
 
-/// Records per second, for people.
+/// Formats a rate given in records per second.
 pub(super) fn rate(rate: Option<f64>) -> String {
     let Some(rate) = rate else {
         return "as fast as they are handled".to_owned();

@@ -1,4 +1,4 @@
-//! `redrive dlq replay`, `redrive dlq edit` and `redrive resend`: the dry run, and the job with its progress.
+//! `redrive dlq replay`, `redrive dlq edit` and `redrive resend`: dry runs, jobs and progress.
 
 use std::io::{self, IsTerminal, Write};
 use std::ops::ControlFlow;
@@ -32,20 +32,20 @@ use redrive_ops::dlq::replay::{Kind, Options, Order, draw_id};
 use redrive_ops::dlq::select::Shelf;
 use redrive_topology::model::Topology;
 
-/// What `--yes` must say where versions are forced.
+/// The value of `--yes` that `--force-version` requires.
 const FORCED: &str = "force-version";
 
-/// What all three take.
+/// Flags shared by `replay`, `edit` and `resend`.
 #[derive(Debug, clap::Args)]
 struct JobArgs {
     #[command(flatten)]
     options: Options,
-    /// The name of the job. Where there is one of that name, it goes on where it was
+    /// Job ID. An existing job with this ID resumes where it stopped
     #[arg(long, value_name = "ID")]
     replay_id: Option<ReplayId>,
     #[command(flatten)]
     who: Who,
-    /// Do it; a new job needs --ticket
+    /// Run the job (the default is a dry run). A new job requires --ticket
     #[arg(long, value_name = "WHAT", num_args = 0..=1, require_equals = true, default_missing_value = "it",
         value_parser = ["it", FORCED], hide_possible_values = true)]
     yes: Option<String>,
@@ -62,47 +62,48 @@ pub(super) struct ReplayArgs {
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
 pub(super) struct EditArgs {
-    /// The pipeline, as with --pipeline
+    /// Pipeline name (same as --pipeline)
     #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
     pub(super) pipeline_name: Option<String>,
-    /// The case, like 'orders/3/17#1'
+    /// Case ID, e.g. 'orders/3/17#1'
     case: String,
-    /// The file with the corrected value, byte for byte
+    /// File with the corrected value, which is sent byte for byte
     #[arg(long, value_name = "FILE")]
     value: PathBuf,
     #[command(flatten)]
     job: JobArgs,
 }
 
-/// Send a range of the source through this pipeline again; its offsets and other groups are left alone. A dry run until --yes
-/// is given
+/// Reprocess a range of the source topic in this pipeline. Committed offsets and other consumer
+/// groups are not affected. Dry run without --yes
 #[derive(Debug, clap::Args)]
 pub(crate) struct ResendArgs {
-    /// The pipeline; may be left out where there is one
+    /// Pipeline name. Optional if the topology has only one pipeline
     pipeline: Option<String>,
-    /// The same as the positional argument
+    /// Pipeline name (same as the positional argument)
     #[arg(
         long = "pipeline",
         value_name = "PIPELINE",
         conflicts_with = "pipeline"
     )]
     pipeline_flag: Option<String>,
-    /// TOPIC/PARTITION/FROM-TO, without TO itself
+    /// Offset range as TOPIC/PARTITION/FROM-TO (TO is exclusive)
     #[arg(long)]
     origin: Option<String>,
-    /// Written then or later: so long ago, like 2h, or a time like '2026-05-01 03:00' (UTC unless it has an offset)
+    /// Only records written at or after this age (2h) or time ('2026-05-01 03:00', UTC unless it
+    /// has an offset)
     #[arg(long, value_name = "TIME")]
     since: Option<String>,
-    /// Written before then
+    /// Only records written before this age or time
     #[arg(long, value_name = "TIME")]
     until: Option<String>,
-    /// Only those with this key; a binary one as base64:AP8B
+    /// Only records with this key. Write a binary key as base64:AP8B
     #[arg(long)]
     key: Option<String>,
-    /// Only those with a header of this value; may be repeated
+    /// Only records with this header value. May be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     header: Vec<String>,
-    /// How to print
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
     #[command(flatten)]
@@ -114,7 +115,7 @@ pub(super) fn replay(
     counter: &Counter,
     out: &mut dyn Write,
 ) -> Result<ExitCode> {
-    args.job.carry_out(
+    args.job.execute(
         Order {
             filter: counter.terms(&Shelf::Own, &args.terms)?,
             ..Order::default()
@@ -137,7 +138,7 @@ pub(super) fn edit(args: &EditArgs, counter: &Counter, out: &mut dyn Write) -> R
         ..Terms::default()
     };
     let filter = counter.office.with_case_numbers(&Shelf::Own, &filter)?;
-    args.job.carry_out(
+    args.job.execute(
         Order {
             kind: Kind::Edit,
             filter,
@@ -172,7 +173,7 @@ pub(crate) fn resend(
         header: args.header.clone(),
         ..Terms::default()
     };
-    let done = args.job.carry_out(
+    let done = args.job.execute(
         Order {
             kind: Kind::Resend,
             filter,
@@ -186,7 +187,7 @@ pub(crate) fn resend(
 }
 
 impl JobArgs {
-    fn carry_out(&self, order: Order, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
+    fn execute(&self, order: Order, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
         let (office, actor) = (&counter.office, &self.who.asking()?.0);
         let order = Order {
             options: self.options.clone(),
@@ -206,7 +207,7 @@ impl JobArgs {
                 filter: order.filter.words(),
             };
             let why = format!(
-                "--force-version lets old records overwrite newer state\nhint: --yes={FORCED} says that you know"
+                "--force-version lets old records overwrite newer state\nhint: --yes={FORCED} confirms this"
             );
             return Err(office.refuse(&action, &why).into());
         }
@@ -217,10 +218,10 @@ impl JobArgs {
             "job {id}: {} to send",
             planned.saturating_sub(*sent)
         ));
-        let go_on = counter.command(&format!("dlq replay --replay-id {id} --yes"), &[]);
-        let job = runner.run(watcher(counter)?);
+        let resume_command = counter.command(&format!("dlq replay --replay-id {id} --yes"), &[]);
+        let job = runner.run(progress_callback(counter)?);
         let job = job.with_context(|| {
-            format!("job `{id}` has not ended\nhint: nothing is lost or sent twice by `{go_on}`")
+            format!("job `{id}` did not finish\nhint: resume it with `{resume_command}`; nothing is lost or sent twice")
         })?;
         jobs::report(&job, counter, out)?;
         Ok(ExitCode::from(u8::from(!job.is_success())))
@@ -246,11 +247,11 @@ impl JobArgs {
         if counter.is_json() {
             counter.json_result(out, &preview)?;
         } else if preview.matched > 0 {
-            foretell(&preview, out)?;
+            print_preview(&preview, out)?;
             if order.kind == Kind::Resend && !counter.office.pipeline().policy.order.is_guarded() {
                 writeln!(
                     out,
-                    "there is no guard: every one is handled again, also if it was done"
+                    "the pipeline has no guard: every record is handled again, even if it already succeeded"
                 )?;
             }
         }
@@ -271,7 +272,7 @@ impl JobArgs {
     }
 }
 
-fn foretell(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
+fn print_preview(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
     let Preview {
         matched,
         to_send,
@@ -292,7 +293,10 @@ fn foretell(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
             .iter()
             .map(|(name, count)| ("", Some(format!("{count} {name}")))),
     );
-    all.push(("would be", (!foreseen.is_empty()).then(|| counts(foreseen))));
+    all.push((
+        "predicted",
+        (!foreseen.is_empty()).then(|| counts(foreseen)),
+    ));
     all.push(("replayed before", Some(replayed_before.to_string())));
     for (why, count) in left_out {
         all.push(("left out", Some(format!("{count}: {}", why_in_words(why)))));
@@ -313,19 +317,20 @@ fn foretell(preview: &Preview, out: &mut dyn Write) -> io::Result<()> {
     facts(out, all)
 }
 
-/// Tells of a job now and then, and has had enough at SIGINT or SIGTERM; the second ends the process at once.
-fn watcher(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>> {
-    let enough = Arc::new(AtomicBool::new(false));
+/// Returns a callback that prints progress periodically and stops the job on SIGINT or SIGTERM. A
+/// second signal exits immediately.
+fn progress_callback(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>> {
+    let stop_requested = Arc::new(AtomicBool::new(false));
     for signal in [SIGINT, SIGTERM] {
-        flag::register_conditional_shutdown(signal, 1, Arc::clone(&enough))?;
-        flag::register(signal, Arc::clone(&enough))?;
+        flag::register_conditional_shutdown(signal, 1, Arc::clone(&stop_requested))?;
+        flag::register(signal, Arc::clone(&stop_requested))?;
     }
     let every = Duration::from_secs(if io::stderr().is_terminal() { 1 } else { 5 });
-    let (mut told, mut words) = (counter.office.now(), String::new());
-    let mut changed = told;
+    let (mut last_printed, mut words) = (counter.office.now(), String::new());
+    let mut changed = last_printed;
     Ok(move |job: &Job| {
         let now = counter.office.now();
-        if now.since(told) >= every {
+        if now.since(last_printed) >= every {
             let Job {
                 state,
                 sent,
@@ -334,7 +339,7 @@ fn watcher(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>>
                 ..
             } = job;
             let line = format!(
-                "{}: {sent} of {planned} sent, {} under way; ended: {}",
+                "{}: {sent} of {planned} sent, {} in flight; finished: {}",
                 state.as_str(),
                 job.under_way(),
                 counts(results)
@@ -346,12 +351,12 @@ fn watcher(counter: &Counter) -> io::Result<impl FnMut(&Job) -> ControlFlow<()>>
                 && (PATIENCE..PATIENCE + every).contains(&now.since(changed))
             {
                 talk(format_args!(
-                    "no result comes: they wait in a tier, no worker takes them, or they were deleted; `redrive lag` says which"
+                    "no new results: the records are waiting in a tier, have no worker, or were deleted; check `redrive lag`"
                 ));
             }
-            told = now;
+            last_printed = now;
         }
-        if enough.load(Ordering::Relaxed) {
+        if stop_requested.load(Ordering::Relaxed) {
             ControlFlow::Break(())
         } else {
             ControlFlow::Continue(())

@@ -1,4 +1,4 @@
-//! `redrive dlq show`: one case with the whole way of its record.
+//! `redrive dlq show`: one case with its record's history.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -15,10 +15,10 @@ use redrive_ops::dlq::view::{Line, Shown, Sight};
 #[derive(Debug, clap::Args)]
 #[command(allow_missing_positional = true)]
 pub(super) struct ShowArgs {
-    /// The pipeline, as with --pipeline
+    /// Pipeline name (same as --pipeline)
     #[arg(value_name = "PIPELINE", value_parser = pipeline_name)]
     pub(super) pipeline_name: Option<String>,
-    /// The case, like 'orders/3/17#1', or orders/3/17 if that record has one case
+    /// Case ID, e.g. 'orders/3/17#1', or orders/3/17 if that record has only one case
     case: String,
     #[command(flatten)]
     shelf: ShelfArgs,
@@ -26,7 +26,7 @@ pub(super) struct ShowArgs {
     sight: SightArgs,
 }
 
-/// A name, and what is known under it.
+/// A label and its value, if known.
 pub(in crate::cli) type Fact = (&'static str, Option<String>);
 
 pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Result<ExitCode> {
@@ -101,7 +101,7 @@ pub(super) fn run(args: &ShowArgs, counter: &Counter, out: &mut dyn Write) -> Re
     Ok(ExitCode::SUCCESS)
 }
 
-/// What a record says of itself; `applied` is the version that its key has now.
+/// The fields of a record. `applied` is its key's current version.
 pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> {
     let applied = applied
         .map(|version| format!("; {version} is applied now"))
@@ -126,7 +126,7 @@ pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> 
         ),
         ("schema id", line.schema_id.map(|id| id.to_string())),
         (
-            "stands at",
+            "location",
             Some(format!("{}, since {}", line.place, time(line.at))),
         ),
         (
@@ -162,7 +162,7 @@ pub(in crate::cli) fn of_record(line: &Line, applied: Option<i64>) -> Vec<Fact> 
     facts
 }
 
-/// Prints those that are known.
+/// Prints the fields that have a value.
 pub(in crate::cli) fn facts(
     out: &mut dyn Write,
     facts: impl IntoIterator<Item = Fact>,

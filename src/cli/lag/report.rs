@@ -1,4 +1,5 @@
-//! What `redrive lag` and `redrive status` share: the report, its JSON, the exit code and the next command.
+//! Shared by `redrive lag` and `redrive status`: the report, its JSON, the exit code and the next
+//! command.
 
 use std::cmp::Reverse;
 use std::io::{self, IsTerminal, Write};
@@ -20,31 +21,31 @@ use redrive_ops::lag::report::{Incident, Lag, PipelineLag, RecentFailure};
 use redrive_ops::lag::state::{State, span};
 use redrive_topology::model::{Pipeline, Topology};
 
-/// What to look at, and how.
+/// Flags shared by `lag` and `status`.
 #[derive(Debug, clap::Args)]
 pub(crate) struct SurveyArgs {
-    /// The pipeline; all where it is left out
+    /// Pipeline name. Default: all pipelines
     #[arg(value_name = "PIPELINE")]
     pub(crate) pipeline: Option<String>,
-    /// Show it anew every few seconds; as JSON, one line each time
+    /// Refresh every few seconds. With JSON output, print one line per refresh
     #[arg(long)]
     watch: bool,
     /// Also exit with code 1 if most calls fail or dead letters are open
     #[arg(long, conflicts_with = "watch")]
     strict: bool,
-    /// How to print
+    /// Output format
     #[arg(long, value_enum, default_value_t = Output::Text)]
     output: Output,
 }
 
 #[derive(Serialize)]
-struct Listed<'a> {
+struct LagJson<'a> {
     #[serde(flatten)]
     lag: &'a Lag,
     next: &'a str,
 }
 
-/// One report after another, each when it is time.
+/// Yields a report at each refresh interval.
 pub(crate) fn reports(
     topology: &Topology,
     pipelines: &[Pipeline],
@@ -82,9 +83,9 @@ pub(crate) fn show(
         let step = &url_to_check(worst)
             .map_or_else(|| next.clone(), |url| format!("check the handler at {url}"));
         let text = match (args.output, args.watch) {
-            (Output::Json, true) => serde_json::to_string(&Listed { lag: &lag, next })?,
-            (Output::Json, false) => serde_json::to_string_pretty(&Listed { lag: &lag, next })?,
-            (Output::Text, false) => in_text(&lag, &lines, step),
+            (Output::Json, true) => serde_json::to_string(&LagJson { lag: &lag, next })?,
+            (Output::Json, false) => serde_json::to_string_pretty(&LagJson { lag: &lag, next })?,
+            (Output::Text, false) => to_text(&lag, &lines, step),
             (Output::Text, true) => {
                 let clear = if io::stdout().is_terminal() {
                     "\x1b[H\x1b[2J"
@@ -94,7 +95,7 @@ pub(crate) fn show(
                 format!(
                     "{clear}{}\n{}\n",
                     Timestamp::from_millis(worst.at).to_rfc3339(),
-                    in_text(&lag, &lines, step)
+                    to_text(&lag, &lines, step)
                 )
             }
         };
@@ -110,12 +111,12 @@ pub(crate) fn show(
     Ok(ExitCode::SUCCESS)
 }
 
-/// A line with a word before it.
+/// Formats a line with an aligned label.
 pub(crate) fn labelled(label: &str, text: &str) -> String {
     format!("{label:<10} {text}")
 }
 
-fn in_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -> String {
+fn to_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -> String {
     let mut all = Vec::new();
     for it in &lag.pipelines {
         for (index, (label, reason)) in conditions(it).into_iter().enumerate() {
@@ -129,7 +130,7 @@ fn in_text(lag: &Lag, lines: impl Fn(&PipelineLag) -> Vec<String>, next: &str) -
         all.push(String::new());
     }
     all.push(format!("next: {next}"));
-    // Whoever may write bulletins is not to move the cursor.
+    // Heartbeats are untrusted input: replace terminal control characters.
     all.iter()
         .map(|line| line.replace(char::is_control, " "))
         .collect::<Vec<_>>()
@@ -161,7 +162,8 @@ fn url_to_check(lag: &PipelineLag) -> Option<&str> {
         .as_deref()
 }
 
-/// The label and reason of each state and of the incident, most urgent first. An incident replaces `OK` and `WAITING`.
+/// The label and reason of each state and of the incident, most urgent first. An incident replaces
+/// `OK` and `WAITING`.
 fn conditions(lag: &PipelineLag) -> Vec<(&str, &str)> {
     let states = lag
         .findings

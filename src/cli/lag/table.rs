@@ -1,4 +1,4 @@
-//! The lanes of a pipeline as a table for people.
+//! Formats a pipeline's lanes as a text table.
 
 use crate::cli::context::counts;
 use crate::cli::lag::report::labelled;
@@ -18,15 +18,15 @@ const HEAD: [&str; 9] = [
     "",
 ];
 
-/// What gets a row.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(in crate::cli) enum Rows {
     Lanes,
-    /// Also each partition that has anything left.
+    /// Lanes, and each partition that has lag.
     Partitions,
 }
 
-/// The table, what is held, the cases that await a person, and the forecast; nothing where the brokers could not be asked.
+/// Formats the table, held records, unresolved cases and the forecast. Empty if the brokers were
+/// unreachable.
 pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
     let mut rows = Vec::from_iter(lag.total.map(|_| HEAD.map(str::to_owned)));
     for lane in &lag.lanes {
@@ -98,15 +98,15 @@ pub(in crate::cli) fn lines(lag: &PipelineLag, shown: Rows) -> Vec<String> {
             "not known until every task has a worker; `redrive dlq groups` counts them",
         ));
     }
-    lines.extend(
-        lag.forecast
-            .map(|forecast| labelled("forecast", &pace(forecast, lag.nothing_succeeds))),
-    );
+    lines
+        .extend(lag.forecast.map(|forecast| {
+            labelled("forecast", &format_forecast(forecast, lag.nothing_succeeds))
+        }));
     lines
 }
 
 fn row(name: String, it: &Numbers, note: Option<String>) -> [String; HEAD.len()] {
-    // What lasts for less is the ordinary course of things.
+    // Shorter stalls are normal.
     let lasts = |what: &str, seconds: f64| {
         (seconds >= 10.0).then(|| format!("{what} for {}", span(seconds)))
     };
@@ -136,7 +136,7 @@ fn time(seconds: f64) -> String {
     }
 }
 
-fn pace(forecast: Forecast, nothing_succeeds: bool) -> String {
+fn format_forecast(forecast: Forecast, nothing_succeeds: bool) -> String {
     let outlook = match forecast.drain_seconds {
         _ if nothing_succeeds => "nothing succeeds".to_owned(),
         _ if forecast.keeps_up => "it keeps up".to_owned(),
@@ -159,7 +159,7 @@ mod tests {
     use redrive_ops::lag::report::{LaneLag, PartitionLag};
 
     #[test]
-    fn only_partitions_with_anything_left_get_a_row_and_what_is_not_known_is_no_zero() {
+    fn only_lagging_partitions_get_a_row_and_unknown_values_are_not_zero() {
         let numbers = Numbers {
             due: 1200,
             classic: 1200,

@@ -1,9 +1,11 @@
-//! `redrive topics grow`: the state of keys follows a source that has more partitions.
+//! `redrive topics grow`: repartitions per-key state after the source has gained partitions.
 //!
-//! 1. Look, and refuse without a trace.
-//! 2. Grow redrive's own topics and close all tasks: a worker that joins from now on starts none.
-//! 3. Look again, since one may have joined before. A refusal opens the tasks again.
-//! 4. Note what keys are placed by, move each within one transaction, and open all tasks in the last.
+//! 1. Check the preconditions. A refusal here writes nothing.
+//! 2. Add partitions to redrive's own topics and close all tasks, so that a worker that joins
+//!    later starts none.
+//! 3. Check again, since a worker may have joined earlier. A refusal reopens the tasks.
+//! 4. Record the partitioner, move each key atomically, and reopen all tasks in the last
+//!    transaction.
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -15,7 +17,7 @@ use bytes::Bytes;
 use clap::{Args, ValueEnum};
 use serde::Serialize;
 
-use super::{Output, View, planned, told};
+use super::{Output, OutputArgs, exit_code, print_outcome};
 use crate::cli::{BadInput, pipeline_of};
 use redrive_core::policy::OrderKey;
 use redrive_core::position::{Partition, TopicName};
@@ -29,32 +31,35 @@ use redrive_kafka::admin::repartition::Mover;
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::{Kafka, Pipeline, Topology};
 
-/// A transaction ends with the key that brings it to so many records, or bytes: far within its timeout.
-const FULL: (usize, usize) = (5_000, 4 << 20);
+/// Record and byte counts at which a transaction commits after the current key. They keep it well
+/// within the transaction timeout.
+const TRANSACTION_LIMITS: (usize, usize) = (5_000, 4 << 20);
 
 #[derive(Debug, Args)]
 pub(super) struct GrowArgs {
-    /// The pipeline; need not be named where there is one.
+    /// Pipeline name. Optional if the topology has only one pipeline
     #[arg(long)]
     pipeline: Option<String>,
-    /// How the producers of the source place keys.
+    /// Partitioner used by the source topic's producers
     #[arg(long, value_enum)]
-    partitioner: Client,
-    /// Place keys among fewer partitions than the source has: to follow several growths one by one.
+    partitioner: PartitionerArg,
+    /// Target partition count, if lower than the source's. Use it to follow several partition
+    /// increases one at a time
     #[arg(long)]
     partitions: Option<NonZeroU32>,
-    /// Go on although keys, or unread source records, are not where the partitioner puts them.
+    /// Continue even if keys or unread source records are not on the partition that the partitioner
+    /// assigns
     #[arg(long)]
     accept_misplaced: bool,
-    /// Only tell what would move. Exit code 0: nothing, 1: changes, 2: refused.
+    /// Only report what would move. Exit code 0: no changes, 1: changes, 2: refused
     #[arg(long)]
     dry_run: bool,
     #[command(flatten)]
-    view: View,
+    view: OutputArgs,
 }
 
 #[derive(Clone, Copy, Debug, ValueEnum)]
-enum Client {
+enum PartitionerArg {
     /// Murmur2.
     Java,
     /// CRC-32.
@@ -62,7 +67,7 @@ enum Client {
 }
 
 #[derive(Default, Serialize)]
-struct Report {
+struct GrowReport {
     partitions: u32,
     source_partitions: u32,
     keys: usize,
@@ -73,7 +78,7 @@ struct Report {
     refusals: Vec<String>,
 }
 
-struct Growth<'a> {
+struct Repartitioning<'a> {
     args: &'a GrowArgs,
     kafka: &'a Kafka,
     pipeline: &'a Pipeline,
@@ -106,13 +111,13 @@ pub(super) fn run(
         .kept(&pipeline.source)
         .filter(|_| plan.verdict() != Verdict::Refused);
     let source = source
-        .context("topics are not as they must be\nhint: `redrive topics plan` shows which")?;
+        .context("topics do not match the topology\nhint: `redrive topics plan` shows which")?;
     let partitioner = match args.partitioner {
-        Client::Java => Partitioner::Java,
-        Client::Librdkafka => Partitioner::Librdkafka,
+        PartitionerArg::Java => Partitioner::Java,
+        PartitionerArg::Librdkafka => Partitioner::Librdkafka,
     };
-    let census = census(kafka, pipeline)?;
-    let partitions = census
+    let snapshot = snapshot(kafka, pipeline)?;
+    let partitions = snapshot
         .unfinished()
         .map(|(_, to)| to)
         .or(args.partitions)
@@ -122,7 +127,7 @@ pub(super) fn run(
         partitions,
         source,
     };
-    let growth = Growth {
+    let repartitioning = Repartitioning {
         args,
         kafka,
         pipeline,
@@ -130,32 +135,33 @@ pub(super) fn run(
         group: Group::open(kafka, pipeline)?,
         layout,
     };
-    let mut report = growth.look(&census)?;
-    let is_closed = !census.stages.is_empty();
+    let mut report = repartitioning.check(&snapshot)?;
+    let is_closed = !snapshot.stages.is_empty();
     let is_done =
-        !is_closed && report.moved == 0 && layout.all().all(|on| census.placed.contains(&on));
-    // Whatever is refused, tasks that a killed growth has only closed are opened again: lanes may have to be drained.
-    let goes_on =
-        (report.refusals.is_empty() && !is_done) || (is_closed && census.unfinished().is_none());
-    drop(census);
-    if goes_on && !args.dry_run {
-        admin::apply(&topology, &growth.plan)?;
-        report = growth
-            .carry_out()
-            .context("the growth is not finished; run the same command again")?;
+        !is_closed && report.moved == 0 && layout.all().all(|on| snapshot.placed.contains(&on));
+    // Even after a refusal, reopen tasks that an interrupted run closed before it moved anything,
+    // since lanes may have to be drained.
+    let should_run =
+        (report.refusals.is_empty() && !is_done) || (is_closed && snapshot.unfinished().is_none());
+    drop(snapshot);
+    if should_run && !args.dry_run {
+        admin::apply(&topology, &repartitioning.plan)?;
+        report = repartitioning
+            .execute()
+            .context("repartitioning did not finish; run the same command again")?;
     }
     report.print(args.view.output, out)?;
     let (verdict, words) = if !report.refusals.is_empty() {
         (
             Verdict::Refused,
-            "nothing is moved as long as something is refused",
+            "no state moved: resolve the refusals first",
         )
     } else if args.dry_run && !is_done {
         (Verdict::Changes, "dry run: nothing is written")
     } else if partitions < source {
         (
             Verdict::Changes,
-            "done, but the source has yet more partitions: run `redrive topics grow` again",
+            "done, but the source has still more partitions: run `redrive topics grow` again",
         )
     } else {
         (
@@ -163,25 +169,25 @@ pub(super) fn run(
             "done: redrive's own topics and the state fit the source; start the workers",
         )
     };
-    told(args.view.output, words, out)?;
-    Ok(planned(verdict))
+    print_outcome(args.view.output, words, out)?;
+    Ok(exit_code(verdict))
 }
 
-fn census(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<StateSnapshot> {
-    let mut census = StateSnapshot::default();
+fn snapshot(kafka: &Kafka, pipeline: &Pipeline) -> anyhow::Result<StateSnapshot> {
+    let mut snapshot = StateSnapshot::default();
     StateLog::open(kafka, pipeline)?.read(|it| {
-        census.take(
+        snapshot.take(
             it.partition,
             it.key.unwrap_or_default(),
             it.value,
             it.headers,
         )
     })?;
-    Ok(census)
+    Ok(snapshot)
 }
 
-impl Growth<'_> {
-    fn carry_out(&self) -> anyhow::Result<Report> {
+impl Repartitioning<'_> {
+    fn execute(&self) -> anyhow::Result<GrowReport> {
         let Self {
             kafka,
             pipeline,
@@ -212,16 +218,17 @@ impl Growth<'_> {
         let mover = Mover::open(kafka, pipeline)?;
         let settled = || {
             until_answered(|| StateLog::open(kafka, pipeline)?.check_settled(kafka))?;
-            census(kafka, pipeline)
+            snapshot(kafka, pipeline)
         };
         let is_begun = settled()?.unfinished().is_some();
         if !is_begun {
             mover.write(stage(Some(Stage::Closed)))?;
         }
-        // Asked before the state is read: a member that leaves in between may have written.
+        // Check for members before reading the state: one that leaves in between may have written
+        // to it.
         let members = self.members()?;
-        let census = settled()?;
-        let mut report = self.look(&census)?;
+        let snapshot = settled()?;
+        let mut report = self.check(&snapshot)?;
         if report.refusals.is_empty() {
             report.refusals.extend(members);
         }
@@ -234,7 +241,7 @@ impl Growth<'_> {
         let mut puts: Vec<Put> =
             stage(Some(Stage::Moving(layout.partitioner, layout.partitions))).collect();
         let mut bytes = 0;
-        for of_key in census.moves(&pipeline.policy.order, layout) {
+        for of_key in snapshot.moves(&pipeline.policy.order, layout) {
             bytes += of_key
                 .puts
                 .iter()
@@ -242,12 +249,12 @@ impl Growth<'_> {
                 .map(Bytes::len)
                 .sum::<usize>();
             puts.extend(of_key.puts);
-            if puts.len() >= FULL.0 || bytes >= FULL.1 {
+            if puts.len() >= TRANSACTION_LIMITS.0 || bytes >= TRANSACTION_LIMITS.1 {
                 mover.write(puts.drain(..))?;
                 bytes = 0;
             }
         }
-        puts.extend(census.beginnings(&pipeline.policy, layout));
+        puts.extend(snapshot.beginnings(&pipeline.policy, layout));
         puts.extend(
             mark(
                 layout.partitions,
@@ -263,23 +270,23 @@ impl Growth<'_> {
     fn members(&self) -> anyhow::Result<Option<String>> {
         let group = &self.pipeline.group;
         Ok(self.group.has_members()?.then(|| format!(
-            "group `{group}` has members\nhint: stop all workers; a killed or static one counts until its session is over"
+            "group `{group}` has members\nhint: stop all workers; a killed or static one remains a member until its session times out"
         )))
     }
 
-    fn look(&self, census: &StateSnapshot) -> anyhow::Result<Report> {
+    fn check(&self, snapshot: &StateSnapshot) -> anyhow::Result<GrowReport> {
         let Layout {
             partitioner,
             partitions,
             source,
         } = self.layout;
-        let mut report = Report {
+        let mut report = GrowReport {
             partitions: partitions.get(),
             source_partitions: source.get(),
-            ..Report::default()
+            ..GrowReport::default()
         };
         let (mut conflicts, mut unexplained) = (Vec::new(), 0);
-        for of_key in census.moves(&self.pipeline.policy.order, self.layout) {
+        for of_key in snapshot.moves(&self.pipeline.policy.order, self.layout) {
             report.keys += 1;
             report.moved += usize::from(!of_key.puts.is_empty());
             report.held += of_key.held;
@@ -290,35 +297,35 @@ impl Growth<'_> {
         }
         let refusals = &mut report.refusals;
         refusals.extend(self.members()?);
-        refusals.extend(census.unreadable.first().map(|(on, key)| format!(
+        refusals.extend(snapshot.unreadable.first().map(|(on, key)| format!(
             "the entry `{}` of task `{on}` cannot be read\nhint: a newer redrive may have written it: run that", key.escape_ascii()
         )));
-        if let Some((by, to)) = census.unfinished() {
-            // The rest was looked at when it began, and no task has run since.
+        if let Some((by, to)) = snapshot.unfinished() {
+            // The other checks passed when the interrupted run began, and no task has run since.
             let name = format!("{by:?}").to_lowercase();
             refusals.extend(((by, to) != (partitioner, partitions)).then(|| format!(
-                "a growth to `{to}` partitions is not finished\nhint: finish it with `--partitioner {name}`"
+                "repartitioning to {to} partitions did not finish\nhint: finish it with `--partitioner {name}`"
             )));
             return Ok(report);
         }
-        let begun = census
+        let begun = snapshot
             .positions
             .keys()
             .map(|(_, on)| on)
-            .chain(&census.placed);
+            .chain(&snapshot.placed);
         let least = begun.max().map_or(1, |last| last.0.cast_unsigned() + 1);
         refusals.extend((partitions > source || partitions.get() < least).then(|| format!(
-            "keys cannot be placed among `{partitions}` partitions\nhint: `--partitions` is from `{least}` to `{source}`"
+            "cannot repartition to {partitions} partitions\nhint: `--partitions` must be from {least} to {source}"
         )));
         refusals.extend(conflicts.first().map(|key| format!(
-            "`{}` keys, such as `{}`, are known to two tasks and have held records that cannot be merged\n\
-             hint: run the workers until those are released or their gaps are over: `redrive versions ls --held`",
+            "{} keys, such as `{}`, have state in two tasks and held records that cannot be merged\n\
+             hint: run the workers until those are released or their gaps time out: `redrive versions ls --held`",
             conflicts.len(), key.escape_ascii()
         )));
         refusals.extend((unexplained > 0 && !self.args.accept_misplaced).then(|| {
             format!(
-                "`{unexplained}` keys are where this partitioner cannot have put them\n\
-             hint: name the one that the producers use; if it is this one, `--accept-misplaced`"
+                "{unexplained} keys are on partitions that this partitioner would not have chosen\n\
+             hint: pass the partitioner that the producers use; if this is correct, pass `--accept-misplaced`"
             )
         }));
         for step in self
@@ -330,14 +337,18 @@ impl Growth<'_> {
             if ["source", "control", "replay"].contains(&step.role.as_str())
                 || step.role.starts_with("retry.")
             {
-                refusals.extend(self.unread(&TopicName::new(&step.topic), census)?);
+                refusals.extend(self.unread(&TopicName::new(&step.topic), snapshot)?);
             }
         }
         Ok(report)
     }
 
-    /// What of a lane has to be read before keys move.
-    fn unread(&self, topic: &TopicName, census: &StateSnapshot) -> anyhow::Result<Option<String>> {
+    /// Returns a refusal if the lane has records that must be consumed before keys move.
+    fn unread(
+        &self,
+        topic: &TopicName,
+        snapshot: &StateSnapshot,
+    ) -> anyhow::Result<Option<String>> {
         let is_source = *topic == self.pipeline.source;
         if self.pipeline.policy.order.key == OrderKey::Partition
             || (is_source && self.args.accept_misplaced)
@@ -351,12 +362,12 @@ impl Growth<'_> {
             offsets
                 .get(&on)
                 .copied()
-                .or_else(|| Some(census.positions.get(&(topic.clone(), on))?.offset))
+                .or_else(|| Some(snapshot.positions.get(&(topic.clone(), on))?.offset))
         };
         let mut counts: BTreeMap<Partition, u64> = BTreeMap::new();
         StateLog::of(self.kafka, self.pipeline, topic)?.read_from(from, |it| {
             let is_in_the_way = if *topic == self.pipeline.policy.control {
-                // A task that has never started answers after the growth.
+                // A task that has never started responds after the repartitioning.
                 from(it.partition).is_some()
             } else {
                 it.key
@@ -373,7 +384,7 @@ impl Growth<'_> {
         let (what, more) = if is_source {
             (
                 "records of keys that move are unread",
-                "; if the source grew twice, follow the first growth with `--partitions`; if `start` passes them over, `--accept-misplaced`",
+                "; if the source grew twice, follow the first growth with `--partitions`; if `start` skips them, `--accept-misplaced`",
             )
         } else {
             ("records wait", "")
@@ -387,7 +398,7 @@ impl Growth<'_> {
     }
 }
 
-impl Report {
+impl GrowReport {
     fn print(&self, output: Output, out: &mut dyn Write) -> std::io::Result<()> {
         if output == Output::Json {
             return writeln!(out, "{}", serde_json::to_string_pretty(self)?);
@@ -407,7 +418,7 @@ impl Report {
         )?;
         writeln!(
             out,
-            "{merged} merged from several tasks, {copied} copied to all for want of a record key"
+            "{merged} merged from several tasks, {copied} copied to all tasks because they have no record key"
         )?;
         self.refusals
             .iter()

@@ -1,4 +1,4 @@
-//! The command as it is typed, on a real Kafka.
+//! Runs `redrive topics` against a real broker.
 
 use clap::Parser;
 
@@ -7,14 +7,14 @@ use redrive_kafka::fixture;
 use redrive_testkit::kafka::Kafka;
 
 #[derive(Parser)]
-struct Typed {
+struct TestCli {
     #[command(flatten)]
     topics: TopicsArgs,
 }
 
-/// What was printed, and whether the exit code is `code`.
-fn typed(line: &str, topology: &Topology, code: u8) -> String {
-    let args = Typed::parse_from(format!("topics {line}").split(' ')).topics;
+/// Runs the command, asserts its exit code and returns its output.
+fn run_command(line: &str, topology: &Topology, code: u8) -> String {
+    let args = TestCli::parse_from(format!("topics {line}").split(' ')).topics;
     let mut out = Vec::new();
     let exit = run(&args, topology, &mut out).unwrap();
     let out = String::from_utf8(out).unwrap();
@@ -32,32 +32,35 @@ fn plan_exits_1_apply_0_and_plan_then_0() {
     let topology = fixture::topology(broker.bootstrap(), fixture::pipeline(&broker.name("cli")));
     let pipeline = &topology.pipelines[0];
 
-    let out = typed("plan", &topology, 2);
+    let out = run_command("plan", &topology, 2);
     assert!(out.contains("the source topic does not exist"), "{out}");
     assert_eq!(
-        typed("apply", &topology, 2),
-        format!("{out}nothing is made as long as something is refused\n")
+        run_command("apply", &topology, 2),
+        format!("{out}no changes applied: resolve the refusals first\n")
     );
 
     broker.create(pipeline.source.as_str(), 2, &[]);
     broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[]);
-    let planned = typed("plan", &topology, 1);
+    let planned = run_command("plan", &topology, 1);
     assert!(
-        planned.ends_with("10 to create, 0 to grow, 0 refused, 2 as they must be\n"),
+        planned.ends_with("10 to create, 0 to grow, 0 refused, 2 unchanged\n"),
         "{planned}"
     );
-    assert_eq!(typed("apply --dry-run", &topology, 1), planned);
-    assert_eq!(typed("apply", &topology, 0), format!("{planned}done\n"));
+    assert_eq!(run_command("apply --dry-run", &topology, 1), planned);
+    assert_eq!(
+        run_command("apply", &topology, 0),
+        format!("{planned}done\n")
+    );
 
-    let out = typed("plan", &topology, 0);
+    let out = run_command("plan", &topology, 0);
     assert!(
-        out.ends_with("0 to create, 0 to grow, 0 refused, 12 as they must be\n"),
+        out.ends_with("0 to create, 0 to grow, 0 refused, 12 unchanged\n"),
         "{out}"
     );
 }
 
 #[test]
-fn json_says_the_same() {
+fn plan_prints_json() {
     let broker = Kafka::shared();
     let topology = fixture::topology(broker.bootstrap(), fixture::pipeline(&broker.name("json")));
     let pipeline = &topology.pipelines[0];
@@ -65,7 +68,7 @@ fn json_says_the_same() {
     broker.create(pipeline.output.as_ref().unwrap().as_str(), 2, &[]);
 
     let out: serde_json::Value =
-        serde_json::from_str(&typed("plan --output json", &topology, 1)).unwrap();
+        serde_json::from_str(&run_command("plan --output json", &topology, 1)).unwrap();
 
     assert_eq!(out["verdict"], "changes");
     assert_eq!(out["topics"][0]["action"], "keep");

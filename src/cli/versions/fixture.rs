@@ -1,4 +1,4 @@
-//! Entries of a state topic, as tests write them.
+//! Builds state topic records for tests.
 
 use std::time::Duration;
 
@@ -151,7 +151,7 @@ impl Log {
         )
     }
 
-    /// Hands everything over, as it would be read.
+    /// Passes each record to `each` in order.
     pub(super) fn read(&self, mut each: impl FnMut(&Logged<'_>)) {
         for (
             offset,

@@ -1,4 +1,5 @@
-//! Order keys with a schema (`decode-key`). The state topic stores their bytes; operators read and type their decoded form.
+//! Order keys with a schema (`decode-key`). The state topic stores their bytes; operators read and
+//! type their decoded form.
 
 use std::collections::BTreeSet;
 
@@ -6,7 +7,7 @@ use anyhow::{Result, bail};
 use bytes::Bytes;
 
 use super::Common;
-use super::gather::{Gathered, key_of};
+use super::collect::{Gathered, key_of};
 use redrive_codec::{Codec, DecodedKey};
 use redrive_core::policy::OrderKey;
 use redrive_core::state::StateEntry;
@@ -32,7 +33,8 @@ impl KeyDecoder {
         self.0.is_some() && !common.base64
     }
 
-    /// The stored keys that typed keys mean: one for each schema that a key was written with. A key without a match stays as typed.
+    /// Resolves key arguments to stored keys, one for each schema that a key was written with. An
+    /// argument without a match is used verbatim.
     pub(super) fn resolve(
         &mut self,
         texts: &[String],
@@ -72,7 +74,8 @@ impl KeyDecoder {
         Ok(found)
     }
 
-    /// Adds the decoded form of the gathered keys. While the registry is unavailable, keys are shown as bytes.
+    /// Adds the decoded form of the gathered keys. While the registry is unavailable, keys are
+    /// shown as bytes.
     pub(super) fn add_decoded(&mut self, gathered: &mut Gathered) {
         for (key, _) in gathered.keys.keys() {
             match self.decode(key) {

@@ -1,4 +1,4 @@
-//! `redrive versions ls --held`: the keys behind which something is held or waits, those that wait longest first.
+//! `redrive versions ls --held`: lists keys with held or waiting records, oldest first.
 
 use std::io::{self, Write};
 use std::process::ExitCode;
@@ -7,10 +7,10 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::gather::{Gathered, OfKey, Wanted};
+use super::collect::{Gathered, OfKey, Wanted};
 use super::keys::KeyDecoder;
 use super::show::{clock_of, millis};
-use super::{Common, words};
+use super::{Common, key_format};
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use crate::cli::{BadInput, pipeline_of};
@@ -21,21 +21,21 @@ use redrive_core::time::lasting;
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::Topology;
 
-/// List the keys of which records are held or wait in tiers, those that wait longest first
+/// List keys that have records held or waiting in retry tiers, oldest first
 #[derive(Debug, clap::Args)]
 pub(super) struct ListArgs {
-    /// The pipeline, as with --pipeline
+    /// Pipeline name (same as --pipeline)
     #[arg(value_name = "PIPELINE", conflicts_with = "pipeline")]
     pub(super) pipeline_name: Option<String>,
-    /// Only keys of which something is held or waits: there is no other list
+    /// List keys with held or waiting records (required)
     #[arg(long)]
     held: bool,
-    /// How many keys to list at most
+    /// Maximum number of keys to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
 }
 
-/// Prints the list: exit code 0, be it empty or not.
+/// Prints the list. The exit code is 0 even if it is empty.
 pub(super) fn run(
     args: &ListArgs,
     common: &Common,
@@ -46,20 +46,20 @@ pub(super) fn run(
     if !args.held {
         return Err(BadInput::WhichKeys.into());
     }
-    // Whatever its order is now, a former one may have held records.
+    // Accept any pipeline: an earlier `order` setting may have held records.
     let pipeline = pipeline_of(topology, common.pipeline.as_deref())?;
     let mut gathered = Gathered::new(Wanted::Held);
     super::warn_of_open_transactions(topology, pipeline);
     StateLog::open(&topology.kafka, pipeline)?.read(|logged| gathered.take(logged))?;
     KeyDecoder::open(topology, pipeline)?.add_decoded(&mut gathered);
-    let list = List::of(
+    let list = HeldKeyList::of(
         &pipeline.name,
         &pipeline.policy.order,
         &gathered,
         args.limit,
     );
     match common.output {
-        Output::Text => list.in_text(file, out)?,
+        Output::Text => list.print_text(file, out)?,
         Output::Json => {
             serde_json::to_writer_pretty(&mut *out, &list)?;
             writeln!(out)?;
@@ -69,27 +69,27 @@ pub(super) fn run(
 }
 
 #[derive(Debug, Serialize)]
-struct List {
+struct HeldKeyList {
     pipeline: String,
-    keys: Vec<Line>,
-    /// How many there are beyond those listed.
+    keys: Vec<HeldKeyRow>,
+    /// The number of keys omitted because of `--limit`.
     left_off: usize,
 }
 
 #[derive(Debug, Serialize)]
-struct Line {
+struct HeldKeyRow {
     key: String,
     key_base64: String,
     partition: i32,
     held: usize,
     waiting: usize,
-    /// When the oldest of them began to be held or to wait.
+    /// When the oldest record began to be held or to wait.
     since: i64,
-    /// Until the next gap is over at the earliest, of processing time, at most.
+    /// Upper bound on the processing time until the next gap can time out.
     gap_left_ms: Option<u64>,
 }
 
-impl List {
+impl HeldKeyList {
     fn of(pipeline: &str, order: &OrderPolicy, gathered: &Gathered, limit: usize) -> Self {
         let keys = gathered.keys.iter().filter(|(_, of_key)| of_key.holds());
         let mut keys: Vec<_> = keys
@@ -109,9 +109,9 @@ impl List {
                 .map(|held| held.due)
                 .min()
                 .filter(|_| counts);
-            Line {
+            HeldKeyRow {
                 key: gathered.shown(key),
-                key_base64: words::base64(key),
+                key_base64: key_format::base64(key),
                 partition: partition.0,
                 held: of_key.held.len(),
                 waiting: of_key
@@ -131,14 +131,14 @@ impl List {
         }
     }
 
-    fn in_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
+    fn print_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
         if self.keys.is_empty() && self.left_off == 0 {
             return writeln!(
                 out,
-                "nothing is held, and nothing waits in a tier behind which anything would be"
+                "nothing is held, and no key is blocked by a record in a tier"
             );
         }
-        for Line {
+        for HeldKeyRow {
             key,
             partition,
             held,
@@ -157,11 +157,11 @@ impl List {
             )?;
         }
         if self.left_off > 0 {
-            writeln!(out, "{} more are left off: --limit", self.left_off)?;
+            writeln!(out, "{} more not shown: raise --limit", self.left_off)?;
         }
         writeln!(
             out,
-            "next: redrive versions KEY --pipeline {}{file} says why",
+            "next: redrive versions KEY --pipeline {}{file} shows why",
             self.pipeline
         )
     }

@@ -1,4 +1,4 @@
-//! `redrive versions KEY…`: what is applied of these keys, and what is held behind them.
+//! `redrive versions KEY…`: shows the applied version and held records of keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, Write};
@@ -8,9 +8,9 @@ use std::time::Duration;
 use anyhow::Result;
 use serde::Serialize;
 
-use super::gather::{AppliedVersion, Gathered, HeldAt, OfKey, Wanted};
+use super::collect::{AppliedVersion, Gathered, HeldAt, OfKey, Wanted};
 use super::keys::KeyDecoder;
-use super::{Common, why, words};
+use super::{Common, hold_reason, key_format};
 use crate::cli::check::Output;
 use crate::cli::file_flag::FileFlag;
 use redrive_core::guard::Version;
@@ -22,10 +22,10 @@ use redrive_core::time::{Timestamp, in_words};
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::Topology;
 
-/// So many held records of a key are told in text.
-const TOLD: usize = 20;
+/// Maximum number of held records per key in text output.
+const MAX_HELD_SHOWN: usize = 20;
 
-/// Prints what is known of keys: exit code 1 where nothing is known of one.
+/// Prints the state of the keys. The exit code is 1 if any key has no state.
 pub(super) fn run(
     keys: &[String],
     common: &Common,
@@ -43,9 +43,9 @@ pub(super) fn run(
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| gathered.take(logged))?;
     decoder.add_decoded(&mut gathered);
-    let shown = Shown::of(&pipeline.name, &pipeline.policy.order, &wanted, &gathered);
+    let shown = KeysReport::of(&pipeline.name, &pipeline.policy.order, &wanted, &gathered);
     match common.output {
-        Output::Text => shown.in_text(file, out)?,
+        Output::Text => shown.print_text(file, out)?,
         Output::Json => {
             serde_json::to_writer_pretty(&mut *out, &shown)?;
             writeln!(out)?;
@@ -58,17 +58,17 @@ pub(super) fn run(
     })
 }
 
-/// What is known of the keys that were asked for.
+/// The state of the requested keys.
 #[derive(Debug, Serialize)]
-struct Shown {
+struct KeysReport {
     pipeline: String,
-    keys: Vec<ShownKey>,
+    keys: Vec<KeyReport>,
     unknown: Vec<UnknownKey>,
     #[serde(skip_serializing_if = "Option::is_none")]
     forget_after: Option<String>,
 }
 
-/// A key of which nothing is known.
+/// A key without state.
 #[derive(Debug, Serialize)]
 struct UnknownKey {
     key: String,
@@ -77,29 +77,29 @@ struct UnknownKey {
 
 /// One key in one task.
 #[derive(Debug, Serialize)]
-struct ShownKey {
+struct KeyReport {
     key: String,
     key_base64: String,
     partition: i32,
-    applied: Option<ShownApplied>,
-    /// From when on it may be forgotten.
+    applied: Option<AppliedReport>,
+    /// The earliest time at which the key's state can expire.
     #[serde(skip_serializing_if = "Option::is_none")]
     kept_until: Option<i64>,
-    waiting: Vec<ShownOrigin>,
-    /// Runs of versions, first and last, that wait in a tier for want of room.
+    waiting: Vec<OriginReport>,
+    /// Inclusive ranges of versions that wait in a tier because the held-record limit was reached.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     aside: Vec<(i64, i64)>,
-    dead: Option<ShownOrigin>,
-    held: Vec<ShownHeld>,
+    dead: Option<OriginReport>,
+    held: Vec<HeldReport>,
     unreadable: Vec<String>,
-    /// What lets it go on without what is missing.
+    /// The command that skips the missing versions.
     #[serde(skip)]
     skip: Option<String>,
 }
 
 #[derive(Debug, Serialize)]
-struct ShownApplied {
-    /// `None` where a count has begun and nothing of it is applied.
+struct AppliedReport {
+    /// `None` if the sequence has started but no version is applied yet.
     version: Option<i64>,
     first: Option<i64>,
     at: i64,
@@ -109,25 +109,25 @@ struct ShownApplied {
 }
 
 #[derive(Debug, Serialize)]
-struct ShownOrigin {
+struct OriginReport {
     origin: String,
     version: Option<i64>,
 }
 
 #[derive(Debug, Serialize)]
-struct ShownHeld {
+struct HeldReport {
     place: i64,
     version: Option<i64>,
     origin: Option<String>,
     since: i64,
     why: String,
-    /// Of processing time, at most: the clock of the task is noted every minute.
+    /// Processing time left. An upper bound, since the task's clock is recorded once a minute.
     gap_left_ms: Option<u64>,
     #[serde(skip)]
     when: String,
 }
 
-impl Shown {
+impl KeysReport {
     fn of(
         pipeline: &str,
         order: &OrderPolicy,
@@ -137,12 +137,12 @@ impl Shown {
         let known: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
         let unknown = wanted.iter().filter(|key| !known.contains(key));
         let unknown = unknown.map(|key| UnknownKey {
-            key: words::shown(key),
-            key_base64: words::base64(key),
+            key: key_format::shown(key),
+            key_base64: key_format::base64(key),
         });
         let keys = gathered.keys.iter();
         let keys = keys.map(|((key, partition), of_key)| {
-            ShownKey::of(order, (key, *partition), of_key, gathered)
+            KeyReport::of(order, (key, *partition), of_key, gathered)
         });
         Self {
             pipeline: pipeline.to_owned(),
@@ -152,9 +152,9 @@ impl Shown {
         }
     }
 
-    fn in_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
+    fn print_text(&self, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
         for key in &self.keys {
-            key.in_text(&self.pipeline, file, out)?;
+            key.print_text(&self.pipeline, file, out)?;
         }
         let forgets = self
             .forget_after
@@ -163,14 +163,14 @@ impl Shown {
         for UnknownKey { key, .. } in &self.unknown {
             writeln!(
                 out,
-                "`{key}`  nothing is known of it{}",
+                "`{key}`  no state found{}",
                 forgets.as_deref().unwrap_or_default()
             )?;
         }
         if !self.unknown.is_empty() {
             writeln!(
                 out,
-                "next: look at the spelling; --base64 takes keys that are not text, and `redrive versions ls --held \
+                "next: check the spelling; --base64 takes keys that are not text, and `redrive versions ls --held \
                  --pipeline {}{file}` lists keys that wait",
                 self.pipeline
             )?;
@@ -179,12 +179,12 @@ impl Shown {
     }
 }
 
-/// What the clock of a task showed when it was noted last.
+/// The task's last recorded processing time.
 pub(super) fn clock_of(clocks: &BTreeMap<Partition, Duration>, partition: Partition) -> Duration {
     clocks.get(&partition).copied().unwrap_or_default()
 }
 
-impl ShownKey {
+impl KeyReport {
     fn of(
         order: &OrderPolicy,
         (key, partition): (&[u8], Partition),
@@ -193,7 +193,7 @@ impl ShownKey {
     ) -> Self {
         let clock = clock_of(&gathered.clocks, partition);
         let origin =
-            |origin: &redrive_core::position::Origin, version: Option<Version>| ShownOrigin {
+            |origin: &redrive_core::position::Origin, version: Option<Version>| OriginReport {
                 origin: origin.to_string(),
                 version: version.map(|version| version.0),
             };
@@ -201,9 +201,9 @@ impl ShownKey {
         let dead = of_key.blockers.dead.as_ref();
         Self {
             key: gathered.shown(key),
-            key_base64: words::base64(key),
+            key_base64: key_format::base64(key),
             partition: partition.0,
-            applied: of_key.applied.as_ref().map(ShownApplied::of),
+            applied: of_key.applied.as_ref().map(AppliedReport::of),
             kept_until: of_key
                 .applied
                 .as_ref()
@@ -232,19 +232,28 @@ impl ShownKey {
             held: of_key
                 .held
                 .iter()
-                .map(|(place, held)| ShownHeld::of(order, of_key, (*place, held), clock))
+                .map(|(place, held)| HeldReport::of(order, of_key, (*place, held), clock))
                 .collect(),
             unreadable: of_key.unreadable.values().cloned().collect(),
-            skip: why::skips_to(order, of_key)
-                .map(|to| format!("redrive versions skip {} --to {to}", words::argument(key))),
+            skip: hold_reason::skips_to(order, of_key).map(|to| {
+                format!(
+                    "redrive versions skip {} --to {to}",
+                    key_format::argument(key)
+                )
+            }),
         }
     }
 
-    fn in_text(&self, pipeline: &str, file: FileFlag<'_>, out: &mut dyn Write) -> io::Result<()> {
+    fn print_text(
+        &self,
+        pipeline: &str,
+        file: FileFlag<'_>,
+        out: &mut dyn Write,
+    ) -> io::Result<()> {
         writeln!(out, "`{}`  task {}", self.key, self.partition)?;
         match &self.applied {
             None => writeln!(out, "  applied  nothing")?,
-            Some(ShownApplied {
+            Some(AppliedReport {
                 version: Some(version),
                 first,
                 origin,
@@ -252,15 +261,15 @@ impl ShownKey {
                 ..
             }) => {
                 let count = first
-                    .map(|first| format!("; its count began with {first}"))
+                    .map(|first| format!("; its sequence started at {first}"))
                     .unwrap_or_default();
                 writeln!(
                     out,
                     "  applied  version {version} at {when} by {origin}{count}"
                 )?;
             }
-            // With a record that has no effect yet, or with a skip.
-            Some(ShownApplied {
+            // The sequence was started by a skip, or by a record that is not applied yet.
+            Some(AppliedReport {
                 version: None,
                 first,
                 origin,
@@ -270,7 +279,7 @@ impl ShownKey {
                 let first = first.unwrap_or_default();
                 writeln!(
                     out,
-                    "  applied  nothing since its count began with {first} at {when} by {origin}"
+                    "  applied  nothing since its sequence started at {first} at {when} by {origin}"
                 )?;
             }
         }
@@ -286,7 +295,7 @@ impl ShownKey {
                 .map(|version| format!("version {version}, "))
                 .unwrap_or_default()
         };
-        for ShownOrigin {
+        for OriginReport {
             origin,
             version: of,
         } in &self.waiting
@@ -297,17 +306,17 @@ impl ShownKey {
             writeln!(
                 out,
                 "  aside    {}, in a tier until there is room behind the key",
-                why::run_in_words(*run)
+                hold_reason::format_range(*run)
             )?;
         }
-        if let Some(ShownOrigin {
+        if let Some(OriginReport {
             origin,
             version: of,
         }) = &self.dead
         {
             writeln!(out, "  dead     {}dead letter {origin}#1", version(*of))?;
         }
-        for held in self.held.iter().take(TOLD) {
+        for held in self.held.iter().take(MAX_HELD_SHOWN) {
             let what = held.version.map_or_else(
                 || format!("place {}", held.place),
                 |version| format!("version {version}"),
@@ -319,24 +328,29 @@ impl ShownKey {
                 held.when, held.why
             )?;
             match held.gap_left_ms {
-                Some(0) => writeln!(out, "           its gap may be over")?,
+                Some(0) => writeln!(out, "           its gap may have timed out")?,
                 Some(left) => {
                     let left = lasting(Duration::from_millis(left));
                     writeln!(
                         out,
-                        "           its gap is over after at most {left} of processing time"
+                        "           its gap times out after at most {left} of processing time"
                     )?;
                 }
                 None => {}
             }
         }
-        if let Some(more) = self.held.len().checked_sub(TOLD).filter(|more| *more > 0) {
+        if let Some(more) = self
+            .held
+            .len()
+            .checked_sub(MAX_HELD_SHOWN)
+            .filter(|more| *more > 0)
+        {
             writeln!(out, "  held     {more} more, which --output json lists")?;
         }
         if let Some(skip) = &self.skip {
             writeln!(
                 out,
-                "  next: `{skip} --pipeline {pipeline}{file}` would let it go on without what is missing"
+                "  next: `{skip} --pipeline {pipeline}{file}` would skip the missing versions"
             )?;
         }
         for problem in &self.unreadable {
@@ -352,7 +366,7 @@ impl ShownKey {
     }
 }
 
-impl ShownApplied {
+impl AppliedReport {
     fn of(applied: &AppliedVersion) -> Self {
         let AppliedVersion {
             version,
@@ -371,7 +385,7 @@ impl ShownApplied {
     }
 }
 
-impl ShownHeld {
+impl HeldReport {
     fn of(
         order: &OrderPolicy,
         of_key: &OfKey,
@@ -385,14 +399,13 @@ impl ShownHeld {
             version: counts.then_some(place),
             origin: held.origin.as_ref().map(ToString::to_string),
             since: since.as_millis(),
-            why: why::held(order, of_key, place),
+            why: hold_reason::held(order, of_key, place),
             gap_left_ms: counts.then(|| millis(held.due.saturating_sub(clock))),
             when: since.to_rfc3339(),
         }
     }
 }
 
-/// A duration in milliseconds.
 pub(super) fn millis(duration: Duration) -> u64 {
     u64::try_from(duration.as_millis()).unwrap_or(u64::MAX)
 }

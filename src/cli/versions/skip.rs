@@ -1,4 +1,4 @@
-//! `redrive versions skip KEY --to N`: lets a key go on that waits for versions which will not come.
+//! `redrive versions skip KEY --to N`: unblocks a key whose missing versions will never arrive.
 
 use std::collections::BTreeSet;
 use std::io::{self, Write};
@@ -9,9 +9,9 @@ use anyhow::Result;
 use bytes::Bytes;
 use serde_json::json;
 
-use super::gather::{Gathered, OfKey, Wanted};
+use super::collect::{Gathered, OfKey, Wanted};
 use super::keys::KeyDecoder;
-use super::{Common, words};
+use super::{Common, key_format};
 use crate::cli::BadInput;
 use crate::cli::args::Asker;
 use crate::cli::check::Output;
@@ -23,24 +23,24 @@ use redrive_core::position::Partition;
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::Topology;
 
-/// Let the versions of a key up to N count as applied: what is held behind them goes on, and one of them that comes after all is
-/// stale. Under `guard = "contiguous"`. Only says what it would ask until --yes is given
+/// Mark a key's versions up to N as applied and release the records held behind them. A skipped
+/// version that arrives later is stale. Requires `guard = "contiguous"`. Dry run without --yes
 #[derive(Debug, clap::Args)]
 pub(super) struct SkipArgs {
     /// The order key
     #[arg(value_name = "KEY")]
     key: String,
-    /// The last version that is skipped
+    /// Last version to skip
     #[arg(long, value_name = "N", allow_negative_numbers = true)]
     to: i64,
-    /// The task, for a key of which nothing is known yet
+    /// Source partition, for a key that has no state yet
     #[arg(long, value_name = "P")]
     partition: Option<i32>,
     #[command(flatten)]
     asker: Asker,
 }
 
-/// Asks the owner of the key's task: exit code 0 where it obeyed.
+/// Sends the request to the key's task. The exit code is 0 if it was applied.
 pub(super) fn run(
     args: &SkipArgs,
     common: &Common,
@@ -81,14 +81,14 @@ pub(super) fn run(
     if !args.asker.yes() {
         let next = format!(
             "redrive versions skip {} --to {to} --pipeline {}{}{}{file} --yes",
-            words::argument(&key),
+            key_format::argument(&key),
             pipeline.name,
             args.partition
                 .map(|partition| format!(" --partition {partition}"))
                 .unwrap_or_default(),
             asking.flags()
         );
-        let asked = Asked {
+        let asked = SkipPreview {
             partition,
             command,
             by: asking.by(),
@@ -108,7 +108,7 @@ pub(super) fn run(
     )
 }
 
-/// The bytes of the one stored key that a decoded key means.
+/// The only stored key that decodes to `typed`.
 fn only_key(gathered: &Gathered, typed: &str) -> Result<Vec<u8>, BadInput> {
     let keys: BTreeSet<&Vec<u8>> = gathered.keys.keys().map(|(key, _)| key).collect();
     keys.first().filter(|_| keys.len() == 1).map(|&key| key.clone()).ok_or_else(|| BadInput::WhichTask {
@@ -117,7 +117,7 @@ fn only_key(gathered: &Gathered, typed: &str) -> Result<Vec<u8>, BadInput> {
     })
 }
 
-/// The task that has a key.
+/// Finds the task that owns a key.
 fn task_of(
     gathered: &Gathered,
     key: &[u8],
@@ -128,27 +128,27 @@ fn task_of(
         .keys()
         .map(|(_, partition)| *partition)
         .collect();
-    let key = words::shown(key);
+    let key = key_format::shown(key);
     match (tasks.as_slice(), named) {
         ([only], None) => Ok(*only),
         ([], Some(named)) => Ok(named),
         (several, Some(named)) if several.contains(&named) => Ok(named),
         ([], None) => Err(BadInput::WhichTask {
-            what: format!("nothing is known of the key `{key}`"),
-            hint: "look at the spelling; --partition P where its count is to begin before its first record has come".to_owned(),
+            what: format!("no state found for key `{key}`"),
+            hint: "check the spelling; pass --partition P to skip versions before the key's first record arrives".to_owned(),
         }),
         (several, Some(Partition(named))) => Err(BadInput::WhichTask {
-            what: format!("`{key}` is a key of task {}, not of task {named}", in_words(several)),
+            what: format!("`{key}` is a key of task {}, not of task {named}", join_partitions(several)),
             hint: "leave --partition out".to_owned(),
         }),
         (several, None) => Err(BadInput::WhichTask {
-            what: format!("`{key}` is a key of several tasks: {}", in_words(several)),
-            hint: "--partition P says which is meant; `redrive versions verify` says why that is wrong".to_owned(),
+            what: format!("`{key}` is a key of several tasks: {}", join_partitions(several)),
+            hint: "choose one with --partition P; `redrive versions verify` explains the problem".to_owned(),
         }),
     }
 }
 
-fn in_words(partitions: &[Partition]) -> String {
+fn join_partitions(partitions: &[Partition]) -> String {
     partitions
         .iter()
         .map(ToString::to_string)
@@ -156,8 +156,8 @@ fn in_words(partitions: &[Partition]) -> String {
         .join(", ")
 }
 
-/// What would be asked.
-struct Asked<'a> {
+/// The request that a dry run describes.
+struct SkipPreview<'a> {
     partition: Partition,
     command: Command,
     by: &'a str,
@@ -166,7 +166,7 @@ struct Asked<'a> {
     next: String,
 }
 
-impl Asked<'_> {
+impl SkipPreview<'_> {
     fn print(&self, output: Output, pipeline: &str, out: &mut dyn Write) -> io::Result<()> {
         let Self {
             partition: Partition(partition),
@@ -183,15 +183,12 @@ impl Asked<'_> {
         let behind = known.map_or(0, |of_key| of_key.held.len().saturating_sub(dropped));
         match output {
             Output::Text => {
-                writeln!(
-                    out,
-                    "task {partition}  would be asked: {command}  (by {by})"
-                )?;
+                writeln!(out, "task {partition}  would send: {command}  (by {by})")?;
                 let applied =
                     applied.map_or_else(|| "nothing".to_owned(), |version| version.to_string());
                 writeln!(
                     out,
-                    "applied so far: {applied}; held up to {to}, which end without effect: {dropped}; held behind it: {behind}"
+                    "applied so far: {applied}; held up to {to}, to be discarded: {dropped}; held behind it: {behind}"
                 )?;
                 if known
                     .and_then(|of_key| of_key.applied.as_ref())
@@ -199,14 +196,14 @@ impl Asked<'_> {
                 {
                     return writeln!(
                         out,
-                        "next: it would be refused: `--to` is before what is applied"
+                        "next: it would be refused: `--to` is below the applied version"
                     );
                 }
                 writeln!(out, "next: {next}")
             }
             Output::Json => {
                 let asked = json!({ "partition": partition, "command": command.to_string() });
-                let told = json!({
+                let report = json!({
                     "pipeline": pipeline,
                     "by": by,
                     "would_ask": [asked],
@@ -214,7 +211,7 @@ impl Asked<'_> {
                     "held_and_skipped": dropped,
                     "held_behind": behind,
                 });
-                writeln!(out, "{told:#}")
+                writeln!(out, "{report:#}")
             }
         }
     }
@@ -232,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_has_the_task_that_knows_it_and_else_the_one_that_is_named() {
+    fn the_task_comes_from_the_state_or_else_from_the_partition_flag() {
         let known = || {
             Log::default()
                 .applied(3, "k", 4, 1)
@@ -245,7 +242,7 @@ mod tests {
         assert_eq!(task(&Log::default(), Some(5)), Ok(Partition(5)));
         let unknown = task(&Log::default(), None).unwrap_err();
         assert!(
-            unknown.contains("nothing is known") && unknown.contains("--partition P"),
+            unknown.contains("no state found") && unknown.contains("--partition P"),
             "{unknown}"
         );
         let twice = || known().held(4, "k", 9, 1);
@@ -258,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_be_asked_says_what_becomes_of_what_is_held() {
+    fn the_dry_run_shows_the_effect_on_held_records() {
         let log = Log::default()
             .applied(3, "k", 4, 1)
             .held(3, "k", 6, 1)
@@ -272,7 +269,7 @@ mod tests {
         };
         let known = gathered.keys.get(&(b"k".to_vec(), Partition(3)));
         let next = "redrive …".to_owned();
-        let asked = Asked {
+        let asked = SkipPreview {
             partition: Partition(3),
             command,
             by: "ada",
@@ -280,20 +277,20 @@ mod tests {
             to: Version(7),
             next,
         };
-        let said = |output| {
+        let printed = |output| {
             let mut out = Vec::new();
             asked.print(output, "payments", &mut out).unwrap();
             String::from_utf8(out).unwrap()
         };
         assert_eq!(
-            said(Output::Text),
-            "task 3  would be asked: skip-versions `k` to 7  (by ada)\n\
-             applied so far: 4; held up to 7, which end without effect: 1; held behind it: 2\n\
+            printed(Output::Text),
+            "task 3  would send: skip-versions `k` to 7  (by ada)\n\
+             applied so far: 4; held up to 7, to be discarded: 1; held behind it: 2\n\
              next: redrive …\n"
         );
-        let told: serde_json::Value = serde_json::from_str(&said(Output::Json)).unwrap();
+        let report: serde_json::Value = serde_json::from_str(&printed(Output::Json)).unwrap();
         assert_eq!(
-            (&told["applied"], &told["held_behind"]),
+            (&report["applied"], &report["held_behind"]),
             (&4.into(), &2.into())
         );
     }

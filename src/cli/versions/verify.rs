@@ -1,6 +1,6 @@
-//! `redrive versions verify`: whether the state topic is what its tasks can go by.
+//! `redrive versions verify`: checks the state topic for inconsistencies.
 //!
-//! Reads it once into hashes of keys, and once more for the names of those of which something is wrong.
+//! The first pass stores only key hashes. A second pass finds the keys that have problems.
 
 use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
@@ -9,30 +9,30 @@ use std::process::ExitCode;
 use anyhow::Result;
 use serde_json::json;
 
-use super::{Common, words};
+use super::{Common, key_format};
 use crate::cli::check::Output;
 use redrive_core::guard::{KeyHash, KeyHasher};
 use redrive_core::position::{Offset, Partition};
 use redrive_kafka::ops::state_log::StateLog;
 use redrive_topology::model::{Pipeline, Topology};
 
-mod survey;
+mod verifier;
 
-use survey::{Flaw, Names, Place, Survey};
+use verifier::{EntryPosition, KeyNames, StateProblem, StateVerifier};
 
-/// Look for what the tasks of a pipeline cannot go by: a key on two partitions, entries that cannot be read, records held for
-/// nothing. Exit code 0: nothing found, 1: something
+/// Check the state topic for keys on several partitions, unreadable entries and records held
+/// without cause. Exits with 1 if it finds a problem
 #[derive(Debug, clap::Args)]
 pub(super) struct VerifyArgs {
-    /// The pipeline, as with --pipeline
+    /// Pipeline name (same as --pipeline)
     #[arg(value_name = "PIPELINE", conflicts_with = "pipeline")]
     pub(super) pipeline_name: Option<String>,
-    /// How many findings to list at most
+    /// Maximum number of problems to list
     #[arg(long, value_name = "N", default_value_t = 100)]
     limit: usize,
 }
 
-/// Prints what is found: exit code 1 where that is anything.
+/// Prints the problems. The exit code is 1 if there are any.
 pub(super) fn run(
     args: &VerifyArgs,
     common: &Common,
@@ -42,12 +42,12 @@ pub(super) fn run(
     let pipeline = common.pipeline(topology)?;
     let log = StateLog::open(&topology.kafka, pipeline)?;
     let hasher = KeyHasher::new(RandomState::new().hash_one(std::process::id()));
-    let mut survey = Survey::new(hasher, &pipeline.policy.order);
+    let mut survey = StateVerifier::new(hasher, &pipeline.policy.order);
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| survey.take(logged))?;
     let keys = survey.keys();
     let flaws = survey.flaws();
-    let mut names = Names::of(hasher, flaws.iter().take(args.limit));
+    let mut names = KeyNames::of(hasher, flaws.iter().take(args.limit));
     if !names.is_complete() {
         log.read(|logged| names.take(logged))?;
     }
@@ -63,8 +63,8 @@ fn print(
     (args, common): (&VerifyArgs, &Common),
     pipeline: &Pipeline,
     keys: usize,
-    flaws: &[Flaw],
-    names: &Names,
+    flaws: &[StateProblem],
+    names: &KeyNames,
     out: &mut dyn Write,
 ) -> io::Result<()> {
     let listed = flaws.iter().take(args.limit);
@@ -72,34 +72,35 @@ fn print(
     match common.output {
         Output::Text => {
             for flaw in listed {
-                writeln!(out, "{}", in_words(flaw, pipeline, names))?;
+                writeln!(out, "{}", describe(flaw, pipeline, names))?;
                 writeln!(out, "  next: {}", flaw.next_step())?;
             }
             if left_off > 0 {
-                writeln!(out, "{left_off} more are left off: --limit")?;
+                writeln!(out, "{left_off} more not shown: raise --limit")?;
             }
             let (state, found) = (&pipeline.state.name, flaws.len());
             match found {
-                0 => writeln!(out, "`{state}`: {keys} keys, nothing wrong"),
-                _ => writeln!(out, "`{state}`: {keys} keys, {found} found wrong"),
+                0 => writeln!(out, "`{state}`: {keys} keys, no problems"),
+                _ => writeln!(out, "`{state}`: {keys} keys, problems: {found}"),
             }
         }
         Output::Json => {
-            let found: Vec<_> = listed.map(|flaw| in_json(flaw, pipeline, names)).collect();
-            let told = json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
-            writeln!(out, "{told:#}")
+            let found: Vec<_> = listed.map(|flaw| to_json(flaw, pipeline, names)).collect();
+            let report = json!({ "pipeline": pipeline.name, "keys": keys, "found": found, "left_off": left_off });
+            writeln!(out, "{report:#}")
         }
     }
 }
 
-/// For people.
-fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
+fn describe(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> String {
     let topic = &pipeline.state.name;
-    let at = |Place { partition, offset }: &Place| format!("{topic}/{partition}/{offset}");
-    let key = |key: &KeyHash| words::shown(names.get(*key));
+    let at = |EntryPosition { partition, offset }: &EntryPosition| {
+        format!("{topic}/{partition}/{offset}")
+    };
+    let key = |key: &KeyHash| key_format::shown(names.get(*key));
     match flaw {
-        Flaw::Apart { key: of, places } => {
-            let place = |(place, applied): &(Place, Option<_>)| {
+        StateProblem::Apart { key: of, places } => {
+            let place = |(place, applied): &(EntryPosition, Option<_>)| {
                 let applied = applied.map_or_else(
                     || "nothing applied".to_owned(),
                     |version| format!("version {version}"),
@@ -114,17 +115,19 @@ fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
                 places.join(", ")
             )
         }
-        Flaw::Unreadable { place, problem } => format!("{}: {problem}", at(place)),
-        Flaw::Foreign { place } => format!("{}: the key is none of redrive's", at(place)),
-        Flaw::Misfit { key: of, place } => {
+        StateProblem::Unreadable { place, problem } => format!("{}: {problem}", at(place)),
+        StateProblem::Foreign { place } => {
+            format!("{}: the key was not written by redrive", at(place))
+        }
+        StateProblem::Misfit { key: of, place } => {
             format!(
-                "{}: a record of `{}` is held by another `order`",
+                "{}: a record of `{}` was held under a different `order`",
                 at(place),
                 key(of)
             )
         }
-        Flaw::Growing { place } => format!("{}: a growth is not finished", at(place)),
-        Flaw::Passed {
+        StateProblem::Growing { place } => format!("{}: `topics grow` did not finish", at(place)),
+        StateProblem::Passed {
             key: of,
             place,
             version,
@@ -136,13 +139,13 @@ fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
                 key(of)
             )
         }
-        Flaw::Uncounted {
+        StateProblem::Uncounted {
             key: of,
             place,
             version,
         } => {
             format!(
-                "{}: version {version} of `{}` is held, and no count of it has begun",
+                "{}: version {version} of `{}` is held, but its version sequence has not started",
                 at(place),
                 key(of)
             )
@@ -150,16 +153,19 @@ fn in_words(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> String {
     }
 }
 
-/// For scripts.
-fn in_json(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> serde_json::Value {
-    let places: Vec<(&Place, Option<i64>)> = match flaw {
-        Flaw::Apart { places, .. } => places
+fn to_json(flaw: &StateProblem, pipeline: &Pipeline, names: &KeyNames) -> serde_json::Value {
+    let places: Vec<(&EntryPosition, Option<i64>)> = match flaw {
+        StateProblem::Apart { places, .. } => places
             .iter()
             .map(|(place, applied)| (place, applied.map(|version| version.0)))
             .collect(),
-        Flaw::Unreadable { place, .. } | Flaw::Foreign { place } => vec![(place, None)],
-        Flaw::Passed { place, applied, .. } => vec![(place, Some(applied.0))],
-        Flaw::Uncounted { place, .. } | Flaw::Misfit { place, .. } | Flaw::Growing { place } => {
+        StateProblem::Unreadable { place, .. } | StateProblem::Foreign { place } => {
+            vec![(place, None)]
+        }
+        StateProblem::Passed { place, applied, .. } => vec![(place, Some(applied.0))],
+        StateProblem::Uncounted { place, .. }
+        | StateProblem::Misfit { place, .. }
+        | StateProblem::Growing { place } => {
             vec![(place, None)]
         }
     };
@@ -167,7 +173,7 @@ fn in_json(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> serde_json::Value
         .iter()
         .map(
             |(
-                Place {
+                EntryPosition {
                     partition: Partition(partition),
                     offset: Offset(offset),
                 },
@@ -180,10 +186,10 @@ fn in_json(flaw: &Flaw, pipeline: &Pipeline, names: &Names) -> serde_json::Value
     let key = flaw.key().map(|key| names.get(key));
     json!({
         "kind": flaw.word(),
-        "key": key.map(words::shown),
-        "key_base64": key.map(words::base64),
+        "key": key.map(key_format::shown),
+        "key_base64": key.map(key_format::base64),
         "places": places,
-        "words": in_words(flaw, pipeline, names),
+        "words": describe(flaw, pipeline, names),
         "next": flaw.next_step(),
     })
 }

@@ -1,4 +1,4 @@
-//! What `--explain` is asked: the end of one call, in parts like `status=429 retry-after=90`.
+//! Parses the argument of `--explain`: a call result such as `status=429 retry-after=90`.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -11,17 +11,18 @@ use redrive_topology::duration;
 const PARTS: &str = "like 'status=429 retry-after=90'; the parts are status=, code=, header.NAME=, retry-after=, stage=, \
                      sent=, class=, attempt=, elapsed=, timeout, cut, success";
 
-/// One call, and where in its life the record is.
+/// A call result and the record's retry progress.
 #[derive(Clone, Debug)]
 pub(crate) struct Question {
     pub(super) call: Call,
     /// The attempt that the call belongs to, from 1.
     pub(super) attempt: u32,
-    /// Since the first attempt began.
+    /// Time since the first attempt began.
     pub(super) elapsed: Duration,
 }
 
-/// What ended how. A 2xx answer is told in the same parts as a failure, since rules may make it one.
+/// The kind of call and its result. A 2xx response is represented as a failure, because a rule can
+/// turn it into one.
 #[derive(Clone, Debug)]
 pub(super) enum Call {
     Decoding,
@@ -29,18 +30,18 @@ pub(super) enum Call {
     Verification(Failure),
 }
 
-/// The parts describe no call.
+/// The argument does not describe a valid call result.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{what}\nhint: {hint}")]
-pub(crate) struct BadQuestion {
+pub(crate) struct ParseExplainError {
     what: String,
     hint: &'static str,
 }
 
 impl FromStr for Question {
-    type Err = BadQuestion;
+    type Err = ParseExplainError;
 
-    fn from_str(text: &str) -> Result<Self, BadQuestion> {
+    fn from_str(text: &str) -> Result<Self, ParseExplainError> {
         let mut parts = Parts::split(text)?;
         let attempt = parts.take("attempt", "a number from 1 to 1000000", |text| {
             text.parse()
@@ -60,16 +61,16 @@ impl FromStr for Question {
         let sent: Option<bool> = parts.take("sent", "true or false", |text| {
             text.to_ascii_lowercase().parse().ok()
         })?;
-        let told = parts.failure()?;
+        let described = parts.failure()?;
         if let Some(name) = parts.0.keys().next() {
-            return Err(BadQuestion {
+            return Err(ParseExplainError {
                 what: format!("`{name}` is unknown, or does not go with the other parts"),
                 hint: PARTS,
             });
         }
-        let call = match (told, stage, sent) {
-            (told, Some(Stage::Verify), _) => {
-                Call::Verification(told.unwrap_or_else(|| bare(Cause::TimedOut)))
+        let call = match (described, stage, sent) {
+            (described, Some(Stage::Verify), _) => {
+                Call::Verification(described.unwrap_or_else(|| bare(Cause::TimedOut)))
             }
             (Some(failure), _, _) => Call::Execution(failure),
             (None, Some(Stage::Decode), _) => Call::Decoding,
@@ -80,8 +81,8 @@ impl FromStr for Question {
                 Call::Execution(bare(Cause::TimedOut))
             }
             (None, Some(Stage::Response), _) | (None, None, None) => {
-                return Err(BadQuestion {
-                    what: "how the call ended is not said".to_owned(),
+                return Err(ParseExplainError {
+                    what: "the call's result is missing".to_owned(),
                     hint: PARTS,
                 });
             }
@@ -97,9 +98,9 @@ impl FromStr for Question {
                 at.as_str(),
                 at.is_sent()
             );
-            return Err(BadQuestion {
+            return Err(ParseExplainError {
                 what,
-                hint: "leave out the part that says otherwise",
+                hint: "remove the conflicting part",
             });
         }
         Ok(Self {
@@ -110,11 +111,11 @@ impl FromStr for Question {
     }
 }
 
-/// The parts that are not read yet, by their names in lower case.
+/// The parts not yet consumed, by lowercase name.
 struct Parts<'a>(BTreeMap<String, &'a str>);
 
 impl<'a> Parts<'a> {
-    fn split(text: &'a str) -> Result<Self, BadQuestion> {
+    fn split(text: &'a str) -> Result<Self, ParseExplainError> {
         let mut quoted = false;
         let words = text.split(|c: char| {
             quoted ^= c == '"';
@@ -133,14 +134,14 @@ impl<'a> Parts<'a> {
                 .insert(name.to_owned(), value.trim_matches('"'))
                 .is_some()
             {
-                return Err(BadQuestion {
+                return Err(ParseExplainError {
                     what: format!("`{name}` is given twice"),
                     hint: "keep one",
                 });
             }
         }
         if quoted {
-            return Err(BadQuestion {
+            return Err(ParseExplainError {
                 what: "a quote is not closed".to_owned(),
                 hint: "like code=\"no funds\"",
             });
@@ -153,8 +154,8 @@ impl<'a> Parts<'a> {
         name: &str,
         hint: &'static str,
         read: impl Fn(&str) -> Option<T>,
-    ) -> Result<Option<T>, BadQuestion> {
-        let bad = |text| BadQuestion {
+    ) -> Result<Option<T>, ParseExplainError> {
+        let bad = |text| ParseExplainError {
             what: format!("`{name}` cannot be `{text}`"),
             hint,
         };
@@ -164,15 +165,15 @@ impl<'a> Parts<'a> {
             .transpose()
     }
 
-    fn has(&mut self, word: &str) -> Result<bool, BadQuestion> {
+    fn has(&mut self, word: &str) -> Result<bool, ParseExplainError> {
         Ok(self
-            .take(word, "the word stands alone", |text| {
+            .take(word, "this part takes no value", |text| {
                 text.is_empty().then_some(())
             })?
             .is_some())
     }
 
-    fn failure(&mut self) -> Result<Option<Failure>, BadQuestion> {
+    fn failure(&mut self) -> Result<Option<Failure>, ParseExplainError> {
         for (word, cause) in [("timeout", Cause::TimedOut), ("cut", Cause::Cut)] {
             if self.has(word)? {
                 return Ok(Some(bare(cause)));
@@ -185,7 +186,7 @@ impl<'a> Parts<'a> {
         })? {
             let hint = "a handler that names the class names a reason, too: 'class=transient code=no-stock'";
             let reason = self.take("code", hint, |text| text.parse().ok())?;
-            let reason = reason.ok_or_else(|| BadQuestion {
+            let reason = reason.ok_or_else(|| ParseExplainError {
                 what: "`class` needs a `code`".to_owned(),
                 hint,
             })?;
@@ -216,9 +217,8 @@ impl<'a> Parts<'a> {
             header.is_none()
         });
         if status.is_none() && (code.is_some() || !headers.is_empty()) {
-            let what =
-                "a code or a header is part of an answer, whose status is not said".to_owned();
-            return Err(BadQuestion {
+            let what = "a code or header needs a response status".to_owned();
+            return Err(ParseExplainError {
                 what,
                 hint: "add status=, or class= for a handler that names its failures",
             });

@@ -17,7 +17,7 @@ fn explained(topology: &str, question: &str, output: Output) -> String {
 }
 
 #[test]
-fn class_rule_and_steps_are_told_with_their_times() {
+fn text_output_shows_class_rule_and_timed_steps() {
     assert_eq!(
         explained(RULED, "status=429 retry-after=90", Output::Text),
         "\
@@ -33,8 +33,8 @@ pipeline payments
 }
 
 #[test]
-fn scripts_are_told_the_same() {
-    let told: Value = explained(RULED, "status=500 attempt=3 elapsed=65", Output::Json)
+fn json_output_shows_class_rule_and_timed_steps() {
+    let printed: Value = explained(RULED, "status=500 attempt=3 elapsed=65", Output::Json)
         .parse()
         .unwrap();
     let expected = json!({
@@ -45,11 +45,11 @@ fn scripts_are_told_the_same() {
             { "attempt": 4, "at": "665s", "to": "dlq", "reason": "exhausted" },
         ],
     });
-    assert_eq!(told, json!({ "pipelines": [expected] }));
+    assert_eq!(printed, json!({ "pipelines": [expected] }));
 }
 
 #[test]
-fn every_part_of_a_question_counts() {
+fn every_part_of_the_argument_affects_the_explanation() {
     for (question, expected) in [
         ("success", "success      the record is done"),
         ("status=200 code=\"no funds\"", "success"),
@@ -102,8 +102,8 @@ fn every_part_of_a_question_counts() {
         ),
         ("class=transient code=flaky", "impossible"),
     ] {
-        let told = explained(RULED, question, Output::Text);
-        assert!(told.contains(expected), "{question}\n{told}");
+        let printed = explained(RULED, question, Output::Text);
+        assert!(printed.contains(expected), "{question}\n{printed}");
     }
 }
 
@@ -129,16 +129,16 @@ failure = [{ code = "locked", class = "transient" }]"#;
         ("stage=verify", "impossible"),
         ("stage=decode", "impossible"),
     ] {
-        let told = explained(topology, question, Output::Text);
-        assert!(told.contains(expected), "{question}\n{told}");
+        let printed = explained(topology, question, Output::Text);
+        assert!(printed.contains(expected), "{question}\n{printed}");
     }
 }
 
 #[test]
 fn parts_that_describe_no_call_are_refused() {
     for (question, expected) in [
-        ("", "is not said"),
-        ("stage=response", "is not said"),
+        ("", "result is missing"),
+        ("stage=response", "result is missing"),
         ("staus=429", "`staus` is unknown"),
         ("status=600", "`status` cannot be `600`"),
         ("status=429 status=500", "twice"),
@@ -147,22 +147,22 @@ fn parts_that_describe_no_call_are_refused() {
         ("status=429 timeout", "does not go with"),
         ("status=429 sent=false", "`sent=true`"),
         ("timeout stage=connect", "`stage=send`"),
-        ("timeout=false", "stands alone"),
+        ("timeout=false", "takes no value"),
         ("code=limit", "add status="),
         ("class=transient", "needs a `code`"),
         ("status=400 code=\"a b", "not closed"),
     ] {
-        let told = question.parse::<Question>().unwrap_err().to_string();
-        assert!(told.contains(expected), "{question}\n{told}");
+        let printed = question.parse::<Question>().unwrap_err().to_string();
+        assert!(printed.contains(expected), "{question}\n{printed}");
     }
 }
 
 #[test]
 fn a_record_that_is_too_old_for_its_next_attempt_expires() {
     let topology = RULED.replace("3d", "15m");
-    let told = explained(&topology, "status=429 retry-after=90", Output::Text);
+    let printed = explained(&topology, "status=429 retry-after=90", Output::Text);
     assert!(
-        told.ends_with("no attempt   at 20m → dead letter (expired)\n"),
-        "{told}"
+        printed.ends_with("no attempt   at 20m → dead letter (expired)\n"),
+        "{printed}"
     );
 }

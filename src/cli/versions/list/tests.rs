@@ -1,18 +1,18 @@
-//! The list of keys behind which something is held.
+//! Tests of `versions ls --held`.
 
 use super::super::fixture::{AT, Log, counting};
 use super::*;
 use redrive_core::policy::First;
 
-fn list(log: &Log, limit: usize) -> List {
+fn list(log: &Log, limit: usize) -> HeldKeyList {
     let mut gathered = Gathered::new(Wanted::Held);
     log.read(|logged| gathered.take(logged));
-    List::of("payments", &counting(First::Any), &gathered, limit)
+    HeldKeyList::of("payments", &counting(First::Any), &gathered, limit)
 }
 
-fn text(list: &List) -> String {
+fn text(list: &HeldKeyList) -> String {
     let mut out = Vec::new();
-    list.in_text(FileFlag::default(), &mut out).unwrap();
+    list.print_text(FileFlag::default(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 
@@ -30,14 +30,14 @@ fn log() -> Log {
 }
 
 #[test]
-fn those_that_wait_longest_are_first_and_what_is_left_off_is_counted() {
-    let told = text(&list(&log(), 2));
+fn oldest_keys_come_first_and_omitted_keys_are_counted() {
+    let printed = text(&list(&log(), 2));
     assert_eq!(
-        told,
+        printed,
         "task 1  held 0  waiting 1  since 2023-11-14T22:13:20.000Z  `waits`\n\
          task 0  held 2  waiting 0  since 2023-11-14T22:13:21.000Z  gap 10s  `b`\n\
-         1 more are left off: --limit\n\
-         next: redrive versions KEY --pipeline payments says why\n"
+         1 more not shown: raise --limit\n\
+         next: redrive versions KEY --pipeline payments shows why\n"
     );
     let json = serde_json::to_value(list(&log(), 100)).unwrap();
     let keys: Vec<_> = json["keys"]
@@ -57,7 +57,7 @@ fn those_that_wait_longest_are_first_and_what_is_left_off_is_counted() {
 }
 
 #[test]
-fn where_nothing_is_held_that_is_said() {
-    let told = text(&list(&Log::default().applied(0, "done", 5, 1), 100));
-    assert!(told.starts_with("nothing is held"), "{told}");
+fn an_empty_list_prints_a_message() {
+    let printed = text(&list(&Log::default().applied(0, "done", 5, 1), 100));
+    assert!(printed.starts_with("nothing is held"), "{printed}");
 }

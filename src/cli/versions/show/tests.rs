@@ -1,24 +1,24 @@
-//! What is said of keys, word for word.
+//! Tests of the exact output of `versions KEY`.
 
 use super::super::fixture::{AT, Log, counting};
 use super::*;
 use redrive_core::policy::{First, OnExhausted, WhileRetrying};
 
-fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> Shown {
+fn shown(order: &OrderPolicy, keys: &[&str], log: &Log) -> KeysReport {
     let wanted: BTreeSet<Vec<u8>> = keys.iter().map(|key| key.as_bytes().to_vec()).collect();
     let mut gathered = Gathered::new(Wanted::Keys(wanted.clone()));
     log.read(|logged| gathered.take(logged));
-    Shown::of("payments", order, &wanted, &gathered)
+    KeysReport::of("payments", order, &wanted, &gathered)
 }
 
-fn text(shown: &Shown) -> String {
+fn text(shown: &KeysReport) -> String {
     let mut out = Vec::new();
-    shown.in_text(FileFlag::default(), &mut out).unwrap();
+    shown.print_text(FileFlag::default(), &mut out).unwrap();
     String::from_utf8(out).unwrap()
 }
 
 #[test]
-fn a_gap_is_told_with_what_is_missing_and_until_when_it_is_waited_for() {
+fn a_gap_shows_its_missing_versions_and_timeout() {
     let log = Log::default()
         .applied(3, "order-7", 10, 8)
         .applied(3, "other", 99, 1)
@@ -32,15 +32,15 @@ fn a_gap_is_told_with_what_is_missing_and_until_when_it_is_waited_for() {
     assert_eq!(
         text(&shown),
         "`order-7`  task 3\n\
-         \x20 applied  version 10 at 2023-11-14T22:13:20.000Z by orders/3/10; its count began with 8\n\
+         \x20 applied  version 10 at 2023-11-14T22:13:20.000Z by orders/3/10; its sequence started at 8\n\
          \x20 waits    version 11, orders/3/11, in a tier\n\
          \x20 dead     version 12, dead letter orders/3/12#1\n\
          \x20 held     version 13 (orders/3/13) since 2023-11-14T22:13:22.000Z: versions 11 to 12 are missing; version 11 waits in \
          a tier (orders/3/11); version 12 is the dead letter orders/3/12#1\n\
-         \x20          its gap is over after at most 9m 30s of processing time\n\
+         \x20          its gap times out after at most 9m 30s of processing time\n\
          \x20 held     version 14 (orders/3/14) since 2023-11-14T22:13:23.000Z: versions 11 to 12 are missing; version 11 waits in \
          a tier (orders/3/11); version 12 is the dead letter orders/3/12#1\n\
-         \x20          its gap may be over\n"
+         \x20          its gap may have timed out\n"
     );
     let json = serde_json::to_value(&shown).unwrap();
     let key = &json["keys"][0];
@@ -66,42 +66,42 @@ fn a_gap_is_told_with_what_is_missing_and_until_when_it_is_waited_for() {
 }
 
 #[test]
-fn a_key_that_waits_for_what_waits_nowhere_is_told_how_it_goes_on() {
+fn a_skip_is_suggested_if_no_missing_version_is_in_a_tier() {
     let log = Log::default()
         .applied(0, "order 7", 4, 5)
         .held(0, "order 7", 7, 60);
-    let told = text(&shown(&counting(First::Any), &["order 7"], &log));
+    let printed = text(&shown(&counting(First::Any), &["order 7"], &log));
     let next = "  next: `redrive versions skip --base64 'b3JkZXIgNw==' --to 6 --pipeline payments` would let it go on without what is \
                 missing\n";
-    assert!(told.ends_with(next), "{told}");
+    assert!(printed.ends_with(next), "{printed}");
 }
 
 #[test]
-fn a_count_of_which_nothing_is_applied_says_with_what_it_begins() {
+fn a_key_without_an_applied_version_shows_its_first_version() {
     let log = Log::default().applied(0, "k", 4, 5);
-    let told = text(&shown(&counting(First::Any), &["k"], &log));
+    let printed = text(&shown(&counting(First::Any), &["k"], &log));
     assert_eq!(
-        told,
-        "`k`  task 0\n  applied  nothing since its count began with 5 at 2023-11-14T22:13:20.000Z by orders/0/4\n"
+        printed,
+        "`k`  task 0\n  applied  nothing since its sequence started at 5 at 2023-11-14T22:13:20.000Z by orders/0/4\n"
     );
 }
 
 #[test]
-fn the_last_entry_counts_and_a_key_of_which_none_is_left_is_unknown() {
+fn the_last_entry_wins_and_a_deleted_key_is_unknown() {
     let log = Log::default()
         .applied(0, "k", 4, 1)
         .applied(0, "k", 5, 1)
         .held(1, "gone", 7, 1)
         .released(1, "gone", 7);
     let shown = shown(&counting(First::Any), &["k", "gone"], &log);
-    let told = text(&shown);
+    let printed = text(&shown);
     assert!(
-        told.contains("version 5") && !told.contains("version 4"),
-        "{told}"
+        printed.contains("version 5") && !printed.contains("version 4"),
+        "{printed}"
     );
     assert!(
-        told.contains("`gone`  nothing is known of it\nnext: "),
-        "{told}"
+        printed.contains("`gone`  no state found\nnext: "),
+        "{printed}"
     );
     assert_eq!(
         serde_json::to_value(&shown).unwrap()["unknown"][0]["key"],
@@ -110,18 +110,18 @@ fn the_last_entry_counts_and_a_key_of_which_none_is_left_is_unknown() {
 }
 
 #[test]
-fn a_key_on_two_partitions_is_told_for_each() {
+fn a_key_on_two_partitions_is_shown_for_each() {
     let log = Log::default().applied(0, "k", 4, 1).applied(1, "k", 9, 1);
-    let told = text(&shown(&counting(First::Any), &["k"], &log));
+    let printed = text(&shown(&counting(First::Any), &["k"], &log));
     assert!(
-        told.contains("task 0\n  applied  version 4")
-            && told.contains("task 1\n  applied  version 9"),
-        "{told}"
+        printed.contains("task 0\n  applied  version 4")
+            && printed.contains("task 1\n  applied  version 9"),
+        "{printed}"
     );
 }
 
 #[test]
-fn what_cannot_be_read_is_told_until_an_entry_replaces_it() {
+fn an_unreadable_entry_is_shown_until_it_is_replaced() {
     use redrive_core::state::{applied_key, held_key};
     let bad = || Some(bytes::Bytes::from_static(b"\xff"));
     let log = Log::default()
@@ -129,13 +129,16 @@ fn what_cannot_be_read_is_told_until_an_entry_replaces_it() {
         .held(0, "k", 6, 1)
         .raw(0, applied_key(b"k"), bad())
         .raw(0, held_key(b"k", 6), bad());
-    let told = text(&shown(&counting(First::Any), &["k"], &log));
-    assert_eq!(told.matches("unreadable").count(), 2, "{told}");
+    let printed = text(&shown(&counting(First::Any), &["k"], &log));
+    assert_eq!(printed.matches("unreadable").count(), 2, "{printed}");
     assert!(
-        told.contains("applied  nothing") && !told.contains("  held"),
-        "what stood there before is gone: {told}"
+        printed.contains("applied  nothing") && !printed.contains("  held"),
+        "the replaced entries are gone: {printed}"
     );
-    assert!(told.contains("next: redrive versions verify"), "{told}");
+    assert!(
+        printed.contains("next: redrive versions verify"),
+        "{printed}"
+    );
     let mended = text(&shown(
         &counting(First::Any),
         &["k"],
@@ -148,19 +151,19 @@ fn what_cannot_be_read_is_told_until_an_entry_replaces_it() {
 }
 
 #[test]
-fn of_many_held_records_the_first_are_told_and_how_many_more_there_are() {
+fn a_long_list_of_held_records_is_truncated_with_a_count() {
     let log = (0..25).fold(Log::default(), |log, place| log.held(0, "k", place, 1));
     let parks = OrderPolicy {
         retrying: WhileRetrying::Park(OnExhausted::Continue),
         ..OrderPolicy::default()
     };
-    let told = text(&shown(&parks, &["k"], &log));
+    let printed = text(&shown(&parks, &["k"], &log));
     assert!(
-        told.ends_with("  held     5 more, which --output json lists\n"),
-        "{told}"
+        printed.ends_with("  held     5 more, which --output json lists\n"),
+        "{printed}"
     );
     assert!(
-        told.contains("place 0 (orders/3/0)") && !told.contains("gap"),
-        "{told}"
+        printed.contains("place 0 (orders/3/0)") && !printed.contains("gap"),
+        "{printed}"
     );
 }

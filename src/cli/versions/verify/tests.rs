@@ -1,4 +1,4 @@
-//! What is found wrong in a state topic.
+//! Tests of the problems that `versions verify` finds.
 
 use bytes::Bytes;
 
@@ -9,18 +9,18 @@ use redrive_core::policy::{First, OrderKey, OrderPolicy};
 use redrive_core::repartition::{STAGE_KEY, Stage};
 use redrive_core::state::{applied_key, clock_key, position_key};
 
-fn survey(log: &Log, order: &OrderPolicy) -> Survey {
-    let mut survey = Survey::new(KeyHasher::new(7), order);
+fn survey(log: &Log, order: &OrderPolicy) -> StateVerifier {
+    let mut survey = StateVerifier::new(KeyHasher::new(7), order);
     log.read(|logged| survey.take(logged));
     survey
 }
 
-fn flaws(log: &Log) -> Vec<Flaw> {
+fn flaws(log: &Log) -> Vec<StateProblem> {
     survey(log, &counting(First::Any)).flaws()
 }
 
-fn at(partition: i32, offset: i64) -> Place {
-    Place {
+fn at(partition: i32, offset: i64) -> EntryPosition {
+    EntryPosition {
         partition: Partition(partition),
         offset: Offset(offset),
     }
@@ -31,7 +31,7 @@ fn hash(key: &str) -> KeyHash {
 }
 
 #[test]
-fn a_topic_as_tasks_write_it_is_clean() {
+fn a_consistent_topic_has_no_problems() {
     let log = Log::default()
         .applied(0, "a", 4, 1)
         .held(0, "a", 6, 1)
@@ -61,7 +61,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
         (at(1, 3), None),
         (at(2, 1), Some(Version(3))),
     ];
-    let apart = Flaw::Apart {
+    let apart = StateProblem::Apart {
         key: hash("a"),
         places,
     };
@@ -70,7 +70,7 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
     assert_eq!(
         found[1].word(),
         "held-and-uncounted",
-        "what is held there has no count of its own"
+        "the held record has no version sequence on its partition"
     );
     let by_partition = OrderPolicy {
         key: OrderKey::Partition,
@@ -78,13 +78,13 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
     };
     assert_eq!(
         survey(&log, &by_partition).flaws(),
-        [Flaw::Misfit {
+        [StateProblem::Misfit {
             key: hash("a"),
             place: at(1, 3)
         }]
     );
 
-    let mut names = Names::of(KeyHasher::new(7), found.iter());
+    let mut names = KeyNames::of(KeyHasher::new(7), found.iter());
     assert!(!names.is_complete());
     log.read(|logged| names.take(logged));
     assert!(names.is_complete());
@@ -92,18 +92,22 @@ fn a_key_on_two_partitions_is_found_with_the_newest_entry_of_each() {
 }
 
 #[test]
-fn a_key_that_has_left_a_partition_is_on_one() {
+fn a_key_deleted_from_one_of_two_partitions_is_not_reported() {
     for gone in [0, 1] {
         let log = Log::default().applied(0, "a", 4, 1).applied(1, "a", 3, 1);
         let log = log.raw(gone, applied_key(b"a"), None);
         assert_eq!(survey(&log, &counting(First::Any)).keys(), 1);
         assert_eq!(flaws(&log), []);
-        assert_eq!(flaws(&log.applied(gone, "a", 8, 1)).len(), 1, "and is back");
+        assert_eq!(
+            flaws(&log.applied(gone, "a", 8, 1)).len(),
+            1,
+            "the key is on two partitions again"
+        );
     }
 }
 
 #[test]
-fn what_cannot_be_read_is_found_unless_it_was_replaced() {
+fn an_unreadable_entry_is_reported_unless_it_was_replaced() {
     let bad = || Some(Bytes::from_static(b"\xff"));
     let log = Log::default()
         .raw(0, applied_key(b"a"), bad())
@@ -111,54 +115,54 @@ fn what_cannot_be_read_is_found_unless_it_was_replaced() {
         .raw(1, clock_key(), bad())
         .raw(1, &b"junk"[..], bad())
         .raw(1, &b"junk"[..], None);
-    let kinds: Vec<_> = flaws(&log).iter().map(Flaw::word).collect();
+    let kinds: Vec<_> = flaws(&log).iter().map(StateProblem::word).collect();
     assert_eq!(kinds, ["unreadable", "unreadable", "unreadable", "foreign"]);
     let mended = log.applied(0, "a", 1, 1).clock(1, 1);
     assert_eq!(flaws(&mended).len(), 2);
 }
 
 #[test]
-fn a_held_record_that_is_passed_or_has_no_count_is_found() {
+fn a_held_record_that_is_stale_or_has_no_sequence_is_reported() {
     let log = Log::default()
         .applied(0, "a", 6, 1)
         .held(0, "a", 6, 1)
         .held(0, "a", 7, 1)
         .held(1, "b", 3, 1);
-    let passed = Flaw::Passed {
+    let passed = StateProblem::Passed {
         key: hash("a"),
         place: at(0, 1),
         version: Version(6),
         applied: Version(6),
     };
-    let uncounted = Flaw::Uncounted {
+    let uncounted = StateProblem::Uncounted {
         key: hash("b"),
         place: at(1, 3),
         version: Version(3),
     };
     assert_eq!(flaws(&log), [passed.clone(), uncounted]);
-    // The first version is known before any is admitted.
+    // The first version is configured, so it is known before any record arrives.
     assert_eq!(
         survey(&log, &counting(First::At(Version(1)))).flaws(),
         [passed]
     );
-    // Places are no versions where nothing counts.
+    // Without the contiguous guard, positions are not versions.
     let found = survey(&log, &OrderPolicy::default()).flaws();
     assert_eq!(
-        found.iter().map(Flaw::word).collect::<Vec<_>>(),
+        found.iter().map(StateProblem::word).collect::<Vec<_>>(),
         ["held-by-another-order"; 3]
     );
     assert_eq!(flaws(&log.released(0, "a", 6).released(1, "b", 3)), []);
 }
 
-/// 10,000,000 keys of any length must fit where a worker fits.
+/// Verifying 10,000,000 keys of any length must not need more memory than a worker.
 #[test]
-fn a_key_takes_as_much_memory_however_long_it_is() {
-    assert!(size_of::<KeyHash>() + survey::BYTES_OF_KEY <= 48);
+fn memory_per_key_is_constant() {
+    assert!(size_of::<KeyHash>() + verifier::BYTES_OF_KEY <= 48);
 }
 
 #[test]
-fn a_growth_is_found_until_it_is_finished() {
+fn an_unfinished_repartitioning_is_reported() {
     let log = Log::default().raw(0, STAGE_KEY, Some(Stage::Closed.to_bytes().into()));
-    assert_eq!(flaws(&log), [Flaw::Growing { place: at(0, 0) }]);
+    assert_eq!(flaws(&log), [StateProblem::Growing { place: at(0, 0) }]);
     assert_eq!(flaws(&log.raw(0, STAGE_KEY, None)), []);
 }

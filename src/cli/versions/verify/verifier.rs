@@ -1,11 +1,11 @@
-//! What is wrong in a state topic, found in one pass with a hash of 16 bytes for each key.
+//! Finds problems in a state topic in one pass, identifying each key by a 16-byte hash.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use foldhash::fast::RandomState;
 use hashbrown::HashMap;
 
-use crate::cli::versions::gather::key_of;
+use crate::cli::versions::collect::key_of;
 use redrive_core::guard::{KeyHash, KeyHasher, Version};
 use redrive_core::policy::{Contiguous, First, Guard, OrderKey, OrderPolicy};
 use redrive_core::position::{Offset, Partition};
@@ -13,46 +13,49 @@ use redrive_core::repartition::STAGE_KEY;
 use redrive_core::state::{BadStateEntry, StateEntry};
 use redrive_kafka::ops::state_log::Logged;
 
-/// Where an entry stands.
+/// The position of a record in the state topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Place {
+pub(super) struct EntryPosition {
     pub(super) partition: Partition,
     pub(super) offset: Offset,
 }
 
-/// Something that a task cannot go by.
+/// An inconsistency in the state topic.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Flaw {
-    /// Entries of one key on several partitions: the newest of each.
+pub(super) enum StateProblem {
+    /// A key has entries on several partitions. Lists the newest on each.
     Apart {
         key: KeyHash,
-        places: Vec<(Place, Option<Version>)>,
+        places: Vec<(EntryPosition, Option<Version>)>,
     },
     /// An entry that cannot be read.
-    Unreadable { place: Place, problem: String },
+    Unreadable {
+        place: EntryPosition,
+        problem: String,
+    },
     /// A record whose key no version of redrive writes.
-    Foreign { place: Place },
-    /// A held record whose version is not after what is applied.
+    Foreign { place: EntryPosition },
+    /// A held record whose version is not above the applied version.
     Passed {
         key: KeyHash,
-        place: Place,
+        place: EntryPosition,
         version: Version,
         applied: Version,
     },
-    /// A record that another order has held.
-    Misfit { key: KeyHash, place: Place },
-    /// A growth that is not finished.
-    Growing { place: Place },
-    /// A held record of a key whose count has not begun.
+    /// A record held under a different `order` setting.
+    Misfit { key: KeyHash, place: EntryPosition },
+    /// An unfinished `topics grow`.
+    Growing { place: EntryPosition },
+    /// A held record of a key whose version sequence has not started.
     Uncounted {
         key: KeyHash,
-        place: Place,
+        place: EntryPosition,
         version: Version,
     },
 }
 
-impl Flaw {
-    /// Its word for scripts.
+impl StateProblem {
+    /// The `kind` in JSON output.
     pub(super) const fn word(&self) -> &'static str {
         match self {
             Self::Apart { .. } => "two-partitions",
@@ -65,7 +68,6 @@ impl Flaw {
         }
     }
 
-    /// The key that it is about.
     pub(super) const fn key(&self) -> Option<KeyHash> {
         match self {
             Self::Apart { key, .. }
@@ -76,91 +78,90 @@ impl Flaw {
         }
     }
 
-    /// What to do about it.
+    /// The suggested remedy.
     pub(super) const fn next_step(&self) -> &'static str {
         match self {
             Self::Apart { .. } => {
                 "find out why records of this key are on several partitions of the source (another partitioner, or partitions \
-                 that were added): a guard on one knows nothing of the others"
+                 that were added): the guard cannot order a key across partitions"
             }
             Self::Unreadable { .. } => {
-                "its task does not begin while this stands there: run the newer redrive that wrote it, or write this entry anew"
+                "this entry prevents its task from starting: run the newer redrive that wrote it, or rewrite the entry"
             }
             Self::Foreign { .. } => {
-                "it is passed over; find out who writes to this topic beside the owners of its tasks"
+                "it is ignored; find out which other producer writes to this topic"
             }
             Self::Misfit { .. } => {
-                "its task does not begin: run with the former `order` until nothing is held"
+                "its task cannot start: run with the previous `order` until nothing is held"
             }
             Self::Growing { .. } => {
-                "its task does not begin: unless `redrive topics grow` still runs, run it again"
+                "its task cannot start: unless `redrive topics grow` still runs, run it again"
             }
             Self::Passed { .. } => {
-                "it ends as stale or as a duplicate where its task runs; look again once a worker has had it"
+                "it is resolved as stale or duplicate when its task runs; verify again after a worker has run"
             }
             Self::Uncounted { .. } => {
-                "`redrive versions KEY` shows what is held behind it; it is a dead letter once its gap is over"
+                "`redrive versions KEY` shows what is held behind it; it is dead-lettered when its gap times out"
             }
         }
     }
 }
 
-/// Everything that flaws are found by.
+/// The state accumulated while scanning the topic.
 #[derive(Debug)]
-pub(super) struct Survey {
+pub(super) struct StateVerifier {
     hasher: KeyHasher,
-    /// Whether places of held records are versions.
+    /// Whether the positions of held records are versions.
     counts: bool,
-    /// Whether a count begins with the first version that is admitted.
+    /// Whether a sequence starts at the first version admitted.
     begins_anywhere: bool,
     order: OrderPolicy,
-    /// Each key on the partition where it was met first.
-    keys: HashMap<KeyHash, Known, RandomState>,
-    /// The same on further ones.
-    apart: BTreeMap<(KeyHash, Partition), Known>,
+    /// Each key's state on the first partition where it was seen.
+    keys: HashMap<KeyHash, KeySummary, RandomState>,
+    /// The state of keys on any other partitions.
+    apart: BTreeMap<(KeyHash, Partition), KeySummary>,
     held: BTreeMap<(KeyHash, Partition, i64), Offset>,
-    /// Entries that keep their tasks from beginning, by the hash of their keys: a later one may replace them.
-    unusable: BTreeMap<(Partition, KeyHash), (Place, Flaw)>,
-    foreign: Vec<Place>,
+    /// Entries that prevent their task from starting, by key hash. A later record may replace them.
+    unusable: BTreeMap<(Partition, KeyHash), (EntryPosition, StateProblem)>,
+    foreign: Vec<EntryPosition>,
 }
 
-/// What is known of a key on one partition.
+/// The state of a key on one partition.
 #[derive(Clone, Copy, Debug)]
-struct Known {
+struct KeySummary {
     partition: Partition,
-    /// So many of its records are held.
+    /// The number of held records.
     held: u32,
     blocked: bool,
     /// Whether `version` is applied.
     applies: bool,
     version: Version,
-    /// Its newest entry that is no deletion.
+    /// The offset of the newest entry that is not a tombstone.
     newest: Offset,
 }
 
-/// How many bytes are kept of a key, beside its hash.
+/// The bytes stored per key, excluding its hash.
 #[cfg(test)]
-pub(super) const BYTES_OF_KEY: usize = size_of::<Known>();
+pub(super) const BYTES_OF_KEY: usize = size_of::<KeySummary>();
 
-impl Known {
+impl KeySummary {
     const fn is_live(&self) -> bool {
         self.held > 0 || self.blocked || self.applies
     }
 
-    /// The version that is applied.
     fn applied(&self) -> Option<Version> {
         self.applies.then_some(self.version)
     }
 
-    const fn place(&self) -> Place {
-        Place {
+    const fn place(&self) -> EntryPosition {
+        EntryPosition {
             partition: self.partition,
             offset: self.newest,
         }
     }
 }
 
-impl Survey {
+impl StateVerifier {
     pub(super) fn new(hasher: KeyHasher, order: &OrderPolicy) -> Self {
         let rules = match &order.guard {
             Guard::Contiguous(rules) => Some(rules),
@@ -185,7 +186,7 @@ impl Survey {
         }
     }
 
-    /// Takes in one entry.
+    /// Applies one state topic record.
     pub(super) fn take(&mut self, logged: &Logged<'_>) {
         let Logged {
             partition,
@@ -198,13 +199,13 @@ impl Survey {
         if !self.unusable.is_empty() {
             self.unusable.remove(&of_entry);
         }
-        let here = Place { partition, offset };
-        let unreadable = |bad: BadStateEntry| Flaw::Unreadable {
+        let here = EntryPosition { partition, offset };
+        let unreadable = |bad: BadStateEntry| StateProblem::Unreadable {
             place: here,
             problem: bad.to_string(),
         };
-        let mut flaw =
-            (key == Some(STAGE_KEY) && value.is_some()).then_some(Flaw::Growing { place: here });
+        let mut flaw = (key == Some(STAGE_KEY) && value.is_some())
+            .then_some(StateProblem::Growing { place: here });
         match StateEntry::read(key, value) {
             Ok(StateEntry::Applied { key, applied }) => {
                 let known = self.known(key, logged, applied.is_some());
@@ -228,7 +229,7 @@ impl Survey {
                     .saturating_sub(u32::from(before.is_some()));
                 flaw = held.and_then(|held| match held.envelope((logged.headers)()) {
                     Ok(envelope) if held.fits(&self.order, (key, place), &envelope) => None,
-                    Ok(_) => Some(Flaw::Misfit {
+                    Ok(_) => Some(StateProblem::Misfit {
                         key: hash,
                         place: here,
                     }),
@@ -245,7 +246,7 @@ impl Survey {
                 | StateEntry::Pause(_)
                 | StateEntry::Unknown,
             ) => {}
-            // Without a value it is nobody's.
+            // A tombstone with an unknown key is harmless.
             Err(BadStateEntry::Key) if value.is_none() => {}
             Err(BadStateEntry::Key) => self.foreign.push(here),
             Err(bad) => flaw = Some(unreadable(bad)),
@@ -254,9 +255,9 @@ impl Survey {
             .extend(flaw.map(|flaw| (of_entry, (here, flaw))));
     }
 
-    fn known(&mut self, key: &[u8], logged: &Logged<'_>, says: bool) -> &mut Known {
+    fn known(&mut self, key: &[u8], logged: &Logged<'_>, is_write: bool) -> &mut KeySummary {
         let (hash, partition) = (self.hasher.hash(key), logged.partition);
-        let none = Known {
+        let none = KeySummary {
             partition,
             held: 0,
             blocked: false,
@@ -269,13 +270,13 @@ impl Survey {
             true => first,
             false => self.apart.entry((hash, partition)).or_insert(none),
         };
-        if says {
+        if is_write {
             known.newest = logged.offset;
         }
         known
     }
 
-    /// How many keys there are.
+    /// The number of distinct live keys.
     pub(super) fn keys(&self) -> usize {
         let apart = self
             .apart
@@ -290,12 +291,12 @@ impl Survey {
     }
 
     fn is_live(&self, key: KeyHash) -> bool {
-        self.keys.get(&key).is_some_and(Known::is_live)
+        self.keys.get(&key).is_some_and(KeySummary::is_live)
     }
 
-    /// Everything that is wrong, in the order of places.
-    pub(super) fn flaws(&self) -> Vec<Flaw> {
-        let mut flaws: Vec<(Place, Flaw)> = Vec::new();
+    /// All problems, ordered by partition and offset.
+    pub(super) fn flaws(&self) -> Vec<StateProblem> {
+        let mut flaws: Vec<(EntryPosition, StateProblem)> = Vec::new();
         if self.order.key != OrderKey::Partition {
             let apart: BTreeSet<KeyHash> = self.apart.keys().map(|(key, _)| *key).collect();
             flaws.extend(apart.into_iter().filter_map(|key| self.apart(key)));
@@ -304,11 +305,11 @@ impl Survey {
         flaws.extend(
             self.foreign
                 .iter()
-                .map(|place| (*place, Flaw::Foreign { place: *place })),
+                .map(|place| (*place, StateProblem::Foreign { place: *place })),
         );
         for ((key, partition, version), offset) in self.held.iter().filter(|_| self.counts) {
             let (key, version) = (*key, Version(*version));
-            let place = Place {
+            let place = EntryPosition {
                 partition: *partition,
                 offset: *offset,
             };
@@ -317,11 +318,11 @@ impl Survey {
                 .get(&key)
                 .filter(|known| known.partition == *partition);
             let known = first.or_else(|| self.apart.get(&(key, *partition)));
-            match known.and_then(Known::applied) {
+            match known.and_then(KeySummary::applied) {
                 Some(applied) if version <= applied => {
                     flaws.push((
                         place,
-                        Flaw::Passed {
+                        StateProblem::Passed {
                             key,
                             place,
                             version,
@@ -332,7 +333,7 @@ impl Survey {
                 None if self.begins_anywhere => {
                     flaws.push((
                         place,
-                        Flaw::Uncounted {
+                        StateProblem::Uncounted {
                             key,
                             place,
                             version,
@@ -346,7 +347,7 @@ impl Survey {
         flaws.into_iter().map(|(_, flaw)| flaw).collect()
     }
 
-    fn apart(&self, key: KeyHash) -> Option<(Place, Flaw)> {
+    fn apart(&self, key: KeyHash) -> Option<(EntryPosition, StateProblem)> {
         let of_key = self
             .apart
             .range((key, Partition(i32::MIN))..=(key, Partition(i32::MAX)));
@@ -359,31 +360,34 @@ impl Survey {
         let mut places: Vec<_> = live.map(|known| (known.place(), known.applied())).collect();
         places.sort_unstable();
         let (first, _) = *places.first().filter(|_| places.len() > 1)?;
-        Some((first, Flaw::Apart { key, places }))
+        Some((first, StateProblem::Apart { key, places }))
     }
 }
 
-/// The keys that flaws are about, by their hashes.
+/// Maps the key hashes in problems back to keys.
 #[derive(Debug)]
-pub(super) struct Names {
+pub(super) struct KeyNames {
     hasher: KeyHasher,
     names: BTreeMap<KeyHash, Option<Vec<u8>>>,
 }
 
-impl Names {
-    pub(super) fn of<'a>(hasher: KeyHasher, flaws: impl Iterator<Item = &'a Flaw>) -> Self {
+impl KeyNames {
+    pub(super) fn of<'a>(hasher: KeyHasher, flaws: impl Iterator<Item = &'a StateProblem>) -> Self {
         Self {
             hasher,
-            names: flaws.filter_map(Flaw::key).map(|key| (key, None)).collect(),
+            names: flaws
+                .filter_map(StateProblem::key)
+                .map(|key| (key, None))
+                .collect(),
         }
     }
 
-    /// Whether no name is missing.
+    /// Whether every hash has been resolved.
     pub(super) fn is_complete(&self) -> bool {
         self.names.values().all(Option::is_some)
     }
 
-    /// Takes in one entry.
+    /// Applies one state topic record.
     pub(super) fn take(&mut self, logged: &Logged<'_>) {
         let entry = StateEntry::read(logged.key, logged.value);
         let Some(key) = key_of(&entry) else { return };
@@ -392,7 +396,7 @@ impl Names {
         }
     }
 
-    /// A key by its hash; empty where it was deleted meanwhile.
+    /// Looks up a key. Empty if it was deleted between the two passes.
     pub(super) fn get(&self, key: KeyHash) -> &[u8] {
         self.names
             .get(&key)

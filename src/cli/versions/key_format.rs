@@ -1,11 +1,11 @@
-//! Keys, as people type and read them.
+//! Parses and formats order keys.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 
 use crate::cli::BadInput;
 
-/// The bytes of a key as it was typed.
+/// Parses a key argument.
 pub(super) fn key(text: &str, base64: bool) -> Result<Vec<u8>, BadInput> {
     if !base64 {
         return Ok(text.as_bytes().to_vec());
@@ -15,12 +15,11 @@ pub(super) fn key(text: &str, base64: bool) -> Result<Vec<u8>, BadInput> {
     })
 }
 
-/// A key in base64.
 pub(super) fn base64(key: &[u8]) -> String {
     STANDARD.encode(key)
 }
 
-/// A key for people: as it is where it is text, else with escapes.
+/// Formats a key as text, with escapes if it is not printable UTF-8.
 pub(super) fn shown(key: &[u8]) -> String {
     match str::from_utf8(key) {
         Ok(text) if !text.chars().any(char::is_control) => text.to_owned(),
@@ -28,7 +27,7 @@ pub(super) fn shown(key: &[u8]) -> String {
     }
 }
 
-/// A key as an argument of a command.
+/// Formats a key as a shell-safe command argument.
 pub(super) fn argument(key: &[u8]) -> String {
     let plain = |byte: &u8| byte.is_ascii_alphanumeric() || b"-_.:/@+".contains(byte);
     match str::from_utf8(key) {
@@ -44,14 +43,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_shown_as_text_or_escaped_and_never_moves_the_cursor() {
+    fn binary_and_control_bytes_in_keys_are_escaped() {
         assert_eq!(shown("größe 7".as_bytes()), "größe 7");
         assert_eq!(shown(b"a\0\xff"), "a\\x00\\xff");
         assert_eq!(shown(b"a\x1b[2J"), "a\\x1b[2J");
     }
 
     #[test]
-    fn an_argument_means_the_same_key_whatever_the_shell_does() {
+    fn keys_that_are_unsafe_in_a_shell_use_base64() {
         assert_eq!(argument(b"order-7"), "order-7");
         for key in [
             &b""[..],

@@ -1,16 +1,16 @@
-//! Why a record is held, in words, as far as the state topic tells.
+//! Explains from the state topic why a record is held.
 
 use std::collections::BTreeMap;
 
-use crate::cli::versions::gather::{HeldAt, OfKey};
+use crate::cli::versions::collect::{HeldAt, OfKey};
 use redrive_core::guard::Version;
 use redrive_core::policy::{Contiguous, First, Guard, OrderPolicy};
 use redrive_core::state::{Blocker, DeadPredecessor};
 
-/// So many runs of missing versions are told one by one.
-const TOLD: usize = 3;
+/// Maximum number of missing version ranges to list.
+const MAX_RANGES_SHOWN: usize = 3;
 
-/// Why the record at a place is held; places are versions where the guard counts.
+/// Explains why the record at `place` is held. With the contiguous guard, `place` is its version.
 pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
     match &order.guard {
         Guard::None | Guard::Latest(_)
@@ -20,21 +20,21 @@ pub(super) fn held(order: &OrderPolicy, of_key: &OfKey, place: i64) -> String {
                     .get(&place)
                     .is_some_and(|held| !held.due.is_zero()) =>
         {
-            "another `order` has held it: its task begins only with that one".to_owned()
+            "held under a different `order`: its task starts only with that setting".to_owned()
         }
-        Guard::Contiguous(rules) => by_count(rules, of_key, place),
+        Guard::Contiguous(rules) => contiguous_reason(rules, of_key, place),
         Guard::None | Guard::Latest(_) => parked(of_key, place),
     }
 }
 
-/// Up to which version a key would have to skip so that the first of its held records goes on; `None` where that has its turn, or
-/// something that may be missing waits in a tier.
+/// The version to skip to in order to release the key's first held record. `None` if that record is
+/// already next, or if a possibly missing version is waiting in a tier.
 pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
     let Guard::Contiguous(rules) = &order.guard else {
         return None;
     };
     let (first, next) = (*of_key.held.first_key_value()?.0, next(rules, of_key)?);
-    // What is put aside has come, too.
+    // Versions put aside in a tier have arrived and must not be skipped.
     let first = of_key
         .blockers
         .aside
@@ -47,7 +47,7 @@ pub(super) fn skips_to(order: &OrderPolicy, of_key: &OfKey) -> Option<Version> {
         .filter(|before| *before >= next && !waits)
 }
 
-/// The version that is handled next; `None` where the count has not begun.
+/// The next expected version. `None` if the key's sequence has not started.
 fn next(rules: &Contiguous, of_key: &OfKey) -> Option<Version> {
     match (&of_key.applied, rules.first) {
         (Some(applied), _) => applied.version.next(),
@@ -56,27 +56,27 @@ fn next(rules: &Contiguous, of_key: &OfKey) -> Option<Version> {
     }
 }
 
-fn by_count(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
+fn contiguous_reason(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
     let Some(Version(next)) = next(rules, of_key) else {
-        return "it is not known with which version its count began".to_owned();
+        return "the key's first version is not known".to_owned();
     };
     if place <= next {
-        return "its turn has come: it is released where its task runs".to_owned();
+        return "next in order: it is released when its task runs".to_owned();
     }
     let runs = missing(&of_key.held, next, place);
-    let mut told: Vec<String> = runs
+    let mut ranges: Vec<String> = runs
         .iter()
-        .take(TOLD)
-        .map(|run| run_in_words(*run))
+        .take(MAX_RANGES_SHOWN)
+        .map(|run| format_range(*run))
         .collect();
-    let more = runs.len().saturating_sub(TOLD);
+    let more = runs.len().saturating_sub(MAX_RANGES_SHOWN);
     if more > 0 {
-        told.push(format!("{more} more"));
+        ranges.push(format!("{more} more"));
     }
     let versions = match runs.as_slice() {
-        [] => "those before it have their turn first".to_owned(),
-        [(first, last)] if first == last => format!("version {} is missing", told.join(", ")),
-        _ => format!("versions {} are missing", told.join(", ")),
+        [] => "waiting for earlier held versions".to_owned(),
+        [(first, last)] if first == last => format!("version {} is missing", ranges.join(", ")),
+        _ => format!("versions {} are missing", ranges.join(", ")),
     };
     let is_before = |version: Option<Version>| {
         version.is_some_and(|Version(version)| (next..place).contains(&version))
@@ -96,11 +96,11 @@ fn by_count(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
         .blockers
         .aside
         .overlapping(next..=place.saturating_sub(1))
-        .take(TOLD);
+        .take(MAX_RANGES_SHOWN);
     let aside = aside.map(|run| {
         format!(
             "{} put aside in a tier",
-            run_in_words((*run.start(), *run.end()))
+            format_range((*run.start(), *run.end()))
         )
     });
     let dead = of_key
@@ -127,7 +127,7 @@ fn by_count(rules: &Contiguous, of_key: &OfKey, place: i64) -> String {
         .join("; ")
 }
 
-/// The runs of versions from `next` to the one before `place` that are not held.
+/// The ranges of versions in `next..place` that are not held.
 fn missing(held: &BTreeMap<i64, HeldAt>, next: i64, place: i64) -> Vec<(i64, i64)> {
     let mut runs = Vec::new();
     let mut from = next;
@@ -144,7 +144,7 @@ fn missing(held: &BTreeMap<i64, HeldAt>, next: i64, place: i64) -> Vec<(i64, i64
     runs
 }
 
-pub(super) fn run_in_words((first, last): (i64, i64)) -> String {
+pub(super) fn format_range((first, last): (i64, i64)) -> String {
     if first == last {
         first.to_string()
     } else {
@@ -162,8 +162,8 @@ fn parked(of_key: &OfKey, place: i64) -> String {
         of_key.held.range(..place).next_back(),
     ) {
         ([first, ..], None) => format!("{} of its key waits in a tier", first.origin),
-        (_, Some((before, _))) => format!("the record held at place {before} has its turn first"),
-        ([], None) => "its turn has come: it is released where its task runs".to_owned(),
+        (_, Some((before, _))) => format!("waiting for the record held at place {before}"),
+        ([], None) => "next in order: it is released when its task runs".to_owned(),
     }
 }
 
@@ -172,7 +172,7 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::cli::versions::gather::AppliedVersion;
+    use crate::cli::versions::collect::AppliedVersion;
     use redrive_core::policy::{OnExhausted, WhileRetrying};
     use redrive_core::position::{Offset, Origin, Partition, TopicName};
     use redrive_core::time::Timestamp;
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_before_a_version_is_told_in_runs() {
+    fn missing_versions_are_listed_as_ranges() {
         let any = counting(First::Any);
         let of_key = key(Some(10), &[12, 15, 16, 19, 21, 23, 25]);
         for (place, words) in [
@@ -242,9 +242,9 @@ mod tests {
         );
         assert_eq!(
             held(&any, &key(Some(10), &[11, 12]), 12),
-            "those before it have their turn first"
+            "waiting for earlier held versions"
         );
-        assert!(held(&any, &key(Some(10), &[11]), 11).starts_with("its turn has come"));
+        assert!(held(&any, &key(Some(10), &[11]), 11).starts_with("next in order"));
         assert!(held(&any, &key(None, &[3]), 3).contains("not known"));
         assert_eq!(
             held(&counting(First::At(Version(1))), &key(None, &[3]), 3),
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn what_would_have_to_be_skipped_is_known_where_nothing_waits() {
+    fn a_skip_target_exists_only_if_nothing_waits_in_a_tier() {
         let any = counting(First::Any);
         assert_eq!(skips_to(&any, &key(Some(10), &[13, 15])), Some(Version(12)));
         assert_eq!(skips_to(&any, &key(Some(10), &[11, 15])), None);
@@ -273,7 +273,7 @@ mod tests {
     }
 
     #[test]
-    fn what_waits_or_is_dead_among_those_missing_is_named() {
+    fn waiting_and_dead_lettered_versions_are_named() {
         let mut of_key = key(Some(10), &[13]);
         of_key.blockers.waiting = vec![Blocker {
             origin: origin(4),
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_aside_is_named_and_not_proposed_to_be_skipped() {
+    fn versions_put_aside_are_named_and_not_skipped() {
         let (any, mut of_key) = (counting(First::Any), key(Some(10), &[15]));
         of_key.blockers.aside.insert(13..=14);
         assert_eq!(
@@ -303,14 +303,14 @@ mod tests {
     }
 
     #[test]
-    fn a_parked_record_names_what_it_is_behind() {
+    fn a_parked_record_names_its_blocker() {
         let parks = OrderPolicy {
             retrying: WhileRetrying::Park(OnExhausted::Follow),
             ..OrderPolicy::default()
         };
         let mut of_key = key(None, &[0, 1]);
-        assert!(held(&parks, &of_key, 0).starts_with("its turn has come"));
-        assert!(held(&OrderPolicy::default(), &of_key, 0).starts_with("another `order`"));
+        assert!(held(&parks, &of_key, 0).starts_with("next in order"));
+        assert!(held(&OrderPolicy::default(), &of_key, 0).starts_with("held under a different"));
         of_key.blockers.waiting = vec![Blocker {
             origin: origin(4),
             version: None,
@@ -321,7 +321,7 @@ mod tests {
         );
         assert_eq!(
             held(&parks, &of_key, 1),
-            "the record held at place 0 has its turn first"
+            "waiting for the record held at place 0"
         );
         of_key.blockers.dead = Some(DeadPredecessor {
             origin: origin(5),

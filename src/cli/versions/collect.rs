@@ -1,50 +1,50 @@
-//! What the state topic says of keys, gathered from its entries one after another: the last of each counts.
+//! Builds per-key state from the state topic. The last record for each entry wins.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use super::words;
+use super::key_format;
 use redrive_core::guard::Version;
 use redrive_core::position::{Origin, Partition};
 use redrive_core::state::{Applied, BadStateEntry, Blockers, Held, StateEntry, TaskClock};
 use redrive_core::time::Timestamp;
 use redrive_kafka::ops::state_log::Logged;
 
-/// Of which keys something is kept, and how much.
+/// Selects the state to collect.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Wanted {
-    /// Everything of these.
+    /// The full state of these keys.
     Keys(BTreeSet<Vec<u8>>),
-    /// Of all that have something held or waiting: so much.
+    /// Only the held and waiting records, for all keys.
     Held,
 }
 
-/// What is gathered so far.
+/// The state collected so far.
 #[derive(Debug)]
 pub(super) struct Gathered {
     wanted: Wanted,
     /// By order key and task.
     pub(super) keys: BTreeMap<(Vec<u8>, Partition), OfKey>,
-    /// What the clock of each task showed when it was noted last.
+    /// Each task's last recorded processing time.
     pub(super) clocks: BTreeMap<Partition, Duration>,
     /// The decoded form of keys that have a schema.
     pub(super) decoded: BTreeMap<Vec<u8>, String>,
 }
 
-/// What is known of one key in one task.
+/// The state of one key in one task.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct OfKey {
     pub(super) applied: Option<AppliedVersion>,
-    /// By place.
+    /// By position in the key's queue.
     pub(super) held: BTreeMap<i64, HeldAt>,
     pub(super) blockers: Blockers,
-    /// When what holds it up changed last.
+    /// When the blockers last changed.
     pub(super) blocked_since: Option<Timestamp>,
     /// Entries that cannot be read, by their keys.
     pub(super) unreadable: BTreeMap<Vec<u8>, String>,
 }
 
-/// What of a key is applied.
+/// A key's applied version.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct AppliedVersion {
     pub(super) version: Version,
@@ -58,14 +58,13 @@ pub(super) struct AppliedVersion {
 pub(super) struct HeldAt {
     /// When its entry was written.
     pub(super) since: Timestamp,
-    /// When its gap is over at the earliest, by the clock of its task.
+    /// The earliest time at which its gap times out, on the task's clock.
     pub(super) due: Duration,
-    /// The source record; `None` where it was not asked for.
+    /// The source record. `None` unless the full state was requested.
     pub(super) origin: Option<Origin>,
 }
 
 impl OfKey {
-    /// Whether nothing is known of it.
     fn is_empty(&self) -> bool {
         self.applied.is_none()
             && self.held.is_empty()
@@ -73,7 +72,7 @@ impl OfKey {
             && self.unreadable.is_empty()
     }
 
-    /// What an entry said that was replaced by one that cannot be read.
+    /// Drops the state that an unreadable entry has replaced.
     fn forget(&mut self, bad: &BadStateEntry) {
         match bad {
             BadStateEntry::Applied { .. } => self.applied = None,
@@ -83,12 +82,12 @@ impl OfKey {
         }
     }
 
-    /// Whether something of it is held or waits in a tier.
+    /// Whether any of the key's records is held or waiting in a tier.
     pub(super) fn holds(&self) -> bool {
         !self.held.is_empty() || self.blockers.in_tiers()
     }
 
-    /// Since when something of it is held or waits.
+    /// When the oldest of the key's records began to be held or to wait.
     pub(super) fn since(&self) -> Option<Timestamp> {
         let waiting = self.blocked_since.filter(|_| self.blockers.in_tiers());
         self.held
@@ -109,12 +108,12 @@ impl Gathered {
         }
     }
 
-    /// A key as it is printed.
+    /// Formats a key for display.
     pub(super) fn shown(&self, key: &[u8]) -> String {
-        words::shown(self.decoded.get(key).map_or(key, String::as_bytes))
+        key_format::shown(self.decoded.get(key).map_or(key, String::as_bytes))
     }
 
-    /// Takes in one entry.
+    /// Applies one state topic record.
     pub(super) fn take(&mut self, logged: &Logged<'_>) {
         let (entry_key, partition) = (logged.key.unwrap_or_default(), logged.partition);
         let entry = StateEntry::read(logged.key, logged.value);
@@ -178,7 +177,7 @@ impl Gathered {
     }
 }
 
-/// The order key that an entry is about, be it readable or not.
+/// The order key of an entry, even if its value is unreadable.
 pub(super) fn key_of<'a>(entry: &'a Result<StateEntry<'a>, BadStateEntry>) -> Option<&'a [u8]> {
     match entry {
         Ok(
