@@ -3,6 +3,7 @@
 use std::io::{self, Write};
 
 use redrive_core::invisible::is_invisible;
+use unicode_width::UnicodeWidthStr;
 
 /// Prints rows with their columns aligned.
 pub(super) fn print(
@@ -18,14 +19,14 @@ pub(super) fn print(
         widths.resize(widths.len().max(row.len()), 0);
         // The last cell needs no padding, so it does not affect the column width.
         for (width, cell) in widths.iter_mut().zip(row).take(row.len().saturating_sub(1)) {
-            *width = cell.chars().count().max(*width);
+            *width = cell.width().max(*width);
         }
     }
     for row in &rows {
         let padded = |(cell, width): (&String, &usize)| {
             format!(
                 "{cell}{}",
-                " ".repeat(width.saturating_sub(cell.chars().count()) + 2)
+                " ".repeat(width.saturating_sub(cell.width()) + 2)
             )
         };
         writeln!(
@@ -85,6 +86,13 @@ pub(super) fn cut_middle(text: &str, head: usize, tail: usize) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn wide_characters_take_two_columns() {
+        let mut out = Vec::new();
+        print(&mut out, [row(&["注文", "1"]), row(&["abcd", "2"])]).unwrap();
+        assert_eq!(str::from_utf8(&out).unwrap(), "注文  1\nabcd  2\n");
+    }
 
     #[test]
     fn columns_are_aligned_and_control_characters_are_escaped() {

@@ -12,8 +12,10 @@ use crossbeam_channel::Sender;
 
 use redrive_codec::{Codec, CodecError, Registry};
 use redrive_core::event::StopReason;
+use redrive_core::position::WriterId;
 use redrive_handler::{AnyHandler, BuildHandlerError, Handlers, build_with};
 use redrive_kafka::admin::{AdminError, Verified};
+use redrive_kafka::ops::control_client::random;
 use redrive_kafka::ops::heartbeat::Publisher;
 use redrive_kafka::transaction::{TransactorError, TransactorSettings};
 use redrive_ops::http::health::Health;
@@ -35,7 +37,6 @@ mod run_async;
 mod shutdown;
 mod startup;
 mod worker;
-mod writer_id;
 
 use clock::Clock;
 use http::Front;
@@ -171,7 +172,7 @@ fn run_within(
             let Some((account, handler)) = accounts.next().zip(built.next()) else {
                 continue;
             };
-            let (writer, seed) = (writer_id::draw(), writer_id::draw().0);
+            let (writer, seed) = (WriterId(random()), random());
             let key = format!("{}/{instance}/{thread}", pipeline.name);
             let parts = Parts {
                 herald: Herald::new(key, writer, board.clone(), Arc::clone(&publisher)),

@@ -17,34 +17,7 @@ pub(crate) fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) 
 
 /// Computes the optimal string alignment distance, treating `-` and `_` as equal.
 fn distance(from: &str, to: &str) -> usize {
-    let letters = |word: &str| -> Vec<char> {
-        word.chars()
-            .map(|c| if c == '_' { '-' } else { c })
-            .collect()
-    };
-    let (from, to) = (letters(from), letters(to));
-    let at = |row: &[usize], index: usize| row.get(index).copied().unwrap_or(usize::MAX);
-    let mut above: Vec<usize> = Vec::new();
-    let mut row: Vec<usize> = (0..=to.len()).collect();
-    for (line, letter) in from.iter().enumerate() {
-        let mut next = vec![line.saturating_add(1)];
-        for (column, other) in to.iter().enumerate() {
-            let changed = at(&row, column).saturating_add(usize::from(letter != other));
-            let deletion = at(&row, column.saturating_add(1)).saturating_add(1);
-            let insertion = at(&next, column).saturating_add(1);
-            let swapped = match (line.checked_sub(1), column.checked_sub(1)) {
-                (Some(upper), Some(left))
-                    if from.get(upper) == Some(other) && to.get(left) == Some(letter) =>
-                {
-                    at(&above, left).saturating_add(1)
-                }
-                (Some(_) | None, Some(_) | None) => usize::MAX,
-            };
-            next.push(changed.min(deletion).min(insertion).min(swapped));
-        }
-        above = std::mem::replace(&mut row, next);
-    }
-    row.last().copied().unwrap_or(usize::MAX)
+    strsim::osa_distance(&from.replace('_', "-"), &to.replace('_', "-"))
 }
 
 #[cfg(test)]

@@ -2,7 +2,6 @@
 //!
 //! The first pass stores only key hashes. A second pass finds the keys that have problems.
 
-use std::hash::{BuildHasher, RandomState};
 use std::io::{self, Write};
 use std::process::ExitCode;
 
@@ -41,7 +40,7 @@ pub(super) fn run(
 ) -> Result<ExitCode> {
     let pipeline = common.pipeline(topology)?;
     let log = StateLog::open(&topology.kafka, pipeline)?;
-    let hasher = KeyHasher::new(RandomState::new().hash_one(std::process::id()));
+    let hasher = KeyHasher::new(redrive_kafka::ops::control_client::random());
     let mut survey = StateVerifier::new(hasher, &pipeline.policy.order);
     super::warn_of_open_transactions(topology, pipeline);
     log.read(|logged| survey.take(logged))?;

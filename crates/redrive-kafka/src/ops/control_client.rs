@@ -5,7 +5,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 use std::time::Duration;
 
 use rdkafka::consumer::{BaseConsumer, Consumer};
@@ -83,9 +82,13 @@ pub struct Actor {
     pub ticket: Option<String>,
 }
 
-/// Returns a random number. The operating system seeds it, and it differs on each call.
+/// Returns a random number from the operating system.
+#[expect(
+    clippy::expect_used,
+    reason = "as in the standard library, whose hash maps panic without randomness too"
+)]
 pub fn random() -> u64 {
-    RandomState::new().hash_one(std::process::id())
+    getrandom::u64().expect("the operating system provides random numbers")
 }
 
 /// How many tasks a pipeline has.
