@@ -1,4 +1,5 @@
-//! Lines of the audit for what no worker carries out. Requests to the owner of a task are audited by that owner.
+//! Writes audit records for actions that no worker executes. The owner of a task audits the control
+//! requests that it receives.
 
 use serde_json::{Value, json};
 
@@ -10,23 +11,23 @@ use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::Actor;
 use redrive_kafka::ops::producer::{Line, Scribe};
 
-/// What somebody has done, or tried.
+/// An operator action, performed or attempted.
 #[derive(Clone, Debug)]
 pub struct Action<'a> {
     pub actor: &'a Actor,
-    /// Its word, and what it is about.
+    /// The verb and its subject.
     pub what: String,
-    /// The words of its filter.
+    /// The filter as command-line arguments.
     pub filter: Vec<String>,
 }
 
 impl Office {
-    /// Notes that something was done, with its counts.
+    /// Audits a completed action with its counts.
     pub fn audit(&self, action: &Action<'_>, words: &str, counts: Value) -> Result<(), DlqError> {
         self.note(self.audited(action, RequestStatus::Obeyed, words, counts))
     }
 
-    /// Notes that something was refused, and gives the refusal back. Where the audit cannot be written, that is said too.
+    /// Audits a refusal and returns it as an error. The error also reports a failed audit write.
     pub fn refuse(&self, action: &Action<'_>, why: &str) -> DlqError {
         let (words, _) = why.split_once('\n').unwrap_or((why, ""));
         match self.note(self.audited(action, RequestStatus::Refused, words, Value::Null)) {
@@ -37,7 +38,7 @@ impl Office {
         }
     }
 
-    /// The line, for whoever writes it with something else.
+    /// Builds the audit record, for callers that write it together with other records.
     pub(super) fn audited(
         &self,
         action: &Action<'_>,
@@ -64,7 +65,7 @@ impl Office {
         )
     }
 
-    /// A filter without what it says of masked headers.
+    /// Redacts the values of masked headers in a filter.
     pub(super) fn told(&self, filter: &[String]) -> Vec<String> {
         let told = |word: &String| match word
             .strip_prefix("--header=")

@@ -1,4 +1,4 @@
-//! Claiming, releasing, closing and reopening cases: requests to the owners of their tasks.
+//! Claims, releases, closes and reopens cases by sending control requests to the task owners.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
@@ -19,33 +19,34 @@ use redrive_core::policy::{First, Guard};
 use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::{Actor, Desk, PATIENCE};
 
-/// So many requests are written before their answers are waited for.
+/// The number of requests written before waiting for their responses.
 const AT_ONCE: usize = 500;
-/// The result of a request that has no answer yet.
+/// The result of a request that has no response yet.
 pub const QUEUED: &str = "queued";
 
-/// What becomes of the key of a closed case where versions are counted: its later versions wait for it.
+/// What closing a case does under the contiguous guard, where later versions of the key wait for
+/// it.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Followers {
-    /// Nobody has said.
+    /// The operator made no choice.
     #[default]
     Unsaid,
-    /// Its version counts as applied.
+    /// The version of the case counts as applied.
     Released,
-    /// They go on waiting.
+    /// Later versions keep waiting.
     Blocked,
 }
 
-/// One request that is ready to be made.
+/// A control request that is ready to be sent.
 #[derive(Clone, Debug)]
 pub struct Wish {
-    /// The case, or the waiting record.
+    /// The case id, or the name of the pending record.
     pub subject: String,
-    /// Why its owner is going to refuse it, as far as that shows from here.
+    /// Why the task owner is expected to refuse the request.
     pub obstacle: Option<String>,
     pub(super) task: Partition,
     pub(super) command: Command,
-    /// Asked once that is obeyed.
+    /// A follow-up that is sent once `command` is applied.
     pub(super) then: Option<Command>,
 }
 
@@ -65,19 +66,21 @@ pub(crate) fn digest(wishes: &[Wish]) -> Digest {
     Digest::of(&cases)
 }
 
-/// What became of one request.
+/// The outcome of one control request.
 #[derive(Clone, Debug, Serialize)]
 pub struct Response {
     pub subject: String,
-    /// `obeyed`, `refused`, `queued`, `unreadable`; or `not-skipped`, of the version of a case whose close is queued.
+    /// `obeyed`, `refused`, `queued` or `unreadable`. `not-skipped` reports a version skip that was
+    /// not sent because the close is still queued.
     pub result: &'static str,
     pub words: String,
-    /// For `redrive answer`.
+    /// The request id, for `redrive answer`.
     pub request: String,
 }
 
 impl Office {
-    /// The requests that change the cases of a filter. Each names the claim-version that is `seen`, else the one found now.
+    /// Prepares a request for each matching case. It carries the claim version `seen`, or else the
+    /// current one.
     pub fn wishes(
         &self,
         terms: &Terms,
@@ -162,7 +165,7 @@ impl Office {
         }
     }
 
-    /// Makes requests, and waits for their answers as long as any come. Where there are none to make, that is refused.
+    /// Sends the requests and waits for as long as responses keep arriving. Refuses an empty list.
     pub fn ask(&self, action: &Action<'_>, wishes: &[Wish]) -> Result<Vec<Response>, DlqError> {
         if wishes.is_empty() {
             return Err(self.refuse(
@@ -184,7 +187,7 @@ impl Office {
                 })
             })
             .collect();
-        // Versions are skipped in their order, wherever their dead letters stand.
+        // Versions must be skipped in version order, which may differ from the dead letter order.
         next.sort_by_key(|wish| {
             if let Command::SkipVersions { to, .. } = wish.command {
                 Some(to)
@@ -210,7 +213,7 @@ impl Office {
                 .into_iter()
                 .chain(owed),
         );
-        // Owners note each request, and know nothing of a filter.
+        // Task owners audit each request but do not know the filter.
         if action.filter.is_empty() || action.filter.iter().any(|word| word.starts_with("--")) {
             self.audit(
                 action,
@@ -256,7 +259,7 @@ impl Office {
     }
 }
 
-/// How many have each result.
+/// Counts the responses by result.
 pub fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
     let mut results = BTreeMap::new();
     responses
@@ -265,7 +268,8 @@ pub fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
     results
 }
 
-/// A skip is of all versions up to one: those between must be closed with it, or they would turn stale unseen.
+/// A skip covers all versions up to the given one. Fails unless the versions in between are closed
+/// too, because they would silently become stale.
 fn skips_no_other(
     wishes: &[Wish],
     versions: &Versions<'_>,
@@ -295,7 +299,7 @@ fn skips_no_other(
 }
 
 impl Wish {
-    /// Whether the version of its case is to count as applied.
+    /// Whether the request also marks the version of the case as applied.
     pub const fn skips(&self) -> bool {
         self.then.is_some()
     }

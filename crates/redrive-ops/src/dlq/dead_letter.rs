@@ -1,4 +1,4 @@
-//! One dead letter with its case, read from whatever bytes stand in its topic.
+//! A dead letter and its case, parsed from an arbitrary record.
 
 use std::str::FromStr;
 
@@ -14,22 +14,23 @@ use redrive_core::position::{Offset, Origin, Partition, TopicName};
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
-/// A record with redrive's headers, as far as it has them.
+/// A record with redrive's headers, any of which may be missing.
 #[derive(Clone, Debug)]
 pub struct Letter {
-    /// Where it stands; in the dead letter topic the partition is its task.
+    /// The position of the record. In the dead letter topic the partition is the task.
     pub(crate) place: Origin,
     pub(crate) record: Record,
     pub id: CaseId,
     pub(crate) case: Case,
-    /// Its case awaits a person, and the source record that it refers to is deleted.
+    /// The case needs attention, and the source record that it refers to is deleted.
     pub(crate) is_lost: bool,
-    /// Its case appears to await a person, but the cases topic has lost its history: it may have been recovered or closed.
+    /// The case appears to need attention, but the cases topic has lost its history. It may have
+    /// been recovered or closed.
     pub(crate) is_history_lost: bool,
 }
 
 impl Letter {
-    /// With an open case. One that names no origin is its own.
+    /// Starts with an open case. A record without origin headers is its own origin.
     pub(super) fn new(topic: &TopicName, partition: Partition, record: Record) -> Self {
         let place = Origin {
             topic: topic.clone(),
@@ -64,7 +65,8 @@ impl Letter {
         }
     }
 
-    /// A record of a topic that is not redrive's: what it says in `redrive-*` headers is not believed.
+    /// Reads a record from a topic that redrive does not own. Its `redrive-*` headers are not
+    /// trusted.
     pub(super) fn outside(topic: &TopicName, partition: Partition, record: Record) -> Self {
         Self::new(
             topic,
@@ -76,8 +78,8 @@ impl Letter {
         )
     }
 
-    /// The dead letter of another system, with the headers that redrive would have written; of the one whose headers it has, and
-    /// of `system` where it has those of several, or none.
+    /// Translates another system's dead letter to redrive's headers. The system is detected from
+    /// the headers; `system` decides if several match or none does.
     pub(super) fn foreign(
         topic: &TopicName,
         partition: Partition,
@@ -128,7 +130,7 @@ impl Letter {
         )
     }
 
-    /// The state of its case, as people are told it.
+    /// The case state that operators see.
     pub(crate) fn state_at(&self, now: Timestamp) -> State {
         if self.is_lost {
             State::EvidenceLost
@@ -137,7 +139,7 @@ impl Letter {
         }
     }
 
-    /// The value of one of its headers, where that is text.
+    /// The value of a header, if it is UTF-8.
     pub(crate) fn text(&self, name: &HeaderName) -> Option<&str> {
         text(&self.record, name)
     }
@@ -146,12 +148,12 @@ impl Letter {
         parsed(&self.record, name)
     }
 
-    /// `?` where it has none.
+    /// `?` if the header is missing.
     pub(crate) fn class(&self) -> &str {
         self.text(&name::CLASS).unwrap_or("?")
     }
 
-    /// `?` where it has none.
+    /// `?` if the header is missing.
     pub(crate) fn reason(&self) -> &str {
         self.text(&name::REASON).unwrap_or("?")
     }
@@ -179,7 +181,7 @@ impl Letter {
             .all(|name| self.text(name).is_some())
     }
 
-    /// Without what is masked: it may have been written before the mask was, or imported.
+    /// The masked detail. The record may be imported, or older than the mask.
     pub(super) fn detail(&self, mask: &Mask) -> String {
         let detail = self.text(&name::DETAIL).unwrap_or_default().to_owned();
         mask.secrets(self.record.value.as_deref(), &self.record.headers)
@@ -191,7 +193,8 @@ impl Letter {
         self.parsed(&name::REPLAYS).unwrap_or(0)
     }
 
-    /// By its header, else by the wire format of a schema registry: a zero, then the id.
+    /// Taken from the header, or else from the schema registry wire format: a zero byte, then the
+    /// id.
     pub(super) fn schema_id(&self) -> Option<u32> {
         let framed = || {
             Some(u32::from_be_bytes(
@@ -219,7 +222,6 @@ pub(super) fn http_status(detail: &str) -> Option<&str> {
     .then_some(status)
 }
 
-/// A header of text.
 pub(super) fn header(name: HeaderName, value: impl ToString) -> Header {
     Header {
         name,
@@ -227,7 +229,7 @@ pub(super) fn header(name: HeaderName, value: impl ToString) -> Header {
     }
 }
 
-/// The headers that name a source record.
+/// The headers that identify a source record.
 pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
     [
         header(name::ORIGIN_TOPIC, &origin.topic),
@@ -237,7 +239,7 @@ pub(super) fn origin_headers(origin: &Origin, born: Timestamp) -> [Header; 4] {
     ]
 }
 
-/// A record that is still to be written.
+/// Builds a record to produce.
 pub(super) const fn record(
     at: Timestamp,
     key: Option<Bytes>,

@@ -1,4 +1,4 @@
-//! One case with the whole way of its record.
+//! The details of one case, with the timeline of its record.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -15,28 +15,28 @@ use redrive_core::class::Reason;
 use redrive_core::headers::name;
 use redrive_core::history::{Entry, History};
 
-/// Everything that is known of a case.
 #[derive(Debug, Serialize)]
 pub struct Dossier {
     pub case: String,
-    /// In words, with whoever has it; `evidence-lost` where it awaits a person and its dead letter, or what that refers to, is gone.
+    /// The state and its owner as text. `evidence-lost` if the case needs attention and its dead
+    /// letter or referenced source record is deleted.
     pub state: String,
     pub claim_version: u32,
-    /// `None` where retention has deleted it.
+    /// `None` if retention has deleted it.
     pub letter: Option<Line>,
-    /// The version of its key that is applied now, under a guard.
+    /// The applied version of the key, if the pipeline has a guard.
     pub applied_version: Option<i64>,
     /// `dead-letter.owner`.
     pub team: Option<String>,
     pub runbook: Option<String>,
-    /// The oldest first; with the other cases of its origin.
+    /// Oldest first. Includes the other cases of the same origin.
     pub timeline: Vec<Moment>,
 }
 
-/// Something that has happened to a record.
+/// One timeline entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Moment {
-    /// Milliseconds since 1970.
+    /// Epoch milliseconds.
     pub at: i64,
     /// A lane, a topic, or a case.
     pub place: String,
@@ -44,7 +44,6 @@ pub struct Moment {
 }
 
 impl Office {
-    /// The dossier of a case.
     pub fn dossier(&self, shelf: &Shelf, id: &str, sight: Sight) -> Result<Dossier, DlqError> {
         let terms = Terms {
             cases: vec![id.to_owned()],
@@ -87,7 +86,7 @@ impl Office {
         }];
         timeline.extend(letter.iter().flat_map(failures));
         timeline.extend(self.moments(steps.iter().map(|(_, step)| step))?);
-        // The source's own time may be anything.
+        // The source timestamp is arbitrary, so that entry stays first.
         timeline
             .get_mut(1..)
             .into_iter()
@@ -112,7 +111,7 @@ impl Office {
                 case.in_words(self.now())
             },
             claim_version: case.version,
-            // Where its own version is masked, so is that of its key.
+            // Hidden if the version of the record is masked.
             applied_version: applied
                 .filter(|_| line.as_ref().is_some_and(|line| line.version.is_some()))
                 .map(|(_, entry)| entry.version.0),
@@ -123,7 +122,8 @@ impl Office {
         })
     }
 
-    /// Steps of cases in words; those of a replay with who has begun it.
+    /// Converts case steps to timeline entries. Replay steps name the operator who started the
+    /// replay.
     pub(super) fn moments<'a>(
         &self,
         steps: impl Iterator<Item = &'a Step> + Clone,
@@ -167,7 +167,7 @@ impl Office {
     }
 }
 
-/// The failures of its last life, as its history has them.
+/// The failures since the last replay, from the history header.
 fn failures(letter: &Letter) -> Vec<Moment> {
     let history: History = letter.parsed(&name::HISTORY).unwrap_or_default();
     let moment = |Entry {

@@ -1,4 +1,4 @@
-//! Which dead letters are meant: the same terms on the command line, over HTTP, and in a job.
+//! Selects dead letters. The command line, the HTTP API and replay jobs share this filter.
 
 use std::collections::BTreeSet;
 use std::ops::{Range, RangeInclusive};
@@ -22,23 +22,25 @@ use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
 use redrive_topology::timestamp;
 
-/// A filter as it is typed. All that is given must hold.
+/// An unparsed filter. All given conditions must match.
 #[derive(Clone, Debug, Default, PartialEq, Eq, clap::Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Filter")]
 pub struct Terms {
-    /// These cases in any state, like 'orders/3/17#1', or orders/3/17 if that record has one case. A pipeline name selects the pipeline
+    /// These cases in any state, like 'orders/3/17#1', or orders/3/17 if that record has one case.
+    /// A pipeline name selects the pipeline
     #[arg(value_name = "CASE")]
     pub cases: Vec<String>,
     /// The id of a group, as `dlq groups` prints it. Repeat the filter that `dlq groups` was given
     #[arg(long, value_name = "ID")]
-    // The release rejects a stored job with an unknown field.
+    // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub group: Vec<String>,
     /// With commas: permanent, transient, throttled, unknown, poison
     #[arg(long)]
     pub class: Option<String>,
-    /// Like exhausted or http-422. Also matches the last failure of a record that ran out of retries
+    /// Like exhausted or http-422. Also matches the last failure of a record that ran out of
+    /// retries
     #[arg(long)]
     pub reason: Option<String>,
     /// The key of the record, decoded if `decode-key` has a schema; a binary one as base64:AP8B
@@ -50,10 +52,12 @@ pub struct Terms {
     /// The operation id
     #[arg(long, value_name = "ID")]
     pub operation_id: Option<String>,
-    /// The source record: TOPIC, TOPIC/PARTITION, TOPIC/PARTITION/OFFSET, or TOPIC/PARTITION/FROM-TO without TO itself
+    /// The source record: TOPIC, TOPIC/PARTITION, TOPIC/PARTITION/OFFSET, or
+    /// TOPIC/PARTITION/FROM-TO without TO itself
     #[arg(long)]
     pub origin: Option<String>,
-    /// Written then or later: so long ago, like 2h, or a time like '2026-05-01 03:00' (UTC unless it has an offset)
+    /// Written then or later: so long ago, like 2h, or a time like '2026-05-01 03:00' (UTC unless
+    /// it has an offset)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
     /// Written before then
@@ -74,8 +78,8 @@ pub struct Terms {
     /// The id of the schema of the value
     #[arg(long, value_name = "N")]
     pub schema_id: Option<u32>,
-    /// States, with commas: open, claimed, replaying, recovered, failed, compensated, duplicate, stale, wont-fix, cancelled,
-    /// evidence-lost; or awaiting, closed, any
+    /// States, with commas: open, claimed, replaying, recovered, failed, compensated, duplicate,
+    /// stale, wont-fix, cancelled, evidence-lost; or awaiting, closed, any
     #[arg(long)]
     pub state: Option<String>,
     /// Claimed by this person
@@ -86,7 +90,7 @@ pub struct Terms {
     pub replayed_by: Option<String>,
 }
 
-/// The states of cases that await a person.
+/// The states of cases that need attention.
 pub const AWAITING: &[State] = &[
     State::Open,
     State::Claimed,
@@ -94,7 +98,7 @@ pub const AWAITING: &[State] = &[
     State::EvidenceLost,
 ];
 
-/// Terms that are understood.
+/// A parsed filter.
 #[derive(Clone, Debug)]
 pub struct Filter {
     pub(super) cases: BTreeSet<CaseId>,
@@ -123,12 +127,12 @@ pub(super) struct Origins {
 }
 
 impl Terms {
-    /// Whether nothing is given.
+    /// Whether no condition is set.
     pub fn is_empty(&self) -> bool {
         *self == Self::default()
     }
 
-    /// As the words of a command line, unquoted.
+    /// The filter as unquoted command-line arguments.
     pub fn words(&self) -> Vec<String> {
         let (all, mut words) = (
             serde_json::to_value(self).unwrap_or_default(),
@@ -158,7 +162,7 @@ impl Terms {
         words
     }
 
-    /// Reads them as of `now`; where they say nothing of states, those are meant that are `usual`.
+    /// Parses the filter, resolving relative times against `now`. `usual` holds the default states.
     pub fn read(&self, usual: &[State], now: Timestamp) -> Result<Filter, DlqError> {
         let bad = |flag: &str, text: &str, wanted: &str| {
             DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
@@ -243,8 +247,10 @@ impl Terms {
 }
 
 impl Filter {
-    /// Whether a dead letter is meant, but for its case. Its detail is matched as it is shown: or a pattern could spell out
-    /// what is masked. `is_decoded_key` is asked about a key that differs from the record's bytes.
+    /// Whether the record matches, ignoring its case.
+    ///
+    /// The detail is masked before matching, or a pattern could reveal masked data.
+    /// `is_decoded_key` is called if the wanted key differs from the record's bytes.
     pub(super) fn takes_evidence(
         &self,
         letter: &Letter,
@@ -316,7 +322,8 @@ impl Filter {
             })
     }
 
-    /// Groups of one kind are alternatives, because they never overlap. Groups of different kinds narrow each other.
+    /// Groups of one kind are alternatives, because they never overlap. Groups of different kinds
+    /// narrow each other.
     fn is_in_groups(&self, contains: impl Fn(GroupId) -> bool) -> bool {
         let of_kind = |kind| self.groups.iter().filter(move |group| group.kind == kind);
         self.groups
@@ -324,7 +331,7 @@ impl Filter {
             .all(|group| of_kind(group.kind).any(|group| contains(*group)))
     }
 
-    /// Whether a case is meant by its name and its time.
+    /// Whether the case id and the write time match.
     pub(super) fn takes_place(&self, id: &CaseId, written: Timestamp) -> bool {
         (self.cases.is_empty() || self.cases.contains(id))
             && self.since.is_none_or(|since| written >= since)
@@ -335,7 +342,8 @@ impl Filter {
                 .is_none_or(|origins| origins.holds(&id.origin))
     }
 
-    /// Whether a case is meant by what has happened to it. One whose source record `is_lost` is still open or claimed, too.
+    /// Whether the state, owner and replay of a case match. A case whose source record `is_lost`
+    /// still matches as open or claimed.
     pub(super) fn takes_case(&self, case: &Case, is_lost: bool) -> bool {
         let shown = if is_lost {
             State::EvidenceLost
@@ -357,7 +365,7 @@ impl Filter {
                 .is_none_or(|replay| case.replay() == Some(replay))
     }
 
-    /// Whether it asks for anything that only a dead letter itself can tell.
+    /// Whether any condition needs the dead letter record itself.
     pub(super) fn needs_evidence(&self) -> bool {
         let Terms {
             cases,
@@ -398,7 +406,8 @@ impl Filter {
             || self.groups.contains(&group_of(State::EvidenceLost))
     }
 
-    /// Terms that match no dead letter written after this filter was read, and whose times are not relative.
+    /// Terms that match no dead letter written after this filter was read, and whose times are not
+    /// relative.
     pub(crate) fn pinned(&self) -> Terms {
         if !self.cases.is_empty() && self.since.or(self.until).is_none() {
             return self.terms.clone();

@@ -1,7 +1,7 @@
-//! What the headers of another system's dead letter say about it.
+//! Parses the headers of other systems' dead letters.
 //!
-//! Owns the names and encodings of each [`System`] and their translation into class and reason. Reads no topic and writes
-//! none. The headers come from outside: any bytes may stand in any of them, and what cannot be read is left out.
+//! Holds the header names and encodings of each [`System`] and maps them to a class and a reason.
+//! Does no I/O. The headers are untrusted and may hold any bytes; unreadable values are ignored.
 
 mod apache;
 mod exception;
@@ -45,7 +45,7 @@ impl System {
         Self::Wolverine,
     ];
 
-    /// The word that stands behind `--as`.
+    /// The value of `--as`.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Spring => "spring",
@@ -57,7 +57,8 @@ impl System {
         }
     }
 
-    /// The system that wrote a dead letter. Each appends its headers, so of several it is the one whose stand last.
+    /// Detects the system that wrote a dead letter. Systems append their headers, so the last match
+    /// wins.
     pub(crate) fn of(record: &Record) -> Option<Self> {
         let signed_by = |name| {
             Self::ALL
@@ -71,7 +72,7 @@ impl System {
             .find_map(|header| signed_by(header.name.as_str()))
     }
 
-    /// Whether any header of a record is this system's.
+    /// Whether any header of the record identifies this system.
     pub(crate) fn has_signed(self, record: &Record) -> bool {
         record
             .headers
@@ -91,7 +92,7 @@ impl System {
         }
     }
 
-    /// Whether this header of the record shows it to be a dead letter of this system.
+    /// Whether this header identifies the record as a dead letter of this system.
     fn signs_with(self, name: &str, record: &Record) -> bool {
         match self {
             Self::Spring => spring::signs_with(name),
@@ -103,9 +104,9 @@ impl System {
         }
     }
 
-    /// The reason of a dead letter that names none.
+    /// The default reason.
     fn reason(self) -> Reason {
-        // `connect` is taken: it says that there was no connection to the handler.
+        // The reason `connect` already means that the connection to the handler failed.
         let word = if self == Self::Connect {
             "kafka-connect"
         } else {
@@ -128,28 +129,30 @@ impl FromStr for System {
     }
 }
 
-/// What a foreign dead letter tells of itself, in redrive's words.
+/// The metadata of a foreign dead letter, in redrive's terms.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Account {
-    /// Where the record failed first.
+    /// Where the record first failed.
     pub(crate) origin: Option<Origin>,
-    /// The time that it carried there.
+    /// The timestamp of the original record.
     pub(crate) origin_timestamp: Option<Timestamp>,
-    /// Poison where it could not be decoded, unknown after a timeout, transient where retries were used up, else permanent.
+    /// Poison after a decoding error, unknown after a timeout, transient after exhausted retries,
+    /// otherwise permanent.
     pub(crate) class: Class,
-    /// Always [`Reason::Named`]: after the innermost exception, else a word of the system.
+    /// Always [`Reason::Named`], after the innermost exception or else the system.
     pub(crate) reason: Reason,
     /// Class and message of that exception, on one line and without stack trace; may be empty.
     pub(crate) detail: String,
-    /// How often the system has tried it.
+    /// The number of attempts that the system made.
     pub(crate) attempts: Option<u32>,
-    /// The headers that the system has not added, as they stand.
+    /// The headers that the system did not add, unchanged.
     pub(crate) headers: Vec<Header>,
     /// Whether key and value are those of the record that failed.
     pub(crate) has_payload: bool,
 }
 
-/// The class where only the number of attempts speaks: a system that repeats has held the failure for one that may heal.
+/// Infers the class from the attempts alone: a system that retried considered the failure
+/// transient.
 fn class_after(attempts: Option<u32>) -> Class {
     if attempts.is_some_and(|attempts| attempts > 1) {
         Class::Transient

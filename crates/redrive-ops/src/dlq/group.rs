@@ -1,6 +1,7 @@
-//! Dead letters counted by what they have in common.
+//! Groups and counts dead letters.
 //!
-//! Counting and the `--group` filter both use [`Kind::name_of`], so an id selects exactly the dead letters counted under it.
+//! Counting and the `--group` filter both use `Kind::name_of`, so an id selects exactly the dead
+//! letters counted under it.
 
 use std::borrow::Cow;
 use std::cmp::Reverse;
@@ -19,11 +20,11 @@ use redrive_core::case::{CaseId, State};
 use redrive_core::mask::Mask;
 use redrive_core::time::Timestamp;
 
-/// Beyond so many groups of one kind the rest is counted as [`OTHERS`]: details may all differ.
+/// Further groups of a kind are counted as [`OTHERS`], because all details may differ.
 const MOST_GROUPS: usize = 10_000;
 const OTHERS: &str = "(others)";
 
-/// So much of a detail makes its fingerprint, in bytes.
+/// The maximum length of a fingerprint in bytes.
 const LONGEST_FINGERPRINT: usize = 160;
 
 /// What dead letters are grouped by.
@@ -32,43 +33,43 @@ pub enum Kind {
     State,
     Class,
     Reason,
-    /// Only of dead letters that ran out of retries.
+    /// Only for dead letters that ran out of retries.
     LastFailure,
     Detail,
     Origin,
     SchemaId,
 }
 
-/// A kind and the hash of a group's name, like `detail-9f3c2a7be01d4c55`. Replay jobs store it, so the hash must not change.
+/// A kind and the hash of a group's name, like `detail-9f3c2a7be01d4c55`. Replay jobs store it, so
+/// the hash must not change.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct GroupId {
     pub(super) kind: Kind,
     hash: u64,
 }
 
-/// The groups of a selection.
 #[derive(Debug, Default, Serialize)]
 pub struct Groups {
     pub total: u64,
-    /// By each [`Kind`], the largest first.
+    /// Keyed by [`Kind`], largest first.
     pub by: BTreeMap<&'static str, Vec<Group>>,
 }
 
-/// Dead letters that have something in common. Times are milliseconds since 1970.
+/// Dead letters that share a property. Times are epoch milliseconds.
 #[derive(Clone, Debug, Serialize)]
 pub struct Group {
-    /// For `--group`. [`OTHERS`] has none.
+    /// The value for `--group`. The overflow group has none.
     pub id: Option<String>,
-    /// What they have in common; of a detail `reason: fingerprint`.
+    /// The shared property. For a detail it is `reason: fingerprint`.
     pub name: String,
     pub count: u64,
     pub first: i64,
     pub last: i64,
-    /// The case of one of them.
+    /// The case id of one member.
     pub example: String,
 }
 
-/// Groups while they are counted.
+/// Accumulates groups during a scan.
 #[derive(Default)]
 struct Counts {
     total: u64,
@@ -220,8 +221,8 @@ impl Counts {
     }
 }
 
-/// A detail with `#` for every word that has a digit in it: numbers, ids, times. A leading HTTP status stays, and so does `UTF-8`,
-/// which is a word of redrive's own details.
+/// Replaces every word that contains a digit (numbers, ids, times) with `#`. Keeps a leading HTTP
+/// status, and `UTF-8`, which occurs in redrive's own details.
 fn fingerprint(detail: &str) -> String {
     let is_apart = |letter: char| !(letter.is_alphanumeric() || matches!(letter, '-' | '_'));
     let mut print = http_status(detail).unwrap_or_default().to_owned();

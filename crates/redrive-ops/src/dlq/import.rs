@@ -1,7 +1,7 @@
-//! Dead letters from a file or from another system, made dead letters of this pipeline.
+//! Imports dead letters from a file or from another system into this pipeline.
 //!
-//! Only the owner of a task opens cases, so they go to it through the replay lane. It drops one that it has already: an import
-//! that was cut short is simply done again.
+//! Only the owner of a task opens cases, so the records go through the replay lane. The owner drops
+//! duplicates, so an interrupted import can be run again.
 
 use std::collections::BTreeMap;
 use std::io::BufRead;
@@ -34,32 +34,33 @@ use redrive_kafka::ops::producer::{Line, Scribe};
 pub mod file;
 mod fit;
 
-/// A heavier record is written by itself, so that a refusal can name it. Below Kafka's default `max.message.bytes`.
+/// A larger record is written alone, so that an error can name it. Below Kafka's default
+/// `max.message.bytes`.
 const SENT_ALONE_ABOVE: usize = 1_000_000;
-/// No record dies so often, and there is room behind it.
+/// Caps imported case numbers. No record fails this often, and later cases still have room.
 const HIGHEST_NUMBER: u32 = 1_000_000;
 
-/// Where the dead letters are from.
 pub enum Source<'a> {
-    /// NDJSON as `export` writes it; opened anew for each time that it is read.
+    /// NDJSON in the format of `export`. The file is reopened for each pass.
     File(&'a dyn Fn() -> std::io::Result<Box<dyn BufRead>>),
-    /// Those of a foreign topic that a filter takes.
+    /// The matching records of a foreign topic.
     Topic(Shelf, Box<Filter>),
 }
 
-/// What an import does, or has done.
+/// The counts of an import or of its dry run.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct Imported {
     pub read: u64,
-    /// How many go to the owners of tasks.
+    /// The number of records sent to task owners.
     pub sent: u64,
-    /// How many do not, by why.
+    /// The number of skipped records, by reason.
     pub left_out: BTreeMap<&'static str, u64>,
-    /// Once it is done: `imported`, `dropped` or `failed`, and `queued` for those that no worker has taken yet.
+    /// Set after the import: `imported`, `dropped`, `failed`, and `queued` for records that no
+    /// worker has read yet.
     pub results: BTreeMap<&'static str, u64>,
 }
 
-/// Knows where a dead letter belongs, and whether it is there.
+/// Assigns dead letters to tasks and detects duplicates.
 struct Sorter<'a> {
     office: &'a Office,
     tasks: NonZeroU32,
@@ -69,7 +70,8 @@ struct Sorter<'a> {
 }
 
 impl Office {
-    /// What an import would do. Fails at the first dead letter that is incomplete, or too large for the replay topic.
+    /// The dry run. Fails at the first dead letter that is incomplete or too large for the replay
+    /// topic.
     pub fn preview_import(&self, source: &Source<'_>) -> Result<Imported, DlqError> {
         self.preview_within(source, self.replay_topic_limit()?)
     }
@@ -99,9 +101,9 @@ impl Office {
         })
     }
 
-    /// Imports, and waits for the results as long as any come.
+    /// Imports, then waits for as long as results keep arriving.
     pub fn import(&self, source: &Source<'_>, action: &Action<'_>) -> Result<Imported, DlqError> {
-        // Nothing is sent of a file that is not good to its end.
+        // Validate the whole file before sending anything.
         let limit = self.replay_topic_limit()?;
         let preview = self.preview_within(source, limit)?;
         if preview.read == 0 {
@@ -161,7 +163,7 @@ impl Office {
         Ok(counts)
     }
 
-    /// Hands over the dead letters that are to be sent, with their places in words and their tasks.
+    /// Calls `send` with a description of the position, the task and each dead letter to import.
     fn sort(
         &self,
         source: &Source<'_>,
@@ -186,7 +188,7 @@ impl Office {
                 .or_default()
                 .set(&step.id, &step.case)
         })?;
-        // Of dead letters that are older than cases, nothing stands there.
+        // The cases topic has no entry for dead letters that predate cases.
         self.scan(
             &Shelf::Own,
             &Terms::default().read(&[State::Open], self.now())?,
@@ -252,7 +254,8 @@ impl Office {
             header(name::ERRAND, ReplayKind::Import),
         ]);
         if attempts > 0 && letter.text(&name::EXECUTIONS).is_none() {
-            // Another system counts attempts and tells no more of them; a record that had any has these.
+            // Other systems record only the attempt count. A record with attempts needs these
+            // headers too.
             let at = letter.record.timestamp;
             own.extend(
                 [
@@ -287,7 +290,8 @@ impl Office {
 }
 
 impl Sorter<'_> {
-    /// The task that is to have a dead letter; `None` where it is left out. Where its number is taken it gets the next.
+    /// The task for a dead letter, or `None` if it is skipped. A case number that is in use is
+    /// replaced by the next free one.
     fn task_of(&mut self, letter: &mut Letter) -> Option<Partition> {
         let task = self.place(letter);
         let docket = self.dockets.entry(task).or_default();
@@ -315,7 +319,8 @@ impl Sorter<'_> {
         Some(task)
     }
 
-    /// Where the guard knows its key; else where the source has its record, or would have its key.
+    /// The task whose guard knows the key. Otherwise the source partition of the record, or the
+    /// partition of its key.
     fn place(&mut self, letter: &Letter) -> Partition {
         let origin = &letter.id.origin;
         let kept = Partition((origin.partition.0.unsigned_abs() % self.tasks).cast_signed());

@@ -1,8 +1,8 @@
-//! What operators do with dead letters: find them, understand them, claim, replay and close them. One library for the command
-//! line, HTTP and the page.
+//! Operator actions on dead letters: find, inspect, claim, replay and close. The command line, the
+//! HTTP API and the web UI share this module.
 //!
-//! Needs nothing but Kafka. It reads what it likes, and writes only requests, copies on the replay lane, its jobs and the audit:
-//! a case is changed by the owner of its task alone ([`redrive_core::case`]).
+//! It needs only Kafka. It reads any topic, but writes only control requests, copies on the replay
+//! lane, jobs and audit records. Only the owner of a task changes a case ([`redrive_core::case`]).
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -36,10 +36,10 @@ mod versions;
 pub mod view;
 pub mod warning;
 
-/// Reads both clocks.
+/// Reads the wall clock and the monotonic clock.
 pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 
-/// The dead letters of one pipeline. Every call blocks; one that is kept has its connections at once.
+/// The dead letter client of one pipeline. Every call blocks. Reuse it to keep its connections.
 pub struct Office {
     topology: Topology,
     pipeline: Pipeline,
@@ -52,16 +52,16 @@ pub struct Office {
     key_error: RefCell<Option<String>>,
 }
 
-/// Why nothing was done, or not all.
+/// Why an operation failed, fully or in part.
 #[derive(Debug, thiserror::Error)]
 pub enum DlqError {
-    /// What was asked cannot be understood: ask in another way.
+    /// The request is invalid.
     #[error("{0}")]
     Input(String),
-    /// It was understood, and may not be done.
+    /// The request is valid but not allowed.
     #[error("{0}")]
     Refused(String),
-    /// What it is about is not there.
+    /// The subject does not exist.
     #[error("{0}")]
     NotFound(String),
     /// Kafka could not be read or written.
@@ -70,7 +70,7 @@ pub enum DlqError {
 }
 
 impl Office {
-    /// Makes a client; nothing is asked of the brokers yet.
+    /// Creates the client without contacting the brokers.
     pub fn open(
         topology: &Topology,
         pipeline: &Pipeline,
@@ -102,7 +102,7 @@ impl Office {
         self.codec.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// A further reader, for what is followed while this one reads.
+    /// A second reader, to follow a topic while the main one is in use.
     fn reader(&self, isolation: Isolation) -> Result<Logs, DeskError> {
         Logs::open(&self.topology.kafka, &self.pipeline, isolation)
     }

@@ -1,4 +1,4 @@
-//! Records that wait in tiers: finding them, and having them handled now or never.
+//! Lists, expedites and cancels records that wait in retry tiers.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -14,17 +14,17 @@ use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::state::Withdrawn;
 use redrive_core::time::Timestamp;
 
-/// A record in a tier that has no fate yet. Shown as its name: `retry.10m/3/17`.
+/// A record in a tier that has no fate yet. Displays as `retry.10m/3/17`.
 #[derive(Clone, Debug)]
 pub struct Pending {
-    /// The word of its tier.
+    /// The label of the tier.
     pub(crate) lane: String,
-    /// It is not handled before.
+    /// The earliest time of the next attempt.
     pub due: Timestamp,
     pub letter: Letter,
 }
 
-/// What an operator wants of a waiting record.
+/// An operator action on a pending record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Intent {
     Expedite,
@@ -32,7 +32,7 @@ pub enum Intent {
 }
 
 impl Office {
-    /// Hands over the waiting records that a filter takes: those of these `names`, and of this tier, where any is given.
+    /// Calls `each` for the matching pending records, restricted to `names` and `lane` if given.
     pub fn pending(
         &self,
         names: &[String],
@@ -117,7 +117,8 @@ impl Office {
         Ok(())
     }
 
-    /// What was taken out of tiers that have not passed it yet; only tasks whose marks say so have any.
+    /// The withdrawn records that their tiers have not passed yet. Reads only the tasks whose
+    /// offset metadata may have any.
     fn withdrawn(&self) -> Result<BTreeMap<Partition, Withdrawn>, DlqError> {
         let mut ranges = self.logs.ranges(&self.pipeline.state.name)?;
         let marks = self.logs.committed(
@@ -143,7 +144,7 @@ impl Office {
 }
 
 impl Intent {
-    /// The request for the record of this name; `None` where it is none.
+    /// The request for the named record, or `None` if the name is invalid.
     pub fn wish(self, name: &str) -> Option<Wish> {
         let Origin {
             topic,

@@ -1,4 +1,4 @@
-//! Whether the source records are still there that dead letters refer to in place of a value.
+//! Checks whether the source record still exists for dead letters that hold a payload reference.
 
 use std::collections::BTreeMap;
 
@@ -7,10 +7,11 @@ use crate::dlq::{DlqError, Office};
 use redrive_core::headers::name;
 use redrive_core::position::{Offset, Origin, Partition, TopicName};
 
-/// Where the topics begin in which values stand. Each is asked for once, when it is needed: not everybody may see them.
+/// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
+/// caller may lack the ACLs.
 pub(super) struct Referred<'a> {
     office: &'a Office,
-    /// `None` where the brokers have not told.
+    /// `None` if the fetch failed.
     starts: BTreeMap<TopicName, Option<BTreeMap<Partition, Offset>>>,
 }
 
@@ -22,7 +23,8 @@ impl<'a> Referred<'a> {
         }
     }
 
-    /// Whether a dead letter refers to a record that is known to be deleted. Fails once for a topic that cannot be seen.
+    /// Whether the referenced record is known to be deleted. Fails only once for an inaccessible
+    /// topic.
     pub(super) fn is_gone(&mut self, letter: &Letter) -> Result<bool, DlqError> {
         if letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(false);

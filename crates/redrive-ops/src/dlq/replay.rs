@@ -1,7 +1,8 @@
-//! Replays: records go back into their pipeline at a rate, and what becomes of them is watched.
+//! Replays send records back into their pipeline at a limited rate and track the results.
 //!
-//! An [`Order`] says what is wanted. Its [`plan`] is what the dry run shows, and what the [`job`] then sends: a batch of copies
-//! and how far it has come are one transaction. Its [`results`] decide whether it goes on.
+//! An [`Order`] describes the replay. Its [`plan`] is what the dry run shows and the [`job`] sends.
+//! Each batch of copies is written in one transaction with the progress of the job. The results
+//! decide whether the job continues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -28,17 +29,18 @@ pub(crate) mod results;
 pub mod run;
 mod throttle;
 
-/// The most bytes of one transaction, but for its last record.
+/// The byte limit of a transaction. The last record may exceed it.
 pub(super) const BATCH_BYTES: usize = 8 << 20;
 
-/// What is to be sent again, and how.
+/// Which records to send again, and how.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Order {
     pub kind: Kind,
     pub filter: Terms,
     pub options: Options,
-    /// The corrected value of an edit. It is in no job, and so only in the process that was given it.
+    /// The corrected value of an edit. It is not stored in the job, so only the starting process
+    /// has it.
     #[serde(skip)]
     pub value: Option<Bytes>,
     /// The digest of a preview. If it is set, a job starts only with the same records.
@@ -46,7 +48,7 @@ pub struct Order {
     pub digest: Option<Digest>,
 }
 
-/// Where the records are from.
+/// The origin of the records to send.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum Kind {
@@ -59,7 +61,7 @@ pub enum Kind {
     Resend,
 }
 
-/// How a replay goes, as it is typed.
+/// Unparsed replay options.
 #[derive(Clone, Debug, Default, PartialEq, clap::Args, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Replay")]
@@ -67,10 +69,12 @@ pub struct Options {
     /// All of them: needed where there is no filter
     #[arg(long)]
     pub(crate) all: bool,
-    /// The results that make it a success, like recovered=1200,stale=3; also failed, duplicate, dropped
+    /// The results that make it a success, like recovered=1200,stale=3; also failed, duplicate,
+    /// dropped
     #[arg(long, value_name = "RESULT=N")]
     pub expect: Option<String>,
-    /// Like 20/s or 100/5m. Default: the pipeline's replay share; without `limits.rate`, as fast as they are handled
+    /// Like 20/s or 100/5m. Default: the pipeline's replay share; without `limits.rate`, as fast as
+    /// they are handled
     #[arg(long)]
     pub(crate) rate: Option<String>,
     /// So many go first; the rest only once those have ended, and none of them has failed
@@ -85,7 +89,8 @@ pub struct Options {
     /// Only the oldest N
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// The most that are under way, and so are sent after a threshold is reached. Default: 100 with a threshold, else 2000
+    /// The most that are under way, and so are sent after a threshold is reached. Default: 100 with
+    /// a threshold, else 2000
     #[arg(long, value_name = "N")]
     pub(crate) batch: Option<u64>,
     /// Let them wait in this tier first, like retry.5s
@@ -94,31 +99,33 @@ pub struct Options {
     /// It was checked by hand that the work of those of class `unknown` was not done
     #[arg(long)]
     pub(crate) verified: bool,
-    /// Also send cases whose history was lost with the cases topic, although they may already be recovered or closed
+    /// Also send cases whose history was lost with the cases topic, although they may already be
+    /// recovered or closed
     #[arg(long)]
-    // The release rejects a stored job with an unknown field.
+    // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ignore_lost_history: bool,
-    /// Call the handler even where their version, or a newer one, is applied. Needs --yes=force-version
+    /// Call the handler even where their version, or a newer one, is applied. Needs
+    /// --yes=force-version
     #[arg(long)]
     pub force_version: bool,
 }
 
-/// Options that are understood.
+/// Parsed replay options.
 #[derive(Clone, Debug)]
 struct Rules {
     expect: BTreeMap<ReplayResult, u64>,
     /// Records per second.
     rate: Option<f64>,
-    /// So many failures among the last 100 results stop it.
+    /// The job stops at this many failures among the last 100 results.
     failures_in_100: Option<usize>,
     batch: u64,
-    /// The delay of the tier that they wait in first.
+    /// The delay of the tier that the records wait in first.
     wait: Option<Duration>,
 }
 
 impl Kind {
-    /// Its word in ids and in the audit.
+    /// The name used in ids and audit records.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Replay => "replay",
@@ -219,13 +226,13 @@ impl Options {
 }
 
 impl Office {
-    /// Only one process at a time writes under it.
+    /// The `transactional.id` of a job. It fences any other process that runs the job.
     pub(super) fn transactional_id(&self, id: &ReplayId) -> String {
         format!("{}.replay.{id}", self.topology.app)
     }
 }
 
-/// An id that says what and when: `replay-20260501-0312-9f3c`.
+/// Generates an id from the kind and the time, like `replay-20260501-0312-9f3c`.
 #[expect(clippy::expect_used, reason = "a word, digits and hyphens")]
 pub fn draw_id(what: &'static str, now: Timestamp) -> ReplayId {
     let digits: Vec<char> = now
@@ -240,7 +247,7 @@ pub fn draw_id(what: &'static str, now: Timestamp) -> ReplayId {
         .expect("an id")
 }
 
-/// About how many bytes a copy of a record takes.
+/// The approximate size of a copy of a record, in bytes.
 pub(super) fn weight(record: &Record) -> usize {
     let parts = [&record.key, &record.value]
         .into_iter()

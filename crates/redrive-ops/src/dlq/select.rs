@@ -1,7 +1,8 @@
-//! Finding dead letters: all of them in order, or the newest first.
+//! Finds dead letters, either all in order or the newest first.
 //!
-//! The first step of a case is written with its dead letter, with the same timestamp, and all others behind it. So the cases of
-//! the dead letters from some time on are found from that time on, and a page costs the same however many there are.
+//! The first step of a case has the timestamp of its dead letter, and all other steps follow it. So
+//! the cases of dead letters written after some time are also found after that time, and the cost
+//! of a page does not depend on the size of the topic.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,30 +18,32 @@ use redrive_core::case::{Case, CaseId, CaseIndex, State, Step};
 use redrive_core::position::{Offset, OffsetRange, Origin, Partition, TopicName};
 use redrive_core::time::Timestamp;
 
-/// Partitions are read together while their cases have no more entries than this: 30 MB at most.
+/// Partitions are read together while their cases have at most this many entries (30 MB).
 const STEPS_AT_ONCE: u64 = 400_000;
 
-/// The most dead letters that one look back holds, and the most that are read only to be counted.
+/// The maximum number of dead letters held in one backward pass, and of those read only to be
+/// counted.
 const LOOK_BACK: u64 = 10_000;
 
-/// Where dead letters are looked for.
+/// The topic to read dead letters from.
 #[derive(Clone, Debug, Default)]
 pub enum Shelf {
-    /// In the pipeline's own topic.
+    /// The pipeline's own dead letter topic.
     #[default]
     Own,
-    /// In that of another system, which is told by the headers where it is not named. They have no cases.
+    /// Another system's topic. The system is detected from the headers if it is not given. These
+    /// dead letters have no cases.
     Foreign(TopicName, Option<System>),
 }
 
-/// The newest dead letters that a filter takes.
+/// The newest dead letters that match a filter.
 #[derive(Debug, Default)]
 pub struct Page {
-    /// The newest first.
+    /// Newest first.
     pub letters: Vec<Letter>,
-    /// How many older ones were found.
+    /// The number of older matches found.
     pub more: u64,
-    /// How many older offsets were not read: there may be as many more.
+    /// The number of older offsets not read. Each may be another match.
     pub unread: u64,
 }
 
@@ -51,14 +54,14 @@ pub struct Cursor(Timestamp, Offset, Partition);
 /// What was read from the cases topic, by task.
 #[derive(Debug, Default)]
 struct Changed {
-    /// The cases that something has happened to.
+    /// The cases that changed after they were opened.
     dockets: BTreeMap<Partition, CaseIndex>,
     /// The time of the oldest first step. The first step of an older dead letter is missing.
     oldest: BTreeMap<Partition, Timestamp>,
 }
 
 impl Office {
-    /// Hands over every dead letter that is meant, those of a task in their order.
+    /// Calls `each` for every matching dead letter, in offset order within a task.
     pub fn scan(
         &self,
         shelf: &Shelf,
@@ -68,7 +71,8 @@ impl Office {
         self.scan_in(shelf, self.shelved(shelf, filter)?, filter, each)
     }
 
-    /// The same terms with full case ids: a source record like `orders/3/17` stands for its only case.
+    /// The same terms with full case ids: a source record like `orders/3/17` stands for its only
+    /// case.
     pub fn with_case_numbers(&self, shelf: &Shelf, terms: &Terms) -> Result<Terms, DlqError> {
         let first = |text: &String| {
             Some(CaseId {
@@ -183,7 +187,7 @@ impl Office {
         }
     }
 
-    /// The cases that are meant and whose dead letters retention has deleted, with their tasks.
+    /// The matching cases whose dead letters retention has deleted, with their tasks.
     pub(crate) fn without_evidence(
         &self,
         filter: &Filter,
@@ -274,7 +278,7 @@ impl Office {
         Ok(())
     }
 
-    /// The ranges in which the dead letters of a filter can be.
+    /// The offset ranges that can contain matching dead letters.
     pub(super) fn shelved(
         &self,
         shelf: &Shelf,
@@ -295,7 +299,7 @@ impl Office {
         self.history(&filter.cases.iter().collect())
     }
 
-    /// As [`Self::shelved`], for whoever has read that already.
+    /// Like [`Self::shelved`], for callers that have already read the history.
     pub(super) fn shelved_by(
         &self,
         shelf: &Shelf,
@@ -316,7 +320,7 @@ impl Office {
         let mut opened: BTreeMap<Partition, Timestamp> = BTreeMap::new();
         let mut unknown = filter.cases.clone();
         for (task, step) in history {
-            // Only its first step tells when a dead letter was written.
+            // Only the first step has the write time of the dead letter.
             if step.case.version == 1 && unknown.remove(&step.id) {
                 opened
                     .entry(*task)
@@ -336,13 +340,13 @@ impl Office {
         })?)
     }
 
-    /// All steps of all cases of the origins of these, with their tasks, in order.
+    /// The steps of all cases that share an origin with these, in order and with their tasks.
     pub(super) fn history(
         &self,
         cases: &BTreeSet<&CaseId>,
     ) -> Result<Vec<(Partition, Step)>, DlqError> {
         let origins: BTreeSet<_> = cases.iter().map(|id| &id.origin).collect();
-        // A record keeps its partition for life; one that was imported may be anywhere.
+        // A record never changes partition, but an imported one may be in any.
         let is_likely = |range: &OffsetRange| {
             origins
                 .iter()
@@ -380,7 +384,7 @@ impl Office {
         })?)
     }
 
-    /// Asked for after the dead letters, so that it has the case of each.
+    /// Fetch these after the dead letter ranges, so that they cover the case of every dead letter.
     pub(super) fn case_ranges(&self, shelf: &Shelf) -> Result<Vec<OffsetRange>, DlqError> {
         Ok(if matches!(shelf, Shelf::Own) {
             self.logs.ranges(&self.pipeline.cases.name)?
@@ -403,7 +407,8 @@ impl Office {
         })?)
     }
 
-    /// Reads the cases of tasks further back, to a time for each; `left` is what was not read of them.
+    /// Reads the cases topic further back, to the given time for each task. `left` holds the unread
+    /// ranges.
     fn read_back(
         &self,
         changed: &mut Changed,
@@ -428,7 +433,7 @@ impl Office {
         Ok(())
     }
 
-    /// A dead letter with its case, if the filter takes that case.
+    /// Attaches the case to a dead letter. `None` if the case does not match the filter.
     fn judged(
         &self,
         shelf: &Shelf,
@@ -449,7 +454,7 @@ impl Office {
                 ..case
             };
         }
-        // Whoever may not see the source is still shown the dead letters.
+        // A caller without access to the source topic can still list dead letters.
         letter.is_lost =
             letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
         if !filter.takes_case(&letter.case, letter.is_lost) {
@@ -510,7 +515,7 @@ impl fmt::Display for Cursor {
 }
 
 impl Changed {
-    /// In any order.
+    /// Accepts steps in any order.
     fn take(&mut self, task: Partition, Step { id, case, .. }: &Step) {
         if case.version == 1 {
             self.oldest

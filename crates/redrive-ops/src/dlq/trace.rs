@@ -1,4 +1,4 @@
-//! One event on its way through all topics of a pipeline.
+//! Traces one event through all topics of a pipeline.
 
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
@@ -15,7 +15,8 @@ use redrive_core::time::Timestamp;
 use redrive_core::unique_id;
 
 impl Office {
-    /// Every record that has this event id and every step of its cases, the oldest first. Reads all topics, from `since` on.
+    /// Every record that has this event id and every step of its cases, the oldest first. Reads all
+    /// topics, from `since` on.
     pub fn trace(&self, event_id: &str, since: Option<Timestamp>) -> Result<Vec<Moment>, DlqError> {
         let pipeline = &self.pipeline;
         let tiers = pipeline
@@ -75,11 +76,11 @@ impl Office {
             );
         }
         moments.sort_by_key(|moment| moment.at);
-        // The source's own time may be anything.
+        // The source timestamp is arbitrary, so that entry comes first.
         Ok([self.in_source(event_id, origins, since)?, moments].concat())
     }
 
-    /// Goes by the origins that are known; where none is and ids stand in the records, reads them all.
+    /// Reads the known origins. Scans the source if there are none and the records carry their ids.
     fn in_source(
         &self,
         event_id: &str,
@@ -99,7 +100,7 @@ impl Office {
             let letter = Letter::outside(source, partition, record);
             moments.extend(
                 (versions.event_id(&letter, &default_id) == event_id
-                    // It may be from before `default-id` was changed.
+                    // The id may predate a change of `default-id`.
                     || versions.event_id(&letter, &DefaultId::Origin) == event_id)
                     .then(|| moment(&letter, "written to the source".to_owned())),
             );
@@ -136,7 +137,7 @@ impl Office {
     }
 }
 
-/// What a topic is on the way of a record.
+/// The role of a topic in the pipeline.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Stop {
     Tier,

@@ -1,4 +1,4 @@
-//! What the guard of a pipeline has applied, as its state topic tells an outsider.
+//! Reads the versions that a pipeline's guard has applied from its state topic.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -22,25 +22,25 @@ use redrive_core::state::Keys;
 use redrive_kafka::ops::control_client::random;
 use redrive_topology::model::Pipeline;
 
-/// The versions of all tasks; none where there is no guard.
+/// The applied versions of all tasks. Empty without a guard.
 pub(super) struct Versions<'a> {
     pipeline: &'a Pipeline,
     codec: Codec,
-    /// What the registry has said, where a value that was needed could not be read for it.
+    /// The schema registry's error, if it kept a needed value from being decoded.
     away: Option<String>,
     tasks: BTreeMap<Partition, Keys>,
     hasher: KeyHasher,
 }
 
 impl Office {
-    /// Reads the state topic, where the pipeline has a guard.
+    /// Reads the state topic if the pipeline has a guard.
     pub(super) fn versions(&self) -> Result<Versions<'_>, DlqError> {
         let (order, mut versions) = (&self.pipeline.policy.order, self.no_versions());
         if order.is_guarded() {
             self.logs.read(
                 &self.logs.ranges(&self.pipeline.state.name)?,
                 |task, record| {
-                    // What is no entry says nothing of a version.
+                    // An unreadable record holds no version.
                     let _ = versions.of_task(task).take(
                         record.offset,
                         record.key.as_deref(),
@@ -54,7 +54,7 @@ impl Office {
         Ok(versions)
     }
 
-    /// For whoever only wants to know keys and identities.
+    /// An empty table, for callers that only extract keys and ids.
     pub(super) fn no_versions(&self) -> Versions<'_> {
         let pipeline = &self.pipeline;
         Versions {
@@ -68,7 +68,7 @@ impl Office {
 }
 
 impl Versions<'_> {
-    /// Fails where what was said of keys, versions or identities may be wrong, since the registry was away.
+    /// Fails if keys, versions or ids may be wrong because the schema registry was unavailable.
     pub(super) fn were_read(&self) -> Result<(), DlqError> {
         self.away.as_ref().map_or(Ok(()), |detail| {
             Err(DlqError::Refused(format!(
@@ -91,7 +91,8 @@ impl Versions<'_> {
             .unwrap_or_else(|| envelope.event_id())
     }
 
-    /// A record as a worker would see it, with the version that it had where it names one. Its value is read as one of a lane.
+    /// The envelope that a worker would build. A version header takes precedence. The value is
+    /// decoded as for the lane `read_as`.
     fn envelope(&mut self, letter: &Letter, read_as: Option<Lane>) -> Envelope {
         let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
         let mut awaited = Awaited::one_try();
@@ -118,7 +119,7 @@ impl Versions<'_> {
         envelope
     }
 
-    /// The key of its order and its version, where a guard goes by them.
+    /// The ordering key and the version, if the pipeline has a guard.
     pub(super) fn key_of(&mut self, letter: &Letter) -> Option<(Bytes, Option<Version>)> {
         let order = &self.pipeline.policy.order;
         let needs_value = matches!(order.key, OrderKey::Value(_))
@@ -132,11 +133,11 @@ impl Versions<'_> {
         ))
     }
 
-    /// What is applied of a key, and by which task: by the `likely` one where that knows it.
+    /// The applied version of a key and its task. Tries the `likely` task first.
     pub(super) fn applied(&self, key: &[u8], likely: Partition) -> Option<(Partition, Entry)> {
         let hash = self.hasher.hash(key);
         let known = |(task, keys): (&Partition, &Keys)| Some((*task, keys.versions.get(hash)?));
-        // With `key = "partition"` every task has the same key, and each its own count.
+        // With `key = "partition"` all tasks share the empty key but count separately.
         let anywhere = !key.is_empty();
         self.tasks
             .get_key_value(&likely)
@@ -144,7 +145,8 @@ impl Versions<'_> {
             .or_else(|| self.tasks.iter().filter(|_| anywhere).find_map(known))
     }
 
-    /// What the guard would make of a record: `None` where it lets it through, which counts as applied from now on.
+    /// Predicts the guard's verdict. `None` means that the record passes; if it is admitted, its
+    /// version then counts as applied.
     pub(super) fn foresee(
         &mut self,
         task: Partition,

@@ -1,4 +1,4 @@
-//! What is shown of a dead letter, and to whom: its line of NDJSON, which an import reads back.
+//! Renders a dead letter as a redacted NDJSON line, which an import reads back.
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
@@ -16,32 +16,33 @@ use redrive_core::position::Origin;
 use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::time::Timestamp;
 
-/// How much of a record somebody may see.
+/// How much of a record is shown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Sight {
-    /// Neither its value nor those of its foreign headers.
+    /// Hides the value and the values of user headers.
     Hidden,
-    /// All but what `dead-letter.mask` names.
+    /// Shows everything except what `dead-letter.mask` names.
     Masked,
-    /// Everything.
+    /// Shows everything.
     Plain,
 }
 
-/// Bytes in JSON. Kafka's null is `null` and no `Shown`; the empty ones are `""`.
+/// Bytes in JSON. A Kafka null is `null` instead of a `Shown`, and empty bytes are `""`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(untagged)]
 pub enum Shown {
-    /// They are UTF-8.
+    /// Valid UTF-8.
     Text(String),
-    /// They are not.
+    /// Any other bytes.
     Binary { b64: String },
-    /// They are not shown: `<412 bytes json>`.
+    /// A placeholder like `<412 bytes json>`.
     Hidden { hidden: String },
-    /// They are shown in part.
+    /// Partly masked text.
     Masked { masked: String },
 }
 
-/// One dead letter. An import goes by `state`, `key`, `value` and `headers`; all else is told again for people.
+/// One dead letter. An import uses `state`, `key`, `value` and `headers`. The derived fields are
+/// informational.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Line {
@@ -50,11 +51,11 @@ pub struct Line {
     pub(crate) claim_version: u32,
     pub owner: Option<String>,
     pub(crate) lease_until: Option<i64>,
-    /// The replay that has it, or has ended it.
+    /// The replay that holds or finished the case.
     pub replay_id: Option<String>,
-    /// When it was written, in milliseconds since 1970.
+    /// The write time in epoch milliseconds.
     pub at: i64,
-    /// Where it stands.
+    /// The position, as `topic/partition/offset`.
     pub place: String,
     pub class: String,
     pub(crate) reason: String,
@@ -74,24 +75,24 @@ pub struct Line {
     pub payload_ref: Option<String>,
     pub key: Option<Shown>,
     pub value: Option<Shown>,
-    /// What the key holds, as a text of JSON, where it has a schema.
+    /// The key as JSON text, if it has a schema.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decoded_key: Option<Shown>,
-    /// The same of the value, where values are shown.
+    /// The value as JSON text, if it has a schema and values are shown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub decoded_value: Option<Shown>,
-    /// Why one of these is missing.
+    /// Why the key or value could not be decoded.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub not_decoded: Option<String>,
-    /// All of them, in order.
+    /// All headers, in order.
     pub headers: Vec<(String, Option<Shown>)>,
 }
 
 impl Office {
-    /// A dead letter as somebody may see it.
+    /// Renders a dead letter at a redaction level.
     pub fn line(&self, letter: &Letter, sight: Sight) -> Line {
         let mask = &self.pipeline.policy.dead_letters.mask;
-        // What is masked in a value is kept out of all that is shown beside it.
+        // Masked fields of the value are scrubbed from all other fields, so a mask needs the value.
         let is_needed = sight != Sight::Hidden || !mask.is_empty();
         let rendered = if is_needed {
             self.codec().render(&letter.record)
@@ -101,7 +102,8 @@ impl Office {
         Line::of(letter, &rendered, mask, sight, self.now())
     }
 
-    /// The cases that are meant and have no dead letter any more, the newest first; none unless a filter takes `evidence-lost`.
+    /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter
+    /// includes `evidence-lost`.
     pub fn lost_lines(&self, filter: &Filter) -> Result<Vec<Line>, DlqError> {
         let lost = if filter.states.contains(&State::EvidenceLost) {
             self.without_evidence(filter)?
@@ -140,7 +142,7 @@ impl Line {
             why_not,
         } = rendered;
         let secrets = mask.secrets(json.as_deref().or(record.value.as_deref()), &record.headers);
-        // Nobody can tell now what the masked fields hold, and the key or the ids may repeat it.
+        // Without decoding, the masked fields are unknown, and the key or the ids may repeat them.
         let is_blind = why_not.is_some() && !mask.is_empty();
         let hides_key = is_blind || key_json.as_deref().is_some_and(|key| secrets.are_in(key));
         let decoded = |json: &Option<Bytes>| json.clone().filter(|_| sight != Sight::Hidden);
@@ -167,7 +169,7 @@ impl Line {
                 _ if *name == name::DETAIL && str::from_utf8(value).is_ok() => {
                     Shown::detail(value, &secrets)
                 }
-                // Those that redrive makes of nothing but numbers and its own words.
+                // These headers hold only numbers and redrive's own constants.
                 _ if name.as_str().starts_with(PREFIX) && !FROM_THE_RECORD.contains(name) => {
                     Shown::of(value)
                 }
@@ -224,7 +226,7 @@ impl Line {
                 .map(|key| Shown::scrubbed(key, &secrets)),
             decoded_value: decoded(json).as_deref().map(value),
             not_decoded: why_not.clone().filter(|_| sight != Sight::Hidden),
-            // Its bytes may happen to be JSON, with nothing at the masked places.
+            // The encoded bytes may happen to be JSON with nothing at the masked paths.
             value: record.value.as_deref().map(|bytes| {
                 if has_masked_fields {
                     Shown::hidden(bytes)
@@ -254,7 +256,7 @@ impl Line {
             .all(|shown| matches!(shown, Shown::Text(_) | Shown::Binary { .. }))
     }
 
-    /// The dead letter that it shows, or why it is not whole.
+    /// Converts back to a dead letter. Fails if anything is hidden, masked or missing.
     pub(super) fn letter(self) -> Result<Letter, &'static str> {
         let bytes = |shown: Option<Shown>| shown.map(Shown::into_bytes).transpose();
         let header = |(name, value): (String, _)| {
@@ -288,7 +290,7 @@ impl Line {
     }
 }
 
-/// The control headers that may repeat something of the record.
+/// The control headers that may contain record data.
 const FROM_THE_RECORD: [HeaderName; 4] = [
     name::EVENT_ID,
     name::OPERATION_ID,
@@ -297,7 +299,7 @@ const FROM_THE_RECORD: [HeaderName; 4] = [
 ];
 
 impl Shown {
-    /// On one line.
+    /// Formats a value for display.
     pub fn in_words(shown: Option<&Self>) -> String {
         match shown {
             None => "null".to_owned(),
@@ -351,7 +353,7 @@ impl Shown {
         }
     }
 
-    /// What it shows, or why it does not show all.
+    /// The original bytes. Fails if they are hidden or masked.
     pub(crate) fn into_bytes(self) -> Result<Bytes, &'static str> {
         match self {
             Self::Text(text) => Ok(text.into()),

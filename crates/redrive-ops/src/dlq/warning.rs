@@ -1,4 +1,5 @@
-//! Reasons why a result is incomplete or unreliable. They are collected while topics are read, and reported with the result.
+//! Reasons why a result is incomplete or unreliable. They are collected while topics are read, and
+//! reported with the result.
 
 use std::fmt;
 
@@ -13,15 +14,17 @@ use redrive_core::time::Timestamp;
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "kind", rename_all = "kebab-case")]
 pub enum Warning {
-    /// The offsets from the last stable offset `from` up to the high watermark `to` could not be read.
+    /// The offsets from the last stable offset `from` up to the high watermark `to` could not be
+    /// read.
     OpenTransaction {
         topic: String,
         partition: i32,
         from: i64,
         to: i64,
     },
-    /// The cases topic has no history for some dead letters. `newest` is when the last of them was written, in epoch milliseconds.
-    /// `expired` means that it is older than the retention of the cases topic.
+    /// The cases topic has no history for some dead letters. `newest` is when the last of them was
+    /// written, in epoch milliseconds. `expired` means that it is older than the retention of the
+    /// cases topic.
     HistoryLost {
         topic: String,
         partition: i32,

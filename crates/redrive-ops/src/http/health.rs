@@ -1,6 +1,6 @@
-//! What the workers note about themselves.
+//! The health state that workers report.
 //!
-//! Workers write, probes read; neither waits for the other. What a state means for a probe is decided in [`probe`].
+//! Workers write and probes read, without blocking each other. [`probe`] interprets the state.
 //!
 //! [`probe`]: crate::http::probe
 
@@ -23,8 +23,8 @@ struct Shared {
     fatal: OnceLock<String>,
 }
 
-/// What a worker notes. `begun` and `membership` are written after what they speak of and read before it; the others
-/// stand alone.
+/// The state of one worker. `begun` and `membership` are stored after the fields that they describe
+/// and loaded before them. The other fields are independent.
 #[derive(Debug)]
 struct Notes {
     name: String,
@@ -37,15 +37,15 @@ struct Notes {
     outside_since: AtomicU64,
     blocked: AtomicU32,
     name_until: AtomicU64,
-    /// Held only to copy, once per transaction.
+    /// Locked only to copy, once per transaction.
     transacting: Mutex<Option<Transacting>>,
-    /// What tasks ask a person to type. Rarely written, and held only to copy.
+    /// The commands that tasks need an operator to run. Rarely written, and locked only to copy.
     asks: Mutex<BTreeMap<Partition, String>>,
-    /// How far the state of tasks is read that takes long. Written every few seconds.
+    /// The progress of slow state restores. Written every few seconds.
     restores: Mutex<BTreeMap<Partition, (Offset, Offset)>>,
 }
 
-/// Where one worker notes its health.
+/// The handle through which one worker reports its health.
 #[derive(Clone, Debug)]
 pub struct WorkerHealth {
     shared: Arc<Shared>,
@@ -53,7 +53,7 @@ pub struct WorkerHealth {
 }
 
 impl Health {
-    /// For the workers of these names, as people read them: `payments/0`. Their start begins `now`.
+    /// Tracks the workers with these display names, like `payments/0`. Their startup begins `now`.
     pub fn new(workers: impl IntoIterator<Item = String>, now: Monotonic) -> Self {
         let notes = |name| Notes {
             name,
@@ -76,7 +76,7 @@ impl Health {
         }))
     }
 
-    /// Where the worker at this place of the list notes its health; `None` behind the list's end.
+    /// The handle of the worker at this index, or `None` if it is out of range.
     pub fn worker(&self, index: usize) -> Option<WorkerHealth> {
         (index < self.0.workers.len()).then(|| WorkerHealth {
             shared: Arc::clone(&self.0),
@@ -84,12 +84,13 @@ impl Health {
         })
     }
 
-    /// A fatal error that ends the process; the first one is kept.
+    /// Records a fatal error. Only the first is kept.
     pub fn fatal(&self, why: &str) {
         let _ = self.0.fatal.set(why.to_owned());
     }
 
-    /// The workers that wait until the start offsets of their pipeline are committed. To be read after [`Self::snapshot`].
+    /// The workers that wait until the start offsets of their pipeline are committed. To be read
+    /// after [`Self::snapshot`].
     pub(crate) fn awaiting_start_offsets(&self) -> impl Iterator<Item = &str> {
         let waiting = self
             .0
@@ -99,7 +100,7 @@ impl Health {
         waiting.map(|notes| notes.name.as_str())
     }
 
-    /// What is noted now.
+    /// A copy of the current state.
     pub fn snapshot(&self) -> Snapshot {
         let workers = self.0.workers.iter().map(Notes::read).collect();
         Snapshot {
@@ -114,7 +115,7 @@ const MEMBER: u8 = 1;
 const OUTSIDE: u8 = 2;
 
 impl WorkerHealth {
-    /// A turn of the loop ended.
+    /// Records that a loop iteration finished.
     pub fn beat(&self, now: Monotonic) {
         self.note(|notes| {
             notes.beat.store(millis(now), Ordering::Relaxed);
@@ -122,7 +123,7 @@ impl WorkerHealth {
         });
     }
 
-    /// The start goes on: brokers are waited for.
+    /// Records that startup is still waiting for the brokers.
     pub fn starting(&self, now: Monotonic) {
         self.note(|notes| notes.beat.store(millis(now), Ordering::Relaxed));
     }
@@ -132,7 +133,8 @@ impl WorkerHealth {
         self.note(|notes| notes.producers.store(true, Ordering::Relaxed));
     }
 
-    /// The worker is not ready until [`Self::start_offsets_committed`]. To be called before it joins its group.
+    /// The worker is not ready until [`Self::start_offsets_committed`]. To be called before it
+    /// joins its group.
     pub fn await_start_offsets(&self) {
         self.note(|notes| notes.awaits_start_offsets.store(true, Ordering::Relaxed));
     }
@@ -142,7 +144,7 @@ impl WorkerHealth {
         self.note(|notes| notes.awaits_start_offsets.store(false, Ordering::Relaxed));
     }
 
-    /// The group has given this worker so many tasks in all; none is an assignment, too.
+    /// Records an assignment with this total number of tasks, which may be zero.
     pub fn assigned(&self, tasks: usize) {
         self.note(|notes| {
             notes.tasks.store(tasks, Ordering::Relaxed);
@@ -150,7 +152,8 @@ impl WorkerHealth {
         });
     }
 
-    /// The worker is outside the group until it is assigned again: it lost its tasks, or it is leaving.
+    /// The worker is outside the group until it is assigned again: it lost its tasks, or it is
+    /// leaving.
     pub fn outside(&self, now: Monotonic) {
         self.note(|notes| {
             notes.tasks.store(0, Ordering::Relaxed);
@@ -159,26 +162,27 @@ impl WorkerHealth {
         });
     }
 
-    /// Something keeps tasks, or all of the worker, from going on.
+    /// Records that some or all tasks of the worker are blocked.
     pub fn blocked(&self, by: BlockedBy) {
         self.note(|notes| {
             notes.blocked.fetch_or(bit(by), Ordering::Relaxed);
         });
     }
 
-    /// It no longer does.
+    /// Clears a cause set by [`Self::blocked`].
     pub fn unblocked(&self, by: BlockedBy) {
         self.note(|notes| {
             notes.blocked.fetch_and(!bit(by), Ordering::Relaxed);
         });
     }
 
-    /// It waits for its name in the group until then; to be told with [`BlockedBy::MemberName`].
+    /// Records how long the worker waits for its group member name. Use it with
+    /// [`BlockedBy::MemberName`].
     pub fn waits_for_name(&self, until: Monotonic) {
         self.note(|notes| notes.name_until.store(millis(until), Ordering::Relaxed));
     }
 
-    /// What the worker's transactor is at; `None`: nothing.
+    /// Records the transaction in progress, if any.
     pub fn transacting(&self, at: Option<Transacting>) {
         self.note(|notes| {
             *notes
@@ -188,31 +192,31 @@ impl WorkerHealth {
         });
     }
 
-    /// A task waits until a person types this command.
+    /// Records that a task waits for an operator to run this command.
     pub fn asks(&self, task: Partition, command: String) {
         self.note(|notes| drop(notes.asks().insert(task, command)));
     }
 
-    /// It waits no more, or is somebody else's.
+    /// Clears the command of a task that resumed or was revoked.
     pub fn asks_nothing(&self, task: Partition) {
         self.note(|notes| drop(notes.asks().remove(&task)));
     }
 
-    /// The state of a task is being read: where, and up to where.
+    /// Records the restore progress of a task: the next offset and the end offset.
     pub fn restores(&self, task: Partition, progress: (Offset, Offset)) {
         self.note(|notes| {
             notes.restores().insert(task, progress);
         });
     }
 
-    /// It is read, or the task is somebody else's.
+    /// Clears the progress of a task that was restored or revoked.
     pub fn restored(&self, task: Partition) {
         self.note(|notes| {
             notes.restores().remove(&task);
         });
     }
 
-    /// What blocks any of the worker, and what its tasks ask a person to type.
+    /// The causes that block the worker, and the operator commands that its tasks wait for.
     pub fn hindrances(&self) -> (Vec<BlockedBy>, BTreeMap<Partition, String>) {
         self.shared
             .workers
@@ -296,81 +300,82 @@ const fn moment(millis: u64) -> Monotonic {
 /// The health of a process at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Snapshot {
-    /// Its workers.
+    /// The health of each worker.
     pub workers: Vec<Worker>,
-    /// The error that ends it.
+    /// The first fatal error.
     pub fatal: Option<String>,
 }
 
 /// The health of a worker at one moment.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Worker {
-    /// Its name.
+    /// The display name, like `payments/0`.
     pub name: String,
-    /// Whether its loop turns.
+    /// The progress of the worker's loop.
     pub pulse: Pulse,
     /// Whether both producers are initialised.
     pub producers_ready: bool,
-    /// Its place in the group.
+    /// The consumer group membership.
     pub membership: Membership,
-    /// What keeps its tasks from going on.
+    /// The causes that block its tasks.
     pub blocked: Vec<BlockedBy>,
-    /// Until when it waits for its name, where that blocks it.
+    /// The end of the wait for the group member name, if that blocks the worker.
     pub name_until: Monotonic,
-    /// What its transactor is at.
+    /// The transaction in progress.
     pub transacting: Option<Transacting>,
-    /// The commands that its tasks wait for.
+    /// The operator commands that its tasks wait for.
     pub asks: Vec<String>,
-    /// The tasks whose state is being read for long: the offset of the state topic that is next, and that of its end.
+    /// Slow restores: the task, the next offset of the state topic, and the end offset.
     pub restores: Vec<(Partition, Offset, Offset)>,
 }
 
-/// A transaction that a worker's transactor has.
+/// A worker's transaction in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Transacting {
-    /// Since then.
+    /// When the transaction began.
     pub since: Monotonic,
-    /// When the transactor last said that its calls of the client return.
+    /// When the transactor last reported that its Kafka client calls return.
     pub heard: Monotonic,
     /// `transaction-timeout` of the pipeline.
     pub timeout: Duration,
 }
 
 impl Transacting {
-    /// Older than this it is told: the broker has given it up long before.
+    /// The age at which a transaction is reported as late. The broker has timed it out long before.
     pub const fn late_after(&self) -> Duration {
         self.timeout.saturating_mul(2)
     }
 }
 
-/// Whether a worker's loop turns.
+/// The progress of a worker's loop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Pulse {
-    /// It has not begun: clients are made, and the brokers end what the worker's past left open.
+    /// The loop has not started. Clients are being created, and the brokers are ending transactions
+    /// left open by the previous run.
     Starting {
-        /// When it last said that it goes on.
+        /// The last progress report.
         last: Monotonic,
     },
-    /// It does.
+    /// The loop is running.
     Turning {
-        /// When the last turn ended.
+        /// When the last iteration finished.
         last: Monotonic,
     },
 }
 
-/// A worker's place in the group.
+/// A worker's consumer group membership.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Membership {
-    /// It has never had an assignment.
+    /// The worker has never had an assignment.
     Joining,
-    /// It has one.
+    /// The worker has an assignment.
     Member {
-        /// Of so many tasks.
+        /// The number of assigned tasks.
         tasks: usize,
     },
-    /// It had one and is outside the group.
+    /// The worker had an assignment and has left the group.
     Outside {
-        /// Since then.
+        /// When it left.
         since: Monotonic,
     },
 }

@@ -1,8 +1,9 @@
-//! The HTTP listener for machines and people: is it alive, is it ready, how is it doing.
+//! The HTTP listener for probes, metrics and the web UI.
 //!
-//! Owns `/live`, `/ready`, `/metrics`, `/scale` and the page. It only reads what workers have noted in [`health::Health`] and counted in
-//! [`Metrics`], and the last lag of a [`Feed`]; it asks no broker and no worker, so a probe is answered in any state.
-//! What does ask the brokers has a listener of its own: `operations`.
+//! Serves `/live`, `/ready`, `/metrics`, `/scale` and the web UI. It reads only [`health::Health`],
+//! [`Metrics`] and the latest report of a [`Feed`]. It never waits for a broker or a worker, so
+//! probes always get a response. Requests that need the brokers use a separate listener,
+//! `operations`.
 
 use std::io;
 use std::net::SocketAddr;
@@ -31,19 +32,19 @@ mod page;
 pub mod probe;
 mod scale;
 
-/// Reads the stopwatch.
+/// Reads the monotonic clock.
 pub type Stopwatch = Arc<dyn Fn() -> Monotonic + Send + Sync>;
 
-/// What the listener answers from.
+/// The data that the listener serves.
 #[derive(Clone)]
 pub struct Sources {
-    /// What the workers have noted.
+    /// The health of the workers.
     pub health: Health,
-    /// What they have counted.
+    /// The metrics of the process.
     pub metrics: Metrics,
-    /// What the brokers and all workers say.
+    /// The latest lag report.
     pub lag: Feed,
-    /// The same stopwatch that the workers read.
+    /// The same clock that the workers read.
     pub now: Stopwatch,
 }
 
@@ -55,7 +56,7 @@ impl std::fmt::Debug for Sources {
     }
 }
 
-/// Why the listener did not start: the address is taken or not this machine's.
+/// The listener could not bind: the address is in use or is not local.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "`http.listen` cannot listen on `{address}`: {source}\nhint: another process has it, or it is not this machine's"
@@ -63,11 +64,11 @@ impl std::fmt::Debug for Sources {
 pub struct ListenError {
     /// The address in the topology.
     pub address: SocketAddr,
-    /// The system's words.
+    /// The operating system's error.
     pub source: io::Error,
 }
 
-/// A running listener; it ends when this is dropped.
+/// A running listener. Dropping it stops the listener.
 #[derive(Debug)]
 pub struct Listener {
     address: SocketAddr,
@@ -76,7 +77,7 @@ pub struct Listener {
 }
 
 impl Listener {
-    /// Where it listens; the port is the real one where the topology says 0.
+    /// The bound address, with the actual port if the topology specifies 0.
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
@@ -91,16 +92,16 @@ impl Drop for Listener {
     }
 }
 
-/// Listens on `address`, on a thread of its own: a probe is answered however busy the handlers are.
+/// Listens on `address` on a dedicated thread, so that busy handlers cannot delay a probe.
 ///
 /// # Errors
 ///
-/// Where the address cannot be had.
+/// Fails if the address cannot be bound.
 pub fn listen(address: SocketAddr, sources: Sources) -> Result<Listener, ListenError> {
     listen_beside(address, sources, None)
 }
 
-/// As [`listen`], with a link to the dead letter page that this process serves at `admin`.
+/// Like [`listen`], with a link to the dead letter UI that this process serves at `admin`.
 pub fn listen_beside(
     address: SocketAddr,
     sources: Sources,
@@ -110,7 +111,7 @@ pub fn listen_beside(
         .map_err(|source| ListenError { address, source })
 }
 
-/// On a thread of this name, with so many more for what is done [`aside`].
+/// Serves on a thread with this name. Up to `threads` blocking threads run [`aside`] work.
 fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io::Result<Listener> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(threads)
@@ -122,12 +123,12 @@ fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io:
     let serve = move || {
         runtime.block_on(async {
             tokio::select! {
-                // Serving ends with the process; accepting is tried again by itself.
+                // `axum::serve` never returns, and retries failed accepts itself.
                 _ = axum::serve(listener, routes) => {}
                 _ = stopped => {}
             }
         });
-        // What waits for a broker must not hold up the end of the process.
+        // A call that waits for a broker must not delay shutdown.
         runtime.shutdown_background();
     };
     let thread = std::thread::Builder::new()
@@ -168,7 +169,7 @@ async fn metrics(State(sources): State<Sources>) -> Response {
     .await
 }
 
-/// Without lag, and so without series for every partition.
+/// Omits lag, and with it the per-partition series.
 async fn process_metrics(State(sources): State<Sources>) -> Response {
     exposition(of_process(&sources))
 }
@@ -192,7 +193,7 @@ fn exposition(text: Vec<u8>) -> Response {
         .into_response()
 }
 
-/// Writes what may be megabytes on another thread than that of the probes.
+/// Runs slow work, such as rendering megabytes, off the thread that serves probes.
 async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(write)
         .await
@@ -200,12 +201,12 @@ async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) ->
     {
         Ok(written) => written,
         Err(Ok(bug)) => std::panic::resume_unwind(bug),
-        // The listener ends.
+        // The listener is shutting down.
         Err(Err(_)) => std::future::pending().await,
     }
 }
 
-/// 200, or 503 and why, one reason a line.
+/// 200, or 503 with one reason per line.
 fn answer(verdict: &Verdict) -> Response {
     let status = if verdict.is_good() {
         StatusCode::OK

@@ -1,7 +1,8 @@
-//! The listener for operations on dead letters, apart from probes and metrics.
+//! The admin listener for dead letter operations, separate from probes and metrics.
 //!
-//! The [`gate`] says who asks, a [`call`] what is asked and which role that takes, the [`clerk`] does it or notes the refusal in
-//! the audit. What an operation means is [`crate::dlq`]'s. `docs/admin-http.md` is the contract.
+//! `auth` identifies the caller. `call` parses the request and determines the required role.
+//! `executor` runs it through [`crate::dlq`], or audits the refusal. `docs/admin-http.md` specifies
+//! the API.
 
 use std::io;
 use std::net::SocketAddr;
@@ -37,39 +38,39 @@ use executor::Clerk;
 use response::{Answer, Problem};
 use tokens::{Person, Role, Tokens, TokensError};
 
-/// The most bytes of a request: a filter with a thousand cases.
+/// The body limit in bytes. It fits a filter with a thousand cases.
 const LONGEST_BODY: usize = 64 << 10;
-/// The same of an edit: what a broker takes by default, in base64.
+/// The body limit of an edit. It fits a record of the broker's default maximum size in base64.
 const LONGEST_EDIT: usize = 2 << 20;
-/// A body that takes longer holds memory for nobody.
+/// Limits how long a slow upload can hold memory.
 const BODY_WITHIN: Duration = Duration::from_secs(10);
 
-/// The line of `page.html` that the section of dead letters takes the place of.
+/// The line of `page.html` that the dead letter section replaces.
 const SLOT: &str = "// letters.js\n";
 
 static PAGE: LazyLock<String> =
     LazyLock::new(|| page::PAGE.replacen(SLOT, include_str!("../../assets/letters.js"), 1));
 
-/// Serves until it is dropped; then its replays are left for anybody to go on with.
+/// Serves until dropped. Its replays are then interrupted, and any process can resume them.
 #[derive(Debug)]
 pub struct Operations {
     listener: Listener,
     shared: Arc<Shared>,
 }
 
-/// Why operations are not served.
+/// Why the admin listener did not start.
 #[derive(Debug, thiserror::Error)]
 pub enum OpenError {
-    /// The file must be mended.
+    /// The tokens file is invalid.
     #[error(transparent)]
     Tokens(#[from] TokensError),
-    /// Another address, or tokens, must be named.
+    /// A non-loopback address requires tokens.
     #[error(
         "`http.admin-listen`: at `{0}` anybody could read and replay dead letters\n\
          hint: name a `tokens-file`, or listen at `127.0.0.1`"
     )]
     NeedsTokens(SocketAddr),
-    /// The address is taken, or not this machine's.
+    /// The address is in use or is not local.
     #[error(
         "`http.admin-listen` cannot listen on `{address}`: {source}\n\
          hint: another process has it, or it is not this machine's; `off` serves no operations"
@@ -87,7 +88,8 @@ struct Shared {
 }
 
 impl Operations {
-    /// `None` where the topology says `off`, or says nothing and the usual address is taken. Nothing is asked of the brokers yet.
+    /// Returns `None` if the listener is `off`, or is not configured and the default address is in
+    /// use. Does not contact the brokers.
     pub fn open(topology: &Topology, lag: Feed, clocks: Clocks) -> Result<Option<Self>, OpenError> {
         let wanted = topology.http.admin_listen;
         let (AdminListen::IfFree(address) | AdminListen::At(address)) = wanted else {
@@ -146,9 +148,9 @@ fn routes(shared: &Arc<Shared>, lag: Feed) -> Router {
         .with_state(Arc::clone(shared))
 }
 
-/// It has no data, and a link from anywhere may lead to it.
+/// Needs no authentication: the page holds no data, and any site may link to it.
 async fn whole_page() -> Response {
-    // In another site's frame its buttons could be clicked unseen.
+    // Prevents clickjacking.
     let policy = format!("{}; frame-ancestors 'none'", page::POLICY);
     (
         [(header::CONTENT_SECURITY_POLICY, policy)],
@@ -220,7 +222,8 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
             Ok((_, Verb::Edit))
         )
     );
-    // Also of whoever is turned away: closing a connection with unread bytes would reset it, and lose the reason.
+    // Read the body of a rejected request too. Closing with unread bytes resets the connection, and
+    // the response is lost.
     let body = read(body, if is_edit { LONGEST_EDIT } else { LONGEST_BODY }).await;
     let asked = asked.and_then(|(pipeline, verb)| Ok((clerk.branch(pipeline)?, verb)));
     match (person, asked) {
@@ -230,7 +233,7 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
                 .await
         }
         (Err(problem), Ok((branch, verb))) => Err(clerk.turn_away(branch, &verb, problem).await),
-        // A stranger is not told which pipelines there are.
+        // Do not reveal the pipelines to an unauthenticated caller.
         (Err(problem), Err(_)) | (Ok(_), Err(problem)) => Err(problem),
     }
 }

@@ -1,4 +1,4 @@
-//! The page, and the lag that it shows: once as JSON, or as server-sent events. Nothing here changes anything.
+//! Read-only routes: the web UI, and the lag report as JSON or server-sent events.
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -15,11 +15,11 @@ use crate::http::aside;
 use crate::lag::Feed;
 use crate::lag::report::Lag;
 
-/// The browser loads nothing from anywhere else.
+/// The content security policy. It forbids loading from other origins.
 pub(super) const POLICY: &str = "default-src 'none'; script-src 'unsafe-inline'; style-src 'unsafe-inline'; connect-src 'self'; \
                       img-src data:; base-uri 'none'; form-action 'none'";
 
-/// Without the section of dead letters.
+/// The web UI without the dead letter section.
 pub(super) const PAGE: &str = include_str!("../../assets/page.html");
 
 /// The line of `page.html` that is given the address of the dead letter page.
@@ -67,7 +67,8 @@ async fn lag(State(feed): State<Feed>) -> Response {
     }
 }
 
-/// The latest at once, then each new one. Whoever reads slowly misses some, and nothing piles up.
+/// Sends the latest report, then each new one. A slow reader skips reports instead of queueing
+/// them.
 async fn events(State(feed): State<Feed>) -> impl IntoResponse {
     let mut reports = feed.subscribe();
     reports.mark_changed();
@@ -81,7 +82,7 @@ async fn events(State(feed): State<Feed>) -> impl IntoResponse {
             reports,
         ))
     });
-    // Or nginx in front of it would keep them back.
+    // Stops nginx from buffering the events.
     (
         [("x-accel-buffering", "no")],
         Sse::new(events).keep_alive(KeepAlive::default()),

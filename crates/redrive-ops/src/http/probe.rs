@@ -1,4 +1,4 @@
-//! What a probe is told: pure functions of what the workers noted.
+//! Liveness and readiness, as pure functions of the workers' health state.
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -8,41 +8,43 @@ use crate::http::health::{Health, Membership, Pulse, Snapshot, Transacting, Work
 use redrive_core::time::{Monotonic, in_words};
 use redrive_telemetry::blocked::BlockedBy;
 
-/// A worker that has not finished a turn of its loop for this long is stuck. Its loop waits 100 ms at most.
+/// A worker that has not finished a loop iteration for this long is stuck. An iteration waits at
+/// most 100 ms.
 const LONGEST_TURN: Duration = Duration::from_secs(10);
 
-/// A worker whose start has said nothing for this long is stuck. While it waits for brokers it says every few seconds that
-/// it does; before that, all topics are looked at, each within 15 s.
+/// A worker that reports no startup progress for this long is stuck. It reports every few seconds
+/// while it waits for brokers. Before that, checking the topics takes up to 15 s each.
 const LONGEST_START: Duration = Duration::from_secs(300);
 
-/// A transactor that has said nothing for so many transaction timeouts is stuck in a call of the client: all the waits of a
-/// transaction, one after another, take fewer. Whatever the timeout, it has [`LEAST_STUCK`].
+/// A transactor that is silent for this many transaction timeouts is stuck in a client call. All
+/// waits of one transaction add up to less. The limit is at least [`LEAST_STUCK`].
 const STUCK: u32 = 10;
 
-/// Not even a transactor whose transactions are to be short is given up before.
+/// The minimum limit, however short the transaction timeout is.
 const LEAST_STUCK: Duration = Duration::from_secs(600);
 
-/// A worker may be without an assignment for this long, as during a rebalance, and still count as ready.
+/// A worker may be without an assignment for this long, as during a rebalance, and still count as
+/// ready.
 const LONGEST_UNASSIGNED: Duration = Duration::from_secs(60);
 
-/// What a probe is told.
+/// The result of a probe.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Verdict {
-    /// Why not; none: all is well.
+    /// The reasons for failure. Empty if the probe passes.
     pub against: Vec<String>,
-    /// What people should know all the same.
+    /// Information that does not fail the probe.
     pub notes: Vec<String>,
 }
 
 impl Verdict {
-    /// Whether nothing speaks against it.
+    /// Whether the probe passes.
     pub const fn is_good(&self) -> bool {
         self.against.is_empty()
     }
 }
 
 impl fmt::Display for Verdict {
-    /// One thing a line, what speaks against it first.
+    /// One item per line, failures first.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if self.is_good() {
             writeln!(f, "ok")?;
@@ -54,7 +56,8 @@ impl fmt::Display for Verdict {
     }
 }
 
-/// Whether every worker's loop turns, or is about to, and the client answers its transactor. If not, only a restart helps.
+/// Checks that every worker is looping or starting, and that no transactor is stuck in the Kafka
+/// client. Only a restart fixes a failure.
 pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
     let mut verdict = Verdict::default();
     for Worker {
@@ -103,8 +106,8 @@ pub(super) fn ready_for_records(health: &Health, now: Monotonic) -> Verdict {
     verdict
 }
 
-/// Whether the process does its part: every worker is in the group with its producers, and a broker answers. Tasks that
-/// wait for a topic are noted, but a restart would not help them.
+/// Checks that every worker is in the group, has its producers and reaches a broker. Tasks that
+/// wait for a topic are only noted, because a restart would not help them.
 pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
     let mut verdict = Verdict::default();
     if let Some(why) = &snapshot.fatal {
@@ -200,7 +203,7 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                 "worker `{name}`: the state of task {task} {text} {next} of {end}"
             ));
         }
-        // Several tasks may wait for the same.
+        // Several tasks may wait for the same command.
         let asks: BTreeSet<&String> = worker.asks.iter().collect();
         verdict
             .notes

@@ -1,4 +1,4 @@
-//! `/scale/<pipeline>`: what an autoscaler goes by, of all workers together.
+//! `/scale/<pipeline>`: the autoscaling signal, summed over all workers.
 
 use axum::Router;
 use axum::extract::{Path, State};
@@ -15,7 +15,7 @@ pub(super) fn routes<S>(feed: Feed) -> Router<S> {
         .with_state(feed)
 }
 
-/// What is not known is never told as 0, for which pods would be taken away.
+/// Never reports an unknown value as 0, which would make the autoscaler remove pods.
 async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
     let unknown = |why: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response();
     let Some(lag) = feed.latest() else {

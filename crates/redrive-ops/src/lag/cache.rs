@@ -1,4 +1,5 @@
-//! The last bulletin of every worker that lives. Those of this process come directly, so they are there without a broker.
+//! The latest heartbeat of every live worker. Workers of this process post directly, so their
+//! heartbeats need no broker.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -8,14 +9,14 @@ use crate::lag::heartbeat::Bulletin;
 use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
-/// A worker that is silent for so long counts as gone: by then its `/live` fails, too.
+/// A worker that is silent for this long counts as dead. By then its `/live` fails too.
 pub(super) const SILENCE: Duration = Duration::from_secs(10);
 
-/// By the key of the bulletins; clones share it.
+/// Heartbeats by record key. Clones share the cache.
 #[derive(Clone, Debug, Default)]
 pub struct Board {
     posted: Arc<Mutex<BTreeMap<String, Posted>>>,
-    /// By pipeline: what the workers of this process say as [`Bulletin::saw_growth`].
+    /// The value of [`Bulletin::saw_growth`] for this process's workers, by pipeline.
     growth: Arc<Mutex<BTreeMap<String, bool>>>,
 }
 
@@ -27,7 +28,7 @@ struct Posted {
 }
 
 impl Board {
-    /// Of a worker of this process.
+    /// Stores the heartbeat of a worker of this process.
     pub fn post(&self, key: &str, bulletin: Arc<Bulletin>, now: Monotonic) {
         self.lock().insert(
             key.to_owned(),
@@ -46,21 +47,21 @@ impl Board {
             .insert(pipeline.to_owned(), seen);
     }
 
-    /// Of the pipeline of such a worker.
+    /// Whether the backlog has been growing in the pipeline of the worker with this key.
     pub fn saw_growth(&self, key: &str) -> bool {
         let growth = self.growth.lock().unwrap_or_else(PoisonError::into_inner);
         key.split_once('/')
             .is_some_and(|(pipeline, _)| growth.get(pipeline) == Some(&true))
     }
 
-    /// A task has left that worker.
+    /// Removes a revoked task from a worker's heartbeat.
     pub fn withdraw(&self, key: &str, task: Partition) {
         if let Some(posted) = self.lock().get_mut(key) {
             Arc::make_mut(&mut posted.bulletin).tasks.remove(&task.0);
         }
     }
 
-    /// A record of the topic. Any bytes may stand there.
+    /// Applies a record of the heartbeat topic, which may hold any bytes.
     pub(super) fn hear(&self, key: &[u8], value: Option<&[u8]>, now: Monotonic) {
         let Ok(key) = str::from_utf8(key) else { return };
         if self.lock().get(key).is_some_and(|posted| posted.is_own) {
@@ -80,7 +81,7 @@ impl Board {
         }
     }
 
-    /// The workers of a pipeline with their names, in the order in which they were last heard.
+    /// The live workers of a pipeline with their names, the most recent heartbeat last.
     pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Bulletin>)> {
         let mut board = self.lock();
         board.retain(|_, posted| now.since(posted.heard) <= SILENCE);
@@ -91,7 +92,7 @@ impl Board {
             .collect()
     }
 
-    /// The tasks of a pipeline that this process has.
+    /// The tasks of a pipeline that this process owns.
     pub(super) fn own_tasks(&self, pipeline: &str) -> BTreeSet<i32> {
         of(&self.lock(), pipeline)
             .filter(|(_, posted)| posted.is_own)

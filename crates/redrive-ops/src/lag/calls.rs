@@ -1,7 +1,8 @@
-//! Recent handler calls: the history that a worker keeps for its heartbeat, and the sum over the workers of a pipeline.
+//! Recent handler calls: the history that a worker keeps for its heartbeat, and the sum over the
+//! workers of a pipeline.
 //!
-//! Failures do not age out while nothing replaces them. The cause therefore stays visible after a backlog has been
-//! dead-lettered, and between the probes of an open circuit breaker.
+//! Failures do not age out while nothing replaces them. The cause therefore stays visible after a
+//! backlog has been dead-lettered, and between the probes of an open circuit breaker.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, VecDeque};
@@ -16,14 +17,16 @@ use redrive_telemetry::cause;
 /// Calls within this time are recent.
 const WINDOW: Duration = Duration::from_secs(30);
 
-/// A heartbeat is written every second, so it has only the most frequent kinds, and their details are truncated.
+/// A heartbeat is written every second, so it has only the most frequent kinds, and their details
+/// are truncated.
 const MAX_KINDS: usize = 3;
 const MAX_DETAIL_CHARS: usize = 300;
 
 /// The recent calls of one worker, oldest first.
 #[derive(Debug, Default)]
 pub struct CallHistory {
-    /// The last [`WINDOW`]. If the latest sample has only failures, the window ends there and not at the present.
+    /// The last [`WINDOW`]. If the latest sample has only failures, the window ends there and not
+    /// at the present.
     samples: VecDeque<Sample>,
     /// The [`WINDOW`] that ends at the latest failure.
     failures: VecDeque<(Monotonic, BTreeMap<FailureKind, Failures>)>,
@@ -157,8 +160,8 @@ pub(super) fn most_frequent(workers: &[&CallNews]) -> Option<RecentFailure> {
     })
 }
 
-/// Keeps the items whose age in milliseconds is within [`WINDOW`] of the newest, newest first. The old failures of an idle
-/// worker must not outweigh the present calls of another.
+/// Keeps the items whose age in milliseconds is within [`WINDOW`] of the newest, newest first. The
+/// old failures of an idle worker must not outweigh the present calls of another.
 fn latest<T>(mut items: Vec<(u64, T)>) -> Vec<(u64, T)> {
     items.sort_by_key(|(age, _)| *age);
     let newest = items.first().map_or(0, |(age, _)| *age);

@@ -1,4 +1,4 @@
-//! The cases of a pipeline, from what the owners of its tasks tell.
+//! Sums the case counts that the task owners of a pipeline report.
 
 use std::borrow::Cow;
 
@@ -11,7 +11,7 @@ use redrive_core::time::Timestamp;
 use redrive_kafka::admin::offsets::{Reading, Retention};
 use redrive_topology::model::Pipeline;
 
-/// `None` unless all have: a sum of some would look like progress.
+/// `None` unless all tasks have reported, because a partial sum would look like progress.
 pub(super) fn of(
     crew: &Crew<'_>,
     pipeline: &Pipeline,
@@ -30,7 +30,8 @@ pub(super) fn of(
         Some(Retention::Size | Retention::Never) | None => None,
     };
     let left_of = |born| source_kept.map(|kept| kept - age(born));
-    // A full list may end before records that are about to expire: they do so no sooner than its last one.
+    // A full list may omit records that are about to expire. None expires before the last listed
+    // one.
     let full = news
         .iter()
         .filter(|news| news.references.len() >= CaseNews::MOST_REFERENCES);
@@ -79,7 +80,7 @@ pub(super) fn of(
     (!news.is_empty()).then_some(cases)
 }
 
-/// What a task tells, with those cases as `evidence-lost` that await a person and refer to a source record that `is_gone`.
+/// Reclassifies as `evidence-lost` the cases that need attention and whose source record `is_gone`.
 fn without_source(news: &CaseNews, is_gone: impl Fn(i64) -> bool) -> Cow<'_, CaseNews> {
     let is_lost = |(born, state, _): &(i64, String, u64)| {
         is_gone(*born) && state != State::Replaying.as_str()

@@ -1,4 +1,4 @@
-//! Gathers what the report is made of: asks the brokers, and hears the workers.
+//! Collects the inputs of the lag report: offsets from the brokers and heartbeats from the workers.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,44 +17,45 @@ use redrive_kafka::admin::offsets::Gauge;
 use redrive_kafka::ops::heartbeat::Subscriber;
 use redrive_topology::model::{Pipeline, Topology};
 
-/// Between two refreshes: at least two bulletins, at most the usual interval of a scrape.
+/// The refresh interval spans at least two heartbeats and at most a typical scrape interval.
 const LEAST_PAUSE: Duration = Duration::from_secs(2);
 const LONGEST_PAUSE: Duration = Duration::from_secs(15);
 
-/// A refresh costs the client more with every partition, and the brokers with every process that asks.
+/// The cost of a refresh grows with the partitions for the client, and with the processes for the
+/// brokers.
 const PAUSE_PER_PARTITION: Duration = Duration::from_millis(6);
 const PAUSE_PER_WORKER: Duration = Duration::from_millis(250);
 
-/// Bulletins are taken from the client so often.
+/// The interval for polling heartbeats.
 const HEAR_EVERY: Duration = Duration::from_millis(250);
 
-/// Where the spans of the time line end, in seconds: as fine as ladders are.
+/// The upper bounds of the timeline buckets in seconds, about as fine as retry schedules.
 const TIMELINE: [u64; 10] = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
 
-/// Reads both clocks.
+/// Reads the wall clock and the monotonic clock.
 pub(crate) type Clocks = Arc<dyn Fn() -> Now + Send + Sync>;
 
-/// How much is asked for.
+/// How much a report includes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Detail {
     Numbers,
-    /// Takes a further request for each span in which anything may be due.
+    /// Costs one more request for each bucket in which records may be due.
     Timeline,
 }
 
-/// Looks at pipelines of one app, again and again.
+/// Produces periodic lag reports for the pipelines of one app.
 pub struct Collector {
     app: String,
     pipelines: Vec<(Gauge, Tracker)>,
     subscriber: Subscriber,
     board: Board,
     clocks: Clocks,
-    /// Until the next refresh; `None` before the first.
+    /// The delay until the next refresh. `None` before the first.
     pause: Option<Duration>,
 }
 
 impl Collector {
-    /// Makes the clients. The workers of this process, if any, post on `board`.
+    /// Creates the clients. Any workers of this process post their heartbeats to `board`.
     pub fn open(
         topology: &Topology,
         pipelines: &[Pipeline],
@@ -76,13 +77,14 @@ impl Collector {
         })
     }
 
-    /// Waits until it is time for the next report, and makes it; `None` once the sender of `stop` is gone.
+    /// Waits for the refresh interval and builds a report. Returns `None` once the sender of `stop`
+    /// is dropped.
     pub fn next(&mut self, stop: &Receiver<()>, detail: impl Fn() -> Detail) -> Option<Lag> {
         self.subscriber.begin();
         let is_first = self.pause.is_none();
         self.hear(self.pause.unwrap_or(heartbeat::EVERY + HEAR_EVERY), stop)?;
         let lag = self.refresh(detail());
-        // Rates take two looks, and a worker that was not heard at once may only be slow.
+        // Rates need two samples, and a missing heartbeat may only be late.
         if is_first && !lag.pipelines.iter().all(is_plain) {
             self.hear(LEAST_PAUSE, stop)?;
             return Some(self.refresh(detail()));
@@ -110,7 +112,7 @@ impl Collector {
         None
     }
 
-    /// All pipelines at once, so that one whose brokers do not answer holds up the others only once.
+    /// Refreshes the pipelines in parallel, so that broker timeouts do not add up.
     fn refresh(&mut self, detail: Detail) -> Lag {
         let look = Look {
             board: &self.board,
@@ -157,7 +159,7 @@ impl Collector {
     }
 }
 
-/// Whether a second look would add nothing.
+/// Whether a second sample would add nothing.
 fn is_plain(lag: &PipelineLag) -> bool {
     lag.total
         .is_none_or(|total| total.due == 0 && total.uncommitted == 0 && lag.exit_code == 0)
@@ -174,7 +176,8 @@ struct Look<'a> {
 impl Look<'_> {
     fn at(&self, gauge: &mut Gauge, tracker: &mut Tracker) -> PipelineLag {
         let began = (self.clocks)();
-        // Before the offsets: a head that was told later could lie behind records that they still count.
+        // Read heartbeats before offsets. A later head could be past records that the offsets still
+        // count.
         let live = self.board.live(&gauge.pipeline().name, began.mono);
         let mut now = began;
         let read = gauge.read(|| {
@@ -224,7 +227,7 @@ fn timeline(gauge: &Gauge, tracker: &Tracker, now: Timestamp) -> Option<Vec<Upco
         let later = gauge.first_due_from(&ids, until)?;
         let mut records = 0_u64;
         waiting.retain_mut(|(id, spans, first_due)| {
-            // Ends of transactions before the first record wait with it, whatever their own time.
+            // Transaction markers before the first record wait with it, whatever their timestamps.
             if *first_due >= Some(until) {
                 return true;
             }

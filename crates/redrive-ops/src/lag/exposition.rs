@@ -1,8 +1,8 @@
-//! The report in Prometheus' text format.
+//! Renders the report in the Prometheus text format.
 //!
-//! Written anew for every scrape, so no series outlives its partition; and without a registry, which would keep a set of labels
-//! for each of tens of thousands. Every label is a number, a word of redrive or a name that Kafka takes for a topic: none needs
-//! an escape.
+//! It is rendered for every scrape, so no series outlives its partition. It uses no registry, which
+//! would keep label sets for tens of thousands of series. Label values are numbers, constants or
+//! valid topic names, so none needs escaping.
 
 use std::borrow::Borrow;
 use std::fmt;
@@ -13,7 +13,7 @@ use crate::lag::report::{Cases, Held, Lag, Numbers, PipelineLag};
 use crate::lag::state::State;
 use redrive_core::forecast::approximate;
 
-/// A gauge: its name, its help, and its value where it has one.
+/// A gauge: its name, help text and value function.
 type Family<T> = (&'static str, &'static str, fn(&T) -> Option<f64>);
 
 const OF_PARTITION: [Family<Numbers>; 8] = [
@@ -59,7 +59,7 @@ const OF_PARTITION: [Family<Numbers>; 8] = [
     ),
 ];
 
-/// As kafka-lag-exporter names them.
+/// The names that kafka-lag-exporter uses.
 const COMPAT: [Family<Numbers>; 2] = [
     (
         "kafka_consumergroup_group_lag",
@@ -147,7 +147,7 @@ const OF_PIPELINE: [Family<PipelineLag>; 9] = [
     ),
 ];
 
-/// By the place of a state among the findings.
+/// Computed from the index of a state in the findings.
 const OF_STATE: [Family<Option<usize>>; 2] = [
     (
         "redrive_pipeline_state",
@@ -167,7 +167,7 @@ const OF_INCIDENT: [Family<bool>; 1] = [(
     |has| Some(f64::from(*has)),
 )];
 
-/// How many cases a state has, and the age of the oldest.
+/// Computed from the number of cases in a state and the age of the oldest.
 const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
     (
         "redrive_cases",
@@ -181,10 +181,10 @@ const OF_CASES: [Family<(u64, Option<f64>)>; 2] = [
     ),
 ];
 
-/// A report as it is scraped.
+/// Displays a report as metrics.
 pub(super) struct Exposition<'a> {
     pub(super) lag: &'a Lag,
-    /// Where only the partitions of this process have series.
+    /// If set, only the partitions of this process get series.
     pub(super) own: Option<&'a Board>,
     pub(super) compat: bool,
 }

@@ -1,7 +1,8 @@
-//! What a worker says of itself every second: JSON under the key `<pipeline>/<instance>/<thread>`, and no value when it ends.
+//! The heartbeat that a worker publishes every second: JSON under the key
+//! `<pipeline>/<instance>/<thread>`, and a tombstone on shutdown.
 //!
-//! What is left out has its default, and what is not known is passed over: versions read each other. Times are milliseconds
-//! since 1970 by the worker's clock.
+//! Missing fields take their default and unknown fields are ignored, so versions can be mixed.
+//! Times are epoch milliseconds on the worker's clock.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -10,15 +11,15 @@ use serde::{Deserialize, Serialize};
 
 use crate::lag::report::Calls;
 
-/// Between two bulletins of a worker.
+/// The heartbeat interval.
 pub const EVERY: Duration = Duration::from_secs(1);
 
-/// One worker at one moment.
+/// The status of one worker.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Bulletin {
     pub at: i64,
-    /// Differs after a restart, when its counts begin anew.
+    /// Changes on restart, when the counters reset.
     pub writer: u64,
     pub breaker: String,
     pub open: bool,
@@ -30,11 +31,12 @@ pub struct Bulletin {
     pub concurrency_limit: Option<usize>,
     /// Older workers do not report it.
     pub recent: Option<CallNews>,
-    /// Whether its process has seen the backlog grow for five minutes: whoever looks only once cannot.
+    /// Whether the process has seen the backlog grow for five minutes. A one-off reader cannot
+    /// observe that.
     pub saw_growth: bool,
-    /// What blocks all of it.
+    /// The causes that block the whole worker.
     pub blocked: Vec<String>,
-    /// In seconds by lane: the mean since the last bulletin.
+    /// The mean lateness since the last heartbeat, in seconds by lane.
     pub lateness: BTreeMap<String, f64>,
     pub tasks: BTreeMap<i32, TaskNews>,
 }
@@ -70,12 +72,12 @@ pub(crate) struct FailureNews {
     pub(crate) url: Option<String>,
 }
 
-/// One of its tasks; see [`redrive_core::status::TaskStatus`].
+/// The status of one task; see [`redrive_core::status::TaskStatus`].
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct TaskNews {
     pub progress: Progress,
-    /// For how many milliseconds that has been the same while nothing that is known held it up.
+    /// Milliseconds for which `progress` has not changed without a known cause.
     pub stood: u64,
     #[serde(skip_serializing_if = "is_default")]
     pub restoring: bool,
@@ -85,7 +87,7 @@ pub struct TaskNews {
     pub pause: Option<PauseNews>,
     #[serde(skip_serializing_if = "is_default")]
     pub blocked: Vec<String>,
-    /// What a person is to do about that.
+    /// The command that an operator must run to unblock the task.
     #[serde(skip_serializing_if = "is_default")]
     pub asks: Option<String>,
     /// By lane.
@@ -93,17 +95,17 @@ pub struct TaskNews {
     pub heads: BTreeMap<String, HeadNews>,
     #[serde(skip_serializing_if = "is_default")]
     pub keys: Option<KeyNews>,
-    /// Once they are read.
+    /// `None` until the cases are loaded.
     pub cases: Option<CaseNews>,
 }
 
-/// What a task has committed since it was taken over.
+/// What a task has committed since it was assigned.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Progress {
-    /// Where its source stands.
+    /// The source offset.
     pub offset: i64,
-    /// Records of the source.
+    /// The number of source records.
     pub taken: u64,
     pub completed: u64,
     pub dead: u64,
@@ -124,7 +126,7 @@ pub struct HeadNews {
     pub stamp: i64,
     pub due: i64,
     pub queued: bool,
-    /// For how many milliseconds it has been the head while nothing that is known held it up.
+    /// Milliseconds for which this record has been the head without a known cause.
     pub stood: u64,
 }
 
@@ -132,16 +134,16 @@ pub struct HeadNews {
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct CaseNews {
-    /// By the word of a state: how many, and when the oldest was opened.
+    /// By state name: the count, and when the oldest case was opened.
     #[serde(skip_serializing_if = "is_default")]
     pub states: BTreeMap<String, (u64, i64)>,
-    /// Of those that only refer to their source record, the oldest: its timestamp, the word of their state, and how many.
+    /// The oldest cases that hold only a payload reference: source timestamp, state name and count.
     #[serde(skip_serializing_if = "is_default")]
     pub references: Vec<(i64, String, u64)>,
 }
 
 impl CaseNews {
-    /// A bulletin tells of all tasks of its worker, and stays small.
+    /// Keeps a heartbeat small, since it covers all tasks of a worker.
     pub const MOST_REFERENCES: usize = 16;
 }
 
@@ -155,12 +157,13 @@ pub struct KeyNews {
 }
 
 impl Bulletin {
-    /// Whether nothing that is known keeps a task from its records.
+    /// Whether the task is neither paused, blocked nor stopped by the circuit breaker.
     pub(crate) fn works_on(&self, task: &TaskNews) -> bool {
         !self.open && self.blocked.is_empty() && task.blocked.is_empty() && task.pause.is_none()
     }
 
-    /// Fills in for how long tasks and heads have stood, from the bulletin of `ago`: whoever looks only once sees a stall, too.
+    /// Updates how long tasks and heads have not advanced, from the heartbeat sent `ago`. This lets
+    /// a one-off reader detect a stall.
     pub fn follow(&mut self, before: &Self, ago: Duration) {
         let ago = u64::try_from(ago.as_millis()).unwrap_or(u64::MAX);
         for (partition, task) in &mut self.tasks {

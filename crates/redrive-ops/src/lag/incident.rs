@@ -1,7 +1,7 @@
 //! Decides whether a pipeline has an incident: most of its calls fail, or it has open dead letters.
 //!
-//! A pipeline that dead-letters every record has no lag, so its [`State`] is `OK`. An incident is reported beside the state,
-//! and changes neither the state nor the exit code.
+//! A pipeline that dead-letters every record has no lag, so its [`State`] is `OK`. An incident is
+//! reported beside the state, and changes neither the state nor the exit code.
 
 use serde::Serialize;
 
@@ -10,11 +10,12 @@ use crate::lag::state::{State, span};
 use redrive_core::case;
 use redrive_core::class::Class;
 
-/// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The alert
-/// `RedriveNothingSucceeds` has the same threshold.
+/// This many failures in a row mean that nothing succeeds, however many calls succeeded before. The
+/// alert `RedriveNothingSucceeds` has the same threshold.
 const MANY_FAILURES: u64 = 10;
 
-/// Failed calls that have left no work behind stop being an incident after this many seconds without a call.
+/// Failed calls that have left no work behind stop being an incident after this many seconds
+/// without a call.
 const IDLE_SECONDS: f64 = 60.0;
 
 /// The latest failure is shown for this many seconds, and for longer during an incident.
@@ -128,7 +129,8 @@ const fn all_fail(calls: &RecentCalls) -> bool {
     calls.consecutive_failures >= MANY_FAILURES || calls.failed > 0 && calls.succeeded == 0
 }
 
-/// For workers that do not report their calls: records arrive, none succeeds, and some are retried or dead-lettered.
+/// For workers that do not report their calls: records arrive, none succeeds, and some are retried
+/// or dead-lettered.
 fn rates_show_no_success(lag: &PipelineLag) -> bool {
     lag.forecast.is_some_and(|it| {
         let some_fail =

@@ -1,8 +1,10 @@
-//! Lag that tells waiting from late: what is due, what waits, what is stuck, what is at risk, and why.
+//! The lag report. It separates records that are due from those that wait for a retry, and explains
+//! stalls and retention risks.
 //!
-//! The `collector` asks the brokers for offsets, and hears the `bulletin`s of whatever workers live. From both the `tracker`,
-//! which is pure, makes the one `report` that is shown everywhere: `spans` has its counts, `trend` its forecast, `state` its
-//! verdict, `calls` and `incident` its failures. A `monitor` keeps it fresh in a [`Feed`]. Nothing here touches the fate of a record.
+//! `collector` fetches offsets and worker heartbeats. The pure `tracker` turns them into the
+//! `report` that every interface shows. `spans` computes the counts, `trend` the forecast, `state`
+//! the state, and `calls` and `incident` the failures. `monitor` keeps the latest report in a
+//! [`Feed`]. Nothing here affects the fate of a record.
 
 pub mod cache;
 pub mod calls;

@@ -1,4 +1,5 @@
-//! Keeps the report fresh on a thread of its own: whoever asks for it over HTTP waits for no broker, and costs none a request.
+//! Refreshes the report on a background thread, so that HTTP requests neither wait for nor load the
+//! brokers.
 
 use std::io::Write;
 use std::panic::{self, AssertUnwindSafe};
@@ -15,14 +16,15 @@ use crate::lag::exposition::Exposition;
 use crate::lag::report::Lag;
 use redrive_topology::model::Http;
 
-/// A process that ends does not wait longer for a question to brokers that are away.
+/// How long shutdown waits for a request to unreachable brokers.
 const END_WITHIN: Duration = Duration::from_secs(1);
 
-/// The last report, without the handler's text and URL; clones share it. The default one never has any.
+/// The latest lag report, without the handler's text and URL. Clones share it. The default feed
+/// never has a report.
 #[derive(Clone, Debug, Default)]
 pub struct Feed {
     latest: watch::Sender<Option<Arc<Lag>>>,
-    /// Where the process has workers: then only their partitions have series.
+    /// Set if the process has workers. Only their partitions then get series.
     own: Option<Board>,
     compat: bool,
 }
@@ -40,18 +42,18 @@ impl Feed {
         self.latest.borrow().clone()
     }
 
-    /// For a page: while there is one, reports have their time line.
+    /// Subscribes the web UI. Reports include the timeline while there is a subscriber.
     pub(crate) fn subscribe(&self) -> watch::Receiver<Option<Arc<Lag>>> {
         self.latest.subscribe()
     }
 
-    /// In Prometheus' text format.
+    /// The report in the Prometheus text format.
     pub(crate) fn metrics(&self) -> Vec<u8> {
         let Some(lag) = self.latest() else {
             return Vec::new();
         };
         let mut text = lag.buffer();
-        // A vector takes whatever is written.
+        // Writing to a `Vec` cannot fail.
         let _ = write!(
             text,
             "{}",
@@ -65,7 +67,7 @@ impl Feed {
     }
 }
 
-/// The thread that refreshes a feed; it ends when this is dropped.
+/// The thread that refreshes a feed. Dropping the monitor stops it.
 #[derive(Debug)]
 pub struct Monitor {
     stop: Option<Sender<()>>,
@@ -93,7 +95,8 @@ impl Monitor {
                             drop(feed.latest.send_replace(Some(Arc::new(lag.redacted()))))
                         }
                         Ok(None) => break,
-                        // Such as for a thread that the system refuses: no reason to end workers. It is logged, and the report grows old.
+                        // A panic, such as a failed thread spawn, must not stop the workers. It is
+                        // logged, and the report becomes stale.
                         Err(_) => {}
                     }
                 }

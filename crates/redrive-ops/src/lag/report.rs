@@ -1,7 +1,8 @@
-//! What is shown of an app: the one form behind command line, page, `/lag` and `/metrics`.
+//! The lag report of an app, shared by the command line, the web UI, `/lag` and `/metrics`.
 //!
-//! Counts of lanes are spans of offsets, in which the ends of transactions count. Times are milliseconds since 1970, and
-//! `*_seconds` are as of [`PipelineLag::at`]. `None`, in JSON `null`, says that something is not known or does not apply.
+//! Lane counts are offset differences, so they include transaction markers. Times are epoch
+//! milliseconds, and `*_seconds` are relative to [`PipelineLag::at`]. `None` (`null` in JSON) means
+//! unknown or not applicable.
 
 use std::collections::BTreeMap;
 
@@ -14,7 +15,7 @@ use crate::lag::state::State;
 #[derive(Clone, Debug, Serialize)]
 pub struct Lag {
     pub(crate) app: String,
-    /// The next one follows about so much later.
+    /// The approximate time until the next report.
     pub(crate) refresh_seconds: f64,
     pub pipelines: Vec<PipelineLag>,
 }
@@ -35,7 +36,8 @@ impl Lag {
         self
     }
 
-    /// Room for it in any form. What is not written of that is never resident, unlike what a buffer leaves behind that grows.
+    /// A buffer large enough for any rendering. Unwritten capacity never becomes resident, unlike
+    /// the allocations that a growing buffer leaves behind.
     pub(crate) fn buffer(&self) -> Vec<u8> {
         const PER_PARTITION: usize = 1024;
         Vec::with_capacity(
@@ -54,15 +56,15 @@ pub struct PipelineLag {
     pub pipeline: String,
     pub group: String,
     pub at: i64,
-    /// How long it took to ask the brokers.
+    /// How long the broker requests took.
     pub took_seconds: f64,
     pub state: State,
     pub reason: String,
-    /// 0 unless a person is needed.
+    /// 0 unless the state needs an operator.
     pub exit_code: u8,
-    /// The command to type, without its `-f`.
+    /// The suggested command, without `-f`.
     pub next: String,
-    /// Every state that holds, `state` first: a pause does not hide that retention runs out.
+    /// Every state that applies, `state` first. A pause therefore does not hide a retention risk.
     pub findings: Vec<Finding>,
     /// Failing calls or open dead letters. They change neither `state` nor `exit_code`.
     pub incident: Option<Incident>,
@@ -74,25 +76,25 @@ pub struct PipelineLag {
     pub recent_calls: Option<RecentCalls>,
     /// The most frequent recent failure.
     pub failure: Option<RecentFailure>,
-    /// The partitions of its source.
+    /// The number of source partitions.
     pub tasks: usize,
-    /// Of all lanes; `None` where the brokers could not be asked, and then there are no lanes.
+    /// The sum over all lanes. `None` if the broker requests failed; `lanes` is then empty.
     pub total: Option<Numbers>,
     /// The source, the tiers by their delay, the replay lane, the control lane.
     pub lanes: Vec<LaneLag>,
     pub held: Vec<Held>,
-    /// `None` unless the owners of all tasks have told theirs.
+    /// `None` unless the owners of all tasks have reported their cases.
     pub cases: Option<Cases>,
-    /// Losses that workers have passed, and nobody has acknowledged.
+    /// Unacknowledged losses that workers have skipped past.
     pub losses: Vec<Loss>,
-    /// `None` without workers, and until they were heard twice.
+    /// `None` until every task owner has sent two heartbeats.
     pub forecast: Option<Forecast>,
-    /// When what waits is due. Asked for only while a page is open.
+    /// When the waiting records become due. Computed only while the web UI is open.
     pub timeline: Option<Vec<Upcoming>>,
     pub paused: Vec<Paused>,
     pub blocked: Vec<Blocked>,
     pub restoring: Vec<i32>,
-    /// Tasks whose records are handled one at a time, to find a lethal one.
+    /// Tasks that handle records one at a time to find a poison pill that crashes the process.
     pub on_trial: Vec<i32>,
     pub workers: Vec<Worker>,
     /// The calls of all workers.
@@ -100,7 +102,8 @@ pub struct PipelineLag {
 }
 
 impl PipelineLag {
-    /// Offsets that were deleted unread and are not acknowledged, whether a worker has passed them or not.
+    /// The number of unacknowledged offsets that were deleted unread, whether or not a worker has
+    /// skipped past them.
     pub(crate) fn lost(&self) -> u64 {
         self.losses
             .iter()
@@ -127,7 +130,7 @@ impl PipelineLag {
     }
 }
 
-/// A state that holds, and why.
+/// A state that applies, and its reason.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Finding {
     pub state: State,
@@ -142,7 +145,7 @@ pub struct Incident {
     pub kind: IncidentKind,
     /// Never has the handler's text.
     pub reason: String,
-    /// The command to type, without its `-f`.
+    /// The suggested command, without `-f`.
     pub next: String,
     /// Whether it is more urgent than the state, and is shown in its place.
     pub primary: bool,
@@ -151,7 +154,8 @@ pub struct Incident {
     pub check_url: Option<String>,
 }
 
-/// The calls of the last 30 seconds. If the last calls failed, they are those of the 30 seconds before the last.
+/// The calls of the last 30 seconds. If the last calls failed, they are those of the 30 seconds
+/// before the last.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct RecentCalls {
     pub(crate) succeeded: u64,
@@ -185,24 +189,25 @@ pub struct RecentFailure {
     pub url: Option<String>,
 }
 
-/// Of one partition of a lane; of several, the sum of their counts and the worst of the rest.
+/// The lag of one partition of a lane. An aggregate has the sum of the counts and the worst of the
+/// other values.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Numbers {
     pub due: u64,
     pub waiting: u64,
-    /// Behind the first record of an open transaction.
+    /// The offsets beyond the last stable offset.
     pub uncommitted: u64,
     /// Deleted unread, and not yet passed by a worker.
     pub lost: u64,
     /// High watermark − committed.
     pub classic: u64,
-    /// For how long the first record without a fate has been due; 0 where none is.
+    /// How long the first record without a fate has been due. 0 if none is due.
     pub due_lag_seconds: Option<f64>,
-    /// Until the first one is due, where any waits; 0 where it is.
+    /// The time until the first record is due, if any is waiting. 0 if it is already due.
     pub next_due_seconds: Option<f64>,
     /// Committed − log start.
     pub retention_margin: i64,
-    /// Until retention may delete the first one; negative once it may.
+    /// The time until retention may delete the first record. Negative after that.
     pub expires_in_seconds: Option<f64>,
     /// For how long records have been due without a commit.
     pub stalled_seconds: f64,
@@ -210,89 +215,84 @@ pub struct Numbers {
     pub pinned_seconds: f64,
 }
 
-/// One lane.
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct LaneLag {
     /// `source`, `retry.5s`, `control`.
     pub lane: String,
     pub topic: String,
-    /// Of a tier.
+    /// Set for a tier.
     pub delay_seconds: Option<f64>,
-    /// `None`: without a limit of time, or not ours to know.
+    /// `None` if retention is not time-based or cannot be read.
     pub retention_seconds: Option<f64>,
-    /// Handler start − due: the mean of the last second, of the worker where that is worst.
+    /// Handler start − due time: the mean over the last second, for the worst worker.
     pub lateness_seconds: Option<f64>,
     #[serde(flatten)]
     pub numbers: Numbers,
     pub partitions: Vec<PartitionLag>,
 }
 
-/// One partition of a lane.
 #[derive(Clone, Copy, Debug, Default, Serialize)]
 pub struct PartitionLag {
     pub partition: i32,
-    /// S.
     pub log_start: i64,
-    /// C; `None` where the group has no offset.
+    /// `None` if the group has no offset.
     pub committed: Option<i64>,
-    /// L.
     pub last_stable: i64,
-    /// H.
     pub high_watermark: i64,
     #[serde(flatten)]
     pub numbers: Numbers,
 }
 
-/// What a task keeps of keys.
+/// The per-key state of a task.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Held {
     pub(crate) partition: i32,
-    /// Held behind their keys.
+    /// The number of records held behind their keys.
     pub(crate) records: usize,
-    /// The age of the oldest of them by its timestamp in the source; 0 where there is none. Only a worker knows.
+    /// The age of the oldest held record by its source timestamp, or 0. `None` without a worker.
     pub oldest_seconds: Option<f64>,
-    /// Keys with a version. Only a worker knows.
+    /// The number of keys with a version. `None` without a worker.
     pub(crate) version_keys: Option<usize>,
 }
 
-/// The cases of a pipeline.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Cases {
-    /// How many there are in each state, by its word; all states are there.
+    /// The count by state name. Every state is present.
     pub states: BTreeMap<&'static str, u64>,
     /// The age of the oldest of each unfinished state that has any, up to a minute too high.
     pub oldest_seconds: BTreeMap<&'static str, f64>,
-    /// Until retention may delete the first dead letter that awaits a person, or the source record that one refers to.
+    /// The time until retention may delete the first dead letter that needs attention, or a source
+    /// record that one refers to.
     pub(crate) evidence_expires_seconds: Option<f64>,
     pub(crate) owner: Option<String>,
     pub(crate) runbook: Option<String>,
 }
 
-/// What a task has lost.
+/// The records that a task has lost.
 #[derive(Clone, Copy, Debug, Serialize)]
 pub struct Loss {
     pub partition: i32,
-    /// What a topic held that was made anew is not among them: nobody knows.
+    /// Excludes the records of a recreated topic, whose number is unknown.
     pub records: u64,
-    /// When it last did.
+    /// The time of the latest loss.
     pub at: i64,
 }
 
-/// How fast records come and go, over about ten seconds.
+/// Arrival and completion rates over about ten seconds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Serialize)]
 pub struct Forecast {
-    /// λ.
     pub arrivals_per_second: f64,
-    /// μ: successes.
+    /// Counts only successes.
     pub completions_per_second: f64,
     pub dead_letters_per_second: f64,
-    /// Whether all that was due one refresh ago is committed: then there is nothing to forecast.
+    /// Whether everything due at the previous refresh is committed. There is then nothing to
+    /// forecast.
     pub keeps_up: bool,
-    /// T of the slowest partition; `None` where one does not drain.
+    /// The drain time of the slowest partition. `None` if one does not drain.
     pub drain_seconds: Option<u64>,
 }
 
-/// What is due in a span of the next hour, which begins where the one before ends.
+/// The records due in one bucket of the next hour. A bucket begins where the previous one ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 pub struct Upcoming {
     pub(crate) within_seconds: u64,
@@ -308,7 +308,7 @@ pub struct Paused {
     pub ticket: Option<String>,
 }
 
-/// Tasks with one trouble.
+/// Tasks that are blocked by the same cause.
 #[derive(Clone, Debug, Serialize)]
 pub struct Blocked {
     pub tasks: Vec<i32>,
@@ -317,7 +317,7 @@ pub struct Blocked {
     pub why: String,
 }
 
-/// A worker that lives.
+/// A live worker.
 #[derive(Clone, Debug, Serialize)]
 pub struct Worker {
     /// `<instance>/<thread>`.
@@ -338,7 +338,7 @@ pub struct Worker {
 /// The calls of one worker, or of all.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct Calls {
-    /// Per second; `None` where a worker has no limit.
+    /// Calls per second. `None` if a worker has no limit.
     pub rate: Option<f64>,
     pub tokens: Option<f64>,
     /// By `new`, `retry`, `replay`.

@@ -1,25 +1,26 @@
-//! From the offsets of a partition to its counts, and from partitions to their sum.
+//! Computes the lag counts of a partition from its offsets, and sums partitions.
 
 use crate::lag::report::Numbers;
 use redrive_core::position::Offset;
 use redrive_kafka::admin::offsets::Offsets;
 
-/// The offsets of a partition in rising order, which requests that are answered one after another need not be.
+/// The offsets of a partition, clamped to ascending order. They come from separate requests, so the
+/// raw values may be out of order.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct Spans {
     pub(super) start: Offset,
-    /// C′: the first offset that is there and has no fate.
+    /// The first retained offset that has no fate.
     pub(super) next: Offset,
-    /// Behind what is due.
+    /// The end of the due records, exclusive.
     pub(super) due_end: Offset,
     pub(super) stable: Offset,
     pub(super) high: Offset,
-    /// C, which alone may lie before the start.
+    /// The only offset that may be below `start`.
     committed: Offset,
 }
 
 impl Spans {
-    /// Without a committed offset a lane stands at `unread`.
+    /// `unread` is the position of a lane that has no committed offset.
     pub(super) fn of(offsets: &Offsets, unread: Offset) -> Self {
         let (start, stable) = (offsets.start, offsets.stable.max(offsets.start));
         let committed = offsets.committed.unwrap_or(unread).min(stable);
@@ -35,7 +36,7 @@ impl Spans {
         }
     }
 
-    /// Its counts; no time is known from offsets.
+    /// The counts. Offsets give no times, so those keep their defaults.
     pub(super) fn numbers(&self) -> Numbers {
         Numbers {
             due: self.due_end.since(self.next),
@@ -50,7 +51,7 @@ impl Spans {
 }
 
 impl Numbers {
-    /// Of both together.
+    /// Aggregates two partitions or lanes.
     pub(super) fn and(self, other: Self) -> Self {
         let least = |one: Option<f64>, other| one.into_iter().chain(other).reduce(f64::min);
         Self {
@@ -61,7 +62,7 @@ impl Numbers {
             classic: self.classic.saturating_add(other.classic),
             due_lag_seconds: match (self.due_lag_seconds, other.due_lag_seconds) {
                 (Some(one), Some(other)) => Some(one.max(other)),
-                // 0 would say that nothing is late.
+                // With one side unknown, 0 would wrongly claim that nothing is late.
                 (one, other) => one.or(other).filter(|lag| *lag > 0.0),
             },
             next_due_seconds: least(self.next_due_seconds, other.next_due_seconds),

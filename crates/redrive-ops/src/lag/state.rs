@@ -1,4 +1,4 @@
-//! The state of a pipeline, with its reason and the next command: a pure function of its numbers.
+//! Derives the state of a pipeline, its reason and the suggested command from its numbers.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -14,16 +14,16 @@ use redrive_core::forecast::approximate;
 use redrive_core::time::lasting;
 use redrive_telemetry::blocked::BlockedBy;
 
-/// In seconds: a due lag above this is behind.
+/// A due lag above this many seconds is `BEHIND`.
 const BEHIND: f64 = 30.0;
-/// Records are due for so long without a commit.
+/// Records that are due for this many seconds without a commit are `STALLED`.
 const STALLED: f64 = 60.0;
 /// Kafka's default `transaction.timeout.ms`: no ordinary transaction stays open for longer.
 const PINNED: f64 = 60.0;
-/// A backlog is to be gone so long before retention may delete it.
+/// A backlog must drain this many seconds before retention may delete it.
 const SAFETY: f64 = 300.0;
 
-/// The first that holds is the state of a pipeline.
+/// The first variant that applies is the state of a pipeline.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(into = "&str")]
 pub enum State {
@@ -72,7 +72,7 @@ impl State {
         }
     }
 
-    /// `next` is what is typed behind `redrive`.
+    /// `next` holds the arguments of the suggested `redrive` command.
     fn found(self, reason: String, next: &str) -> Finding {
         Finding {
             state: self,
@@ -89,22 +89,22 @@ impl From<State> for &str {
     }
 }
 
-/// What counts beside the numbers of one moment.
+/// Inputs to the state that the report itself does not hold.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Circumstances {
-    /// Why offsets or bulletins are missing.
+    /// Why offsets or heartbeats are missing.
     pub(super) unknown: Option<String>,
     /// Whether the backlog has grown for five minutes.
     pub(super) has_grown: bool,
-    /// Whether tasks are known not to work: then it grows as a matter of course.
+    /// Whether some task is known not to be working, so that growth is expected.
     pub(super) is_halted: bool,
-    /// Whether retention may ever delete any of it.
+    /// Whether retention can ever delete a part of the backlog.
     pub(super) perishes: bool,
-    /// Whether the brokers do not say when.
+    /// Whether the brokers did not report the retention.
     pub(super) lacks_retention: bool,
 }
 
-/// Fills in the findings of a report, and what follows from the first.
+/// Sets the findings of a report and the fields derived from the first.
 pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
     let look = format!("lag {} --partitions", lag.pipeline);
     let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
@@ -131,7 +131,7 @@ pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
     if lag.findings.is_empty() {
         lag.findings.push(first.clone());
     }
-    // What is lost stays so: whatever may lose more comes before its acknowledgement.
+    // A loss is final, so preventing further loss comes before acknowledging it.
     let urgent = lag
         .findings
         .get(1)
@@ -203,7 +203,7 @@ fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> 
         .iter()
         .filter(|blocked| blocked.by != NO_WORKER || circumstances.unknown.is_none());
     let (first, name) = (certain.next()?, &lag.pipeline);
-    // It is pasted into a shell, and comes from whoever may write bulletins.
+    // The text gets pasted into a shell, and comes from any client that may write heartbeats.
     let is_plain = |text: &str| {
         text.chars()
             .all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it))
@@ -245,7 +245,7 @@ fn pinned(lag: &PipelineLag) -> Option<String> {
 }
 
 fn breaker(lag: &PipelineLag) -> Option<Finding> {
-    // A worker without tasks holds nothing up, and sends no probe that could close it.
+    // A worker without tasks delays nothing, and sends no probe that could close its breaker.
     let open = || {
         lag.workers
             .iter()
@@ -254,7 +254,7 @@ fn breaker(lag: &PipelineLag) -> Option<Finding> {
     };
     let trips =
         Some(Vec::from_iter(open().collect::<BTreeSet<_>>())).filter(|trips| !trips.is_empty())?;
-    // Nor does a paused task send one.
+    // A paused task sends no probe either.
     let waits = lag.paused_tasks() == lag.tasks
         || trips.contains(&BreakerState::Open(Trip::Flood).as_str());
     let (advice, next) = if waits {
@@ -308,7 +308,7 @@ fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
     let drain = lag.forecast.and_then(|forecast| forecast.drain_seconds);
     let needed = |it: &Numbers| match drain {
         Some(drain) => approximate(drain) + SAFETY,
-        // Nobody knows when it goes on: half of the retention is left to see to that.
+        // The resume time is unknown, so warn while half of the retention is left.
         None if circumstances.is_halted => it.due_lag_seconds.unwrap_or_default().max(SAFETY),
         None => SAFETY,
     };
@@ -395,7 +395,7 @@ fn outlook(lag: &PipelineLag) -> String {
     }
 }
 
-/// The highest measure of the partitions that have one, and where that is.
+/// The highest value of `measure` over the partitions, and its location.
 fn worst(lag: &PipelineLag, measure: impl Fn(&Numbers) -> Option<f64>) -> Option<(f64, String)> {
     let all = lag
         .lanes
@@ -415,7 +415,7 @@ fn worst(lag: &PipelineLag, measure: impl Fn(&Numbers) -> Option<f64>) -> Option
     Some((*most, format!("{lane} partition {partition}{more}")))
 }
 
-/// Seconds for people.
+/// Formats seconds as a duration.
 pub fn span(seconds: f64) -> String {
     lasting(Duration::try_from_secs_f64(seconds).unwrap_or_default())
 }

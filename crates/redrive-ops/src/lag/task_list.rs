@@ -1,8 +1,8 @@
-//! Tasks in a line for people, however many they are.
+//! Formats lists of tasks compactly.
 
 use std::collections::BTreeMap;
 
-/// Rising numbers as `task 3`, or `tasks 0-5, 8`.
+/// Formats ascending numbers as `task 3` or `tasks 0-5, 8`.
 pub fn named(tasks: &[i32]) -> String {
     if tasks.is_empty() {
         return "no task".to_owned();
@@ -22,7 +22,7 @@ pub fn named(tasks: &[i32]) -> String {
     )
 }
 
-/// Brings tasks together of which the same is said.
+/// Groups tasks by equal value.
 pub fn grouped<T: Ord>(said: impl IntoIterator<Item = (i32, T)>) -> BTreeMap<T, Vec<i32>> {
     let mut groups: BTreeMap<T, Vec<i32>> = BTreeMap::new();
     said.into_iter()

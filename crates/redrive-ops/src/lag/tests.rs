@@ -1,4 +1,4 @@
-//! States over time, and what is shown of them.
+//! Tests of states over time and of their presentation.
 
 use std::sync::Arc;
 
@@ -178,7 +178,7 @@ fn a_task_that_left_has_no_series_though_the_report_is_the_same() {
         "redrive_due_records{app=\"shop\",pipeline=\"pay\",lane=\"source\",partition=\"0\"} 7\n"
     ));
     board.withdraw("pay/0/0", Partition(0));
-    // Its own bulletin from before comes back through Kafka.
+    // The worker's own earlier heartbeat comes back through Kafka.
     board.hear(
         b"pay/0/0",
         Some(br#"{"tasks":{"0":{}}}"#),

@@ -1,6 +1,7 @@
-//! The one function for all numbers: from offsets, bulletins and what was seen before to the report of a pipeline.
+//! Computes the report of a pipeline from offsets, heartbeats and earlier samples.
 //!
-//! Pure: time comes with each [`Sample`], and the times of records that it lacks are asked of the caller.
+//! It does no I/O. Time comes with each [`Sample`], and the caller fetches missing record
+//! timestamps.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -19,38 +20,38 @@ use redrive_kafka::admin::offsets::{Isolation, Offsets, Peek, Peeked, Reading, R
 use redrive_kafka::consumer::reader::LaneId;
 use redrive_topology::model::{Pipeline, Start};
 
-/// So many records are fetched in one refresh, those before the largest backlogs first. Each is fetched once.
+/// The maximum number of records fetched per refresh, largest backlogs first. Each is fetched once.
 const MOST_PEEKS: usize = 512;
 
-/// A commit shows for so long that a worker lives which is not heard.
+/// For this long, a commit proves that a worker without heartbeats is alive.
 const UNHEARD_FOR: Duration = Duration::from_secs(60);
 
-/// All that is known of a pipeline at one moment.
+/// The inputs for one pipeline at one moment.
 #[derive(Debug)]
 pub(super) struct Sample<'a> {
     pub(super) pipeline: &'a Pipeline,
     pub(super) now: Now,
-    /// Empty where the brokers could not be asked.
+    /// Empty if the broker requests failed.
     pub(super) reading: &'a Reading,
     pub(super) crew: Crew<'a>,
-    /// Why they could not, or why workers may live that are not heard.
+    /// Why the requests failed, or why heartbeats of live workers may be missing.
     pub(super) trouble: Option<String>,
 }
 
-/// What is remembered of a pipeline between refreshes.
+/// The state of a pipeline that is kept between refreshes.
 #[derive(Debug, Default)]
 pub(super) struct Tracker {
     lanes: BTreeMap<LaneId, Followed>,
-    /// How far tasks had committed of which no owner was heard.
+    /// The commit sequence of tasks without a known owner.
     unowned: BTreeMap<Partition, Sequence>,
-    /// When one of those last committed.
+    /// When one of those tasks last committed.
     unheard: Option<Monotonic>,
-    /// They are still shown while the brokers are away.
+    /// Kept so that they are still shown while the brokers are unreachable.
     losses: Vec<Loss>,
     trend: Trend,
-    /// Whether the backlog has grown for five minutes before its own eyes.
+    /// Whether this tracker has itself seen the backlog grow for five minutes.
     pub(super) saw_growth: bool,
-    /// When offsets or bulletins could last not be read.
+    /// When reading offsets or heartbeats last failed.
     troubled: Option<Monotonic>,
 }
 
@@ -58,15 +59,16 @@ pub(super) struct Tracker {
 #[derive(Clone, Copy, Debug)]
 struct Followed {
     spans: Spans,
-    /// Whether anything is left of what was due at the refresh before.
+    /// Whether any record that was due at the previous refresh remains.
     is_behind: bool,
-    /// Whether its first offset was there at that refresh already.
+    /// Whether the first offset is the same as at the previous refresh.
     has_stayed: bool,
-    /// What was fetched at that offset.
+    /// The record fetched at that offset.
     first: Option<Peeked>,
-    /// Since when that has been due with a worker at it.
+    /// Since when that record has been due while its task was working.
     stands: Option<Monotonic>,
-    /// The end of what was seen to be due, and when, until the lane has come so far.
+    /// The end of the records seen to be due, and when they were seen. Kept until the lane reaches
+    /// that offset.
     owed: Option<(Offset, Monotonic)>,
     pin: Option<Pin>,
     /// When its first record is due.
@@ -77,7 +79,8 @@ struct Followed {
 #[derive(Clone, Copy, Debug)]
 struct Pin {
     seen: Monotonic,
-    /// How old it was then. Of one that was open at the very first look only its first record can tell.
+    /// The age at `seen`. For a transaction already open at the first sample, only its first record
+    /// gives the age.
     age: Option<Duration>,
 }
 
@@ -85,12 +88,13 @@ struct Pin {
 struct First {
     stamp: Timestamp,
     due: Timestamp,
-    /// When it was that.
+    /// When the record was known to be the first.
     as_of: Timestamp,
 }
 
 impl Tracker {
-    /// The report. `peek` fetches single records; what it leaves out is not known, and asked for again next time.
+    /// Builds the report. `peek` fetches single records; any that it omits are requested again next
+    /// time.
     pub(super) fn assess(
         &mut self,
         sample: &Sample<'_>,
@@ -169,7 +173,7 @@ impl Tracker {
         lag
     }
 
-    /// What waits, as of the last report, and when the first record is due.
+    /// The partitions with waiting records in the last report, and when their first record is due.
     pub(super) fn waiting(&self) -> impl Iterator<Item = (LaneId, Spans, Option<Timestamp>)> {
         self.lanes
             .iter()
@@ -179,7 +183,7 @@ impl Tracker {
 
     fn follow(&mut self, sample: &Sample<'_>) {
         let follow = |(id, offsets): (&LaneId, &Offsets)| {
-            // Any other `start` is resolved by the first worker; until then the whole log may be meant.
+            // The first worker resolves any other `start`. Until then the whole log may be unread.
             let skips = id.lane == Lane::Source
                 && sample.pipeline.start == Start::Latest
                 && sample.reading.marks.is_empty();
@@ -227,7 +231,7 @@ impl Tracker {
             },
         ) in &self.lanes
         {
-            // What has only just come, a worker is about to read.
+            // Do not fetch a record that has just arrived: a worker is about to read it.
             let lies = *is_behind || *has_stayed || !sample.crew.works_on(id.partition);
             if spans.next < spans.stable && first.is_none() && lies && sample.head(id).is_none() {
                 wanted.push((
@@ -331,7 +335,7 @@ impl Tracker {
         }
     }
 
-    /// Workers take their time to find the brokers again, too.
+    /// An error lingers after recovery, because workers also need time to reconnect.
     fn trouble(&mut self, sample: &Sample<'_>) -> Option<String> {
         self.troubled = sample
             .trouble
@@ -348,7 +352,7 @@ impl Tracker {
         })
     }
 
-    /// Tasks that commit have a worker, heard or not.
+    /// Detects workers that commit but whose heartbeats are missing.
     fn unheard(&mut self, sample: &Sample<'_>) -> Option<String> {
         let unowned = sample
             .reading
@@ -378,11 +382,13 @@ impl Followed {
     fn numbers(&mut self, sample: &Sample<'_>, id: LaneId) -> Numbers {
         let (now, head, first) = (sample.now, sample.head(id), self.first(sample, id));
         self.first_due = first.as_ref().map(|first| first.due);
-        // Before a record that waits, only ends of transactions and aborted records can be older: they wait with it.
+        // Only transaction markers and aborted records can precede a waiting record. They count as
+        // waiting too.
         if id.lane != Lane::Source && self.first_due > Some(now.wall) {
             self.spans.due_end = self.spans.next;
         }
-        // The brokers go by timestamps, which are ahead where their writer's clock is: its own word counts for more.
+        // The brokers search by timestamp, and a worker with a fast clock writes future timestamps.
+        // Prefer its heartbeat.
         if let Some((_, head)) =
             head.filter(|(told, head)| *told > now.wall && head.due <= told.as_millis())
         {
@@ -401,7 +407,7 @@ impl Followed {
                 (Some((_, head)), ..) if head.offset >= self.spans.next.0 => {
                     Duration::from_millis(head.stood)
                 }
-                // Its owner has not even read it.
+                // The owner has not fetched the record yet.
                 (None, Some(first), Some((_, task))) => {
                     Duration::from_millis(task.stood).min(now.wall.since(first.due))
                 }
@@ -428,7 +434,8 @@ impl Followed {
                 .retention_seconds(id.lane)
                 .map(|kept| kept - as_of.since(stamp).as_secs_f64());
         }
-        // Whatever their timestamps say, which may lie ahead or be missing, records have been due since they were seen.
+        // Timestamps may be missing or in the future, so the lag is at least the time since the
+        // records were seen to be due.
         self.owed = (has_due && (head.is_some() || self.first.is_some()))
             .then(|| self.owed.unwrap_or((self.spans.due_end, now.mono)));
         if let Some((_, seen)) = self.owed {
@@ -446,13 +453,14 @@ impl Followed {
         let now = sample.now.wall;
         let first = match sample.head(id) {
             Some((told, head)) => {
-                // Where the lane has gone on since, it is taken to be as late as it was.
+                // If the lane has advanced since the heartbeat, assume that its lag is unchanged.
                 let as_of = if Offset(head.offset) < self.spans.next {
                     told.min(now)
                 } else {
                     now
                 };
-                // A tier is timed by its owner's clock, which is ahead where it tells a time that is still to come.
+                // A tier uses its owner's clock. A heartbeat from the future shows how far ahead
+                // that clock is.
                 let ahead = if matches!(id.lane, Lane::Tier(_)) {
                     told.since(now)
                 } else {
@@ -484,7 +492,7 @@ impl Followed {
 }
 
 impl Sample<'_> {
-    /// What the owner has said of a lane, and when.
+    /// The time of the owner's heartbeat, and the head that it reports for a lane.
     fn head(&self, id: LaneId) -> Option<(Timestamp, HeadNews)> {
         let (worker, task) = self.crew.owner(id.partition)?;
         Some((
@@ -501,7 +509,7 @@ impl Sample<'_> {
     }
 }
 
-/// A producer need not give a record a time.
+/// A producer may omit the timestamp.
 const fn is_set(stamp: Timestamp) -> bool {
     stamp.as_millis() > 0
 }

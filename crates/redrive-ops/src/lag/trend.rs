@@ -1,4 +1,5 @@
-//! How a backlog moves: λ and μ over the last seconds, the forecast from them, and whether it has grown for minutes.
+//! Tracks a backlog over time: arrival and completion rates, the drain forecast, and sustained
+//! growth.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -10,30 +11,31 @@ use redrive_core::forecast::{self, Backlog, approximate, per_second};
 use redrive_core::position::{Offset, Partition};
 use redrive_core::time::{Monotonic, Timestamp};
 
-/// Rates are taken over so long: many commits, and a changed limit shows while the person who changed it looks.
+/// The window for rates. It spans many commits, yet shows a changed limit while the operator is
+/// still watching.
 const RATES_OVER: Duration = Duration::from_secs(10);
 
-/// A backlog grows where it is larger than so long ago.
+/// A backlog is growing if it is larger than it was this long ago.
 const GROWTH_OVER: Duration = Duration::from_secs(300);
 
-/// A backlog that stays as it is still differs by what arrives in so many seconds, between commits and bursts.
+/// Commits and bursts make a steady backlog fluctuate by this many seconds of arrivals.
 const NOISE_SECONDS: f64 = 3.0;
 
-/// What is due of one task, in offsets.
+/// The due offsets of one task.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct TaskBacklog {
     pub(super) source_end: Option<Offset>,
     pub(super) source_due: u64,
     pub(super) tiers_due: u64,
-    /// Whether anything is left of what was due at the refresh before.
+    /// Whether any record that was due at the previous refresh remains.
     pub(super) is_behind: bool,
 }
 
-/// The recent past of a pipeline.
+/// The recent samples of a pipeline.
 #[derive(Debug, Default)]
 pub(super) struct Trend {
     tasks: BTreeMap<Partition, Past<Point>>,
-    /// Since it last kept up.
+    /// The due counts since the pipeline last kept up.
     due: Past<u64>,
 }
 
@@ -49,7 +51,7 @@ struct Point {
 }
 
 impl Trend {
-    /// `None` until the owner of every task was heard twice. No more is completed than the `rate` lets through.
+    /// `None` until every task owner has sent two heartbeats. `rate` caps the completion rate.
     pub(super) fn forecast(
         &mut self,
         now: Monotonic,
@@ -57,7 +59,7 @@ impl Trend {
         crew: &Crew<'_>,
         rate: Option<f64>,
     ) -> Option<Forecast> {
-        // Every task is noted, whether or not one before it is known.
+        // Collect first, so that every task is sampled even if an earlier one is unknown.
         let paces: Vec<_> = tasks
             .iter()
             .map(|(task, due)| self.pace(now, *task, due, crew))
@@ -68,10 +70,11 @@ impl Trend {
             all.arrivals_per_second += backlog.arrivals;
             all.completions_per_second += backlog.completions;
             all.dead_letters_per_second += dead_letters;
-            // One that keeps up completes just what arrives: what it has in flight would never seem to drain.
+            // A task that keeps up completes exactly what arrives, so its in-flight records would
+            // never seem to drain.
             behind.extend(due.is_behind.then_some(backlog));
         }
-        // What was completed just before a pause says nothing of its end.
+        // Completions from before a pause do not predict when it ends.
         let all_work = tasks
             .iter()
             .all(|(task, due)| !due.is_behind || crew.works_on(*task));
@@ -102,20 +105,21 @@ impl Trend {
             progress,
         };
         let past = self.tasks.entry(task).or_default();
-        // Counts begin anew with every take-over.
+        // The counters reset with every assignment.
         past.retain(|(_, was)| {
             was.writer == point.writer
                 && was.progress.taken <= progress.taken
                 && was.progress.completed <= progress.completed
         });
         let (then, was) = remember(past, (now, point), RATES_OVER);
-        // Where transactions write the source, it has fewer records than offsets.
+        // A source written with transactions has fewer records than offsets.
         let (records, offsets) = match (
             progress.taken - was.progress.taken,
             Offset(progress.offset).since(Offset(was.progress.offset)),
         ) {
             (0, _) | (_, 0) => (1, 1),
-            // Each has one end at most: more is a jump, which says nothing of what follows.
+            // Each record has at most one transaction marker. A larger gap is a jump and predicts
+            // nothing.
             (records, offsets) => (records, offsets.min(records.saturating_mul(2))),
         };
         let arrivals = per_second(point.source_end.since(was.source_end), now.since(then))?;
@@ -140,7 +144,7 @@ impl Trend {
         ))
     }
 
-    /// Whether a backlog has been worked on at some `pace` for five minutes, and is larger than it was then.
+    /// Whether the backlog has had a `pace` for five minutes and has grown over that time.
     pub(super) fn has_grown(&mut self, now: Monotonic, due: u64, pace: Option<Forecast>) -> bool {
         if pace.is_none() {
             self.due.clear();
@@ -151,7 +155,7 @@ impl Trend {
     }
 }
 
-/// Adds the present, and gives the last that is `over` old, or else the oldest.
+/// Appends a sample. Returns the newest sample that is at least `over` old, or else the oldest.
 fn remember<T: Copy>(
     past: &mut Past<T>,
     present: (Monotonic, T),

@@ -1,4 +1,5 @@
-//! The workers of a pipeline that live, and what they say: who has which task, pauses, blocks, breakers, held records.
+//! Combines the heartbeats of a pipeline's live workers: task owners, pauses, blocked tasks,
+//! circuit breakers and held records.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,7 +16,7 @@ use redrive_kafka::consumer::reader::LaneId;
 use redrive_telemetry::blocked::{BlockedBy, unread};
 use redrive_topology::model::Pipeline;
 
-/// [`Blocked::by`] of tasks that nobody has while others run.
+/// [`Blocked::by`] for tasks without an owner while other workers run.
 pub(super) const NO_WORKER: &str = "no-worker";
 
 /// Workers by name, and the owner of each task.
@@ -26,7 +27,7 @@ pub(super) struct Crew<'a> {
 }
 
 impl<'a> Crew<'a> {
-    /// Of two that name a task, the one that was heard last has it.
+    /// If two workers report a task, the one with the later heartbeat owns it.
     pub(super) fn of(live: &'a [(String, Arc<Bulletin>)]) -> Self {
         let named = live
             .iter()
@@ -76,7 +77,8 @@ impl<'a> Crew<'a> {
             .reduce(f64::max)
     }
 
-    /// The part of a report that is not about lanes. Of a task without an owner its last mark speaks.
+    /// The part of a report that is not about lanes. For a task without an owner it uses the
+    /// committed offset metadata.
     pub(super) fn report(
         &self,
         pipeline: &Pipeline,
@@ -205,7 +207,7 @@ impl<'a> Crew<'a> {
             ))
         };
         let mut tasks: Vec<Partition> = reading.tasks().collect();
-        // Without a broker only workers know of tasks.
+        // If the brokers are unreachable, only the workers know the tasks.
         if tasks.is_empty() {
             tasks.extend(self.owners.keys().copied().map(Partition));
         }
@@ -237,7 +239,7 @@ impl<'a> Crew<'a> {
         blocked
     }
 
-    /// What the brokers show to be in the way of a lane.
+    /// A problem with a lane that is visible in the broker's metadata and offsets.
     fn obstacle(pipeline: &Pipeline, reading: &Reading, id: LaneId) -> Option<(BlockedBy, String)> {
         let (topic, tasks) = (
             pipeline.lane_topic(id.lane),

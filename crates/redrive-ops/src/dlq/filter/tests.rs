@@ -15,7 +15,7 @@ fn terms(terms: &Value) -> Terms {
     serde_json::from_value(terms.clone()).unwrap()
 }
 
-/// Written an hour ago.
+/// A dead letter written an hour ago.
 fn letter() -> Letter {
     let headers = vec![
         header(HeaderName::from_static("tenant"), "a=b"),

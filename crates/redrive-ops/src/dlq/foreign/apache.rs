@@ -1,7 +1,7 @@
-//! Dead letters of Apache Kafka's own parts: Connect, Streams and share groups.
+//! Dead letters of Kafka Connect, Kafka Streams and share groups.
 //!
-//! All is text. Connect and Streams append a whole set of headers at every hop, and give the dead letter the time of the
-//! record. The broker writes its own headers only, with the time of writing.
+//! All headers are text. Connect and Streams append a full set of headers at every hop and keep the
+//! timestamp of the record. The broker writes only its own headers, and uses the write time.
 
 use crate::dlq::foreign::exception::Chain;
 use crate::dlq::foreign::{Account, System, field};
@@ -25,7 +25,7 @@ pub(super) fn read_connect(record: &Record) -> Account {
     ]
     .map(|name| field::text(hop, &format!("{CONNECT}{name}")));
     let chain = Chain::new(class.as_deref(), message.as_deref()).traced(trace.as_deref());
-    // Connect repeats on this exception only, until `errors.retry.timeout`.
+    // Connect retries only this exception, until `errors.retry.timeout`.
     let retried = chain.has("RetriableException");
     let converting = stage.is_some_and(|stage| stage.ends_with("_CONVERTER"));
     let class = match (converting, retried) {
@@ -87,7 +87,8 @@ pub(super) fn read_share_group(record: &Record) -> Account {
     }
 }
 
-/// No header tells a dead letter without copy from the copy of a record that had neither; that is by far the rarer.
+/// No header distinguishes a dead letter without a copied payload from a copy of a record with
+/// neither key nor value. The latter is far rarer.
 fn has_key_or_value(record: &Record) -> bool {
     record.key.is_some() || record.value.is_some()
 }

@@ -1,26 +1,26 @@
-//! An exception of Java or .NET with its causes, and the class, reason and detail that follow from their names.
+//! Derives class, reason and detail from a Java or .NET exception and its causes.
 
 use redrive_core::class::{Class, Reason, ReasonName};
 use redrive_core::headers::{LONGEST_DETAIL, cut_detail};
 
-/// An exception and its causes, the outermost first; empty where the headers name none.
+/// An exception and its causes, outermost first. Empty if the headers name none.
 #[derive(Debug)]
 pub(super) struct Chain<'a>(Vec<Exception<'a>>);
 
 #[derive(Debug)]
 struct Exception<'a> {
-    /// With its package or namespace; empty where only the message is known.
+    /// Fully qualified. Empty if only the message is known.
     class: &'a str,
     message: &'a str,
 }
 
 impl<'a> Chain<'a> {
-    /// The exception that was caught.
+    /// Starts a chain with the caught exception.
     pub(super) fn new(class: Option<&'a str>, message: Option<&'a str>) -> Self {
         Self(Vec::new()).caused_by(class, message)
     }
 
-    /// Adds a cause, if anything is known of it.
+    /// Adds a cause, unless both class and message are missing.
     pub(super) fn caused_by(mut self, class: Option<&'a str>, message: Option<&'a str>) -> Self {
         if class.is_some() || message.is_some() {
             self.0.push(Exception {
@@ -31,14 +31,16 @@ impl<'a> Chain<'a> {
         self
     }
 
-    /// Adds the causes in what `Throwable.printStackTrace` wrote. Those of suppressed exceptions are indented, and left out.
+    /// Adds the causes from `Throwable.printStackTrace` output. Causes of suppressed exceptions are
+    /// indented and are ignored.
     pub(super) fn traced(mut self, trace: Option<&'a str>) -> Self {
         let causes = trace
             .unwrap_or_default()
             .lines()
             .filter_map(|line| line.strip_prefix("Caused by: "));
         let causes = causes.map(|cause| cause.split_once(": ").unwrap_or((cause, "")));
-        // A message may hold such a line too, and a chain that loops ends in `[CIRCULAR REFERENCE: …]`.
+        // A message may hold such a line too, and a chain that loops ends in
+        // `[CIRCULAR REFERENCE: …]`.
         let causes = causes.filter(|(class, _)| !class.is_empty() && !class.contains(' '));
         self.0
             .extend(causes.map(|(class, message)| Exception { class, message }));
@@ -52,7 +54,8 @@ impl<'a> Chain<'a> {
             .any(|exception| exception.simple_name() == name)
     }
 
-    /// The class, where the exceptions tell one. A timeout goes first: a parser also fails on an answer that broke off.
+    /// The class that the exceptions imply. A timeout takes precedence, because a parser also fails
+    /// on a truncated response.
     pub(super) fn class(&self) -> Option<Class> {
         if self.0.iter().any(Exception::is_timeout) {
             Some(Class::Unknown)
@@ -64,7 +67,8 @@ impl<'a> Chain<'a> {
         }
     }
 
-    /// The simple name of the innermost exception, unless it makes no reason or one of redrive's own.
+    /// The simple name of the innermost exception, unless it is not a valid reason or is a built-in
+    /// one.
     pub(super) fn reason(&self) -> Option<Reason> {
         let reason = kebab(self.0.last()?.simple_name()).parse().ok();
         reason.filter(|reason| matches!(reason, Reason::Named(_)))
@@ -75,7 +79,7 @@ impl<'a> Chain<'a> {
         let Some(Exception { class, message }) = self.0.last() else {
             return String::new();
         };
-        // Frames of Java and .NET, where a message quotes a stack trace.
+        // A message may quote a Java or .NET stack trace.
         let frames = ["\n\tat ", "\n   at "]
             .into_iter()
             .filter_map(|frame| message.find(frame))
@@ -94,13 +98,14 @@ impl<'a> Chain<'a> {
             .chain(between.chars())
             .chain(message.chars())
             .take(LONGEST_DETAIL);
-        // It is shown on terminals.
+        // The detail is printed to terminals.
         cut_detail(text.map(|c| if c.is_control() { ' ' } else { c }).collect())
     }
 }
 
 impl Exception<'_> {
-    /// Without package, enclosing classes (`$`, `+`), numbers of anonymous classes and .NET's type arguments.
+    /// Without package, enclosing classes (`$`, `+`), numbers of anonymous classes and .NET's type
+    /// arguments.
     fn simple_name(&self) -> &str {
         let class = self.class.split('`').next().unwrap_or_default();
         let mut parts = class.rsplit(['.', '$', '+']);
@@ -111,7 +116,8 @@ impl Exception<'_> {
 
     fn is_timeout(&self) -> bool {
         const NAMES: [&str; 3] = ["timeout", "timedout", "deadlineexceeded"];
-        // Sockets, gRPC in Java and .NET, `HttpClient` in .NET and HTTP 504 say it in the message of a general exception.
+        // Sockets, gRPC, .NET's `HttpClient` and HTTP 504 report a timeout only in the message of a
+        // generic exception.
         const MESSAGES: [&str; 5] = [
             "timed out",
             "deadline_exceeded",
@@ -123,7 +129,7 @@ impl Exception<'_> {
     }
 
     fn is_of_decoding(&self) -> bool {
-        // Of Kafka, Spring, Jackson, Gson, System.Text.Json, Json.NET, Protocol Buffers and Avro.
+        // From Kafka, Spring, Jackson, Gson, System.Text.Json, Json.NET, Protocol Buffers and Avro.
         const NAMES: [&str; 12] = [
             "serializationexception",
             "conversionexception",
@@ -138,7 +144,7 @@ impl Exception<'_> {
             "invalidprotocolbuffer",
             "avrotype",
         ];
-        // Databases use the word for transactions that conflict.
+        // Databases call a transaction conflict a serialization failure.
         mentions(self.simple_name(), &NAMES) && !mentions(self.class, &["sql"])
     }
 }
@@ -148,7 +154,7 @@ fn mentions(text: &str, lower_case_words: &[&str]) -> bool {
     lower_case_words.iter().any(|word| text.contains(word))
 }
 
-/// `SQLTimeoutException` as `sql-timeout-exception`, cut to the length of a reason.
+/// Converts `SQLTimeoutException` to `sql-timeout-exception`, truncated to the length of a reason.
 fn kebab(name: &str) -> String {
     let mut words = String::new();
     let mut before = ' ';

@@ -1,4 +1,4 @@
-//! Values out of headers that may be repeated, null or malformed.
+//! Reads values from headers that may be repeated, null or malformed.
 
 use std::borrow::Cow;
 use std::str::FromStr;
@@ -8,7 +8,8 @@ use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 use redrive_topology::name::flaw_of_topic;
 
-/// The value of the first header of this name. A null there is no reason to take a later one, which is of another hop.
+/// The value of the first header with this name. A null does not fall back to a later header, which
+/// belongs to another hop.
 pub(super) fn first<'a>(headers: &'a [Header], name: &str) -> Option<&'a [u8]> {
     headers
         .iter()
@@ -26,12 +27,13 @@ pub(super) fn last<'a>(headers: &'a [Header], name: &str) -> Option<&'a [u8]> {
         .as_deref()
 }
 
-/// As [`last`], for people to read.
+/// Like [`last`], as lossy UTF-8.
 pub(super) fn text<'a>(headers: &'a [Header], name: &str) -> Option<Cow<'a, str>> {
     last(headers, name).map(String::from_utf8_lossy)
 }
 
-/// The headers from the last one of this name on, or all: what the last hop wrote, if it begins with that name.
+/// The headers that the last hop wrote, given the name that each hop writes first. All headers if
+/// that name is absent.
 pub(super) fn since_last<'a>(headers: &'a [Header], name: &str) -> &'a [Header] {
     let start = headers
         .iter()
@@ -41,7 +43,7 @@ pub(super) fn since_last<'a>(headers: &'a [Header], name: &str) -> &'a [Header] 
         .unwrap_or(headers)
 }
 
-/// The headers of a record but for those that a system has `added`.
+/// The headers of a record, except those that a system `added`.
 pub(super) fn own(record: &Record, added: impl Fn(&str) -> bool) -> Vec<Header> {
     record
         .headers
@@ -59,12 +61,13 @@ pub(super) fn decimal<T: FromStr>(value: &[u8]) -> Option<T> {
     digits.parse().ok()
 }
 
-/// A time, unless it lies before 1970: Kafka writes -1 for none, .NET the year 1.
+/// `None` for a time before 1970. For a missing time Kafka writes -1 and .NET the year 1.
 pub(super) fn known(time: Timestamp) -> Option<Timestamp> {
     (time.as_millis() >= 0).then_some(time)
 }
 
-/// The origin in the first headers `topic`, `partition` and `offset` behind a prefix, with numbers in decimal.
+/// Reads the origin from the first `topic`, `partition` and `offset` headers with this prefix. The
+/// numbers are decimal.
 pub(super) fn decimal_origin(headers: &[Header], prefix: &str) -> Option<Origin> {
     let part = |name| first(headers, &format!("{prefix}{name}"));
     origin(
@@ -74,7 +77,7 @@ pub(super) fn decimal_origin(headers: &[Header], prefix: &str) -> Option<Origin>
     )
 }
 
-/// The origin, if Kafka can have such a place.
+/// The origin, if it is a valid Kafka position.
 pub(super) fn origin(topic: &[u8], partition: Partition, offset: Offset) -> Option<Origin> {
     let topic = str::from_utf8(topic).ok()?;
     let exists = flaw_of_topic(topic).is_none() && partition.0 >= 0 && offset.0 >= 0;

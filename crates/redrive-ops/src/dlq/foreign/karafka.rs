@@ -1,6 +1,7 @@
 //! Dead letters of Karafka Pro (`strategies/dlq/default.rb`).
 //!
-//! All is text, under `source_*` since 2.5 and `original_*` before; every hop overwrites it. No header names the error.
+//! All headers are text, named `source_*` since 2.5 and `original_*` before. Every hop overwrites
+//! them. No header names the error.
 
 use crate::dlq::foreign::{Account, System, class_after, field};
 use redrive_core::record::Record;
@@ -11,7 +12,7 @@ const OLD: &str = "original_";
 pub(super) fn signs_with(name: &str, record: &Record) -> bool {
     let has = |name| field::last(&record.headers, name).is_some();
     match name {
-        // A record that was only piped to another topic has the place too, but no attempts.
+        // A record that was only piped to another topic also has the position, but no attempts.
         "source_attempts" => has("source_topic"),
         // The first versions wrote no attempts.
         "original_offset" => has("original_topic") && has("original_partition"),
@@ -27,8 +28,8 @@ pub(super) fn read(record: &Record) -> Account {
     };
     let part = |name| field::last(&record.headers, &format!("{prefix}{name}"));
     let attempts = part("attempts").and_then(field::decimal);
-    // Before 2.5 the number of the partition took the place of the key, to keep the order. The last of those versions
-    // put the key into a header, an empty one for none.
+    // Before 2.5 the partition number replaced the key, to keep the order. The last of those
+    // versions put the key in a header, which is empty for a null key.
     let key = record.key.as_deref();
     let key_replaced = match part("key") {
         Some(original) => key.unwrap_or_default() != original,
@@ -46,7 +47,7 @@ pub(super) fn read(record: &Record) -> Account {
     }
 }
 
-/// By whole names: the prefixes are words that anybody may use.
+/// Matches whole names, because applications may use the same prefixes.
 fn is_added(name: &str) -> bool {
     let part = name.strip_prefix(NEW).or_else(|| name.strip_prefix(OLD));
     matches!(

@@ -1,8 +1,10 @@
-//! Dead letters of Spring for Apache Kafka: `DeadLetterPublishingRecoverer`, with the names of `KafkaHeaders`.
+//! Dead letters of Spring for Apache Kafka's `DeadLetterPublishingRecoverer`, with the names in
+//! `KafkaHeaders`.
 //!
-//! Numbers are binary, big-endian. A recoverer of one's own writes `kafka_dlt-*` and appends the place at every hop. That of
-//! the retry topics writes the same without `dlt-`, keeps the first place and appends `retry_topic-*`. Both replace the
-//! exception of their own family, so a record that went through both has two.
+//! Numbers are binary and big-endian. A custom recoverer writes `kafka_dlt-*` and appends the
+//! position at every hop. The retry-topic recoverer writes the same names without `dlt-`, keeps the
+//! first position and appends `retry_topic-*`. Each replaces only the exception of its own header
+//! family, so a record that passed through both has two.
 
 use crate::dlq::foreign::exception::Chain;
 use crate::dlq::foreign::{Account, System, class_after, field};
@@ -30,7 +32,7 @@ pub(super) fn read(record: &Record) -> Account {
         .unwrap_or(DLT);
     let original = |part: &str| field::first(headers, &format!("{first_family}original-{part}"));
 
-    // Where key and value are both broken, the value's exception is written last.
+    // If both key and value are invalid, the value's exception is written last.
     let thrown = names().rev().find_map(|name| {
         let of = |part| Some((family(name, &format!("{part}exception-fqcn"))?, part));
         of("").or_else(|| of("key-"))
@@ -40,7 +42,7 @@ pub(super) fn read(record: &Record) -> Account {
     let [class, message, trace] = ["fqcn", "message", "stacktrace"]
         .map(|name| field::text(hop, &format!("{last_family}{part}exception-{name}")));
     let cause = field::text(hop, &format!("{last_family}exception-cause-fqcn"));
-    // The message is that of the wrapper and of the cause in one.
+    // The message combines those of the wrapper and the cause.
     let chain = Chain::new(class.as_deref(), message.as_deref())
         .caused_by(cause.as_deref(), cause.as_ref().and(message.as_deref()))
         .traced(trace.as_deref());
@@ -52,7 +54,8 @@ pub(super) fn read(record: &Record) -> Account {
             .and_then(long)
             .map(Timestamp::from_millis)
             .and_then(field::known),
-        // No listener is called with a record that the deserialiser has failed on, so no timeout leaves a doubt.
+        // No listener is called after deserialisation fails, so the outcome is known even after a
+        // timeout.
         class: if chain.has("DeserializationException") {
             Class::Poison
         } else {
@@ -82,7 +85,8 @@ fn origin<'a>(original: impl Fn(&str) -> Option<&'a [u8]>) -> Option<Origin> {
 
 fn attempts(headers: &[Header]) -> Option<u32> {
     let made = match field::last(headers, "retry_topic-attempts") {
-        // The number of the attempt to come; in one byte from old versions (`DeadLetterPublishingRecovererFactory`).
+        // The number of the next attempt. Old versions write one byte
+        // (`DeadLetterPublishingRecovererFactory`).
         Some([next]) => i32::from(*next) - 1,
         Some(next) => int(next)?.checked_sub(1)?,
         None => int(field::last(headers, "kafka_deliveryAttempt")?)?,

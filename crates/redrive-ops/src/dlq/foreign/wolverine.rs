@@ -1,7 +1,9 @@
-//! Dead letters of Wolverine (`DeadLetterQueueConstants.cs`, `KafkaRetryNaming.cs`, `EnvelopeMapper.cs`).
+//! Dead letters of Wolverine (`DeadLetterQueueConstants.cs`, `KafkaRetryNaming.cs`,
+//! `EnvelopeMapper.cs`).
 //!
-//! All is text, and every hop overwrites it. The envelope (`id`, `message-type`, `content-type`, …) is the sender's and
-//! stays with the record: no handler of Wolverine is found without it.
+//! All headers are text, and every hop overwrites them. The envelope (`id`, `message-type`,
+//! `content-type`, …) belongs to the sender and is kept, because Wolverine needs it to find a
+//! handler.
 
 use crate::dlq::foreign::exception::Chain;
 use crate::dlq::foreign::{Account, System, class_after, field};
@@ -10,7 +12,7 @@ use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 
 pub(super) fn signs_with(name: &str, record: &Record) -> bool {
-    // The name alone is one that anybody may use.
+    // This name alone is too generic.
     name == "exception-type"
         && ["failed-at", "wolverine-protocol-version"]
             .iter()
@@ -24,7 +26,7 @@ pub(super) fn read(record: &Record) -> Account {
         ["exception-type", "exception-message"].map(|name| field::text(headers, name));
     let chain = Chain::new(class.as_deref(), message.as_deref());
     let counts = ["attempts", "wolverine-kafka-retry-attempt"].into_iter();
-    // The envelope counts 0 where no handler was reached.
+    // The count is 0 if no handler was reached.
     let attempts = counts
         .filter_map(|name| field::decimal(field::last(headers, name)?))
         .max();
@@ -56,11 +58,11 @@ const ADDED: [&str; 8] = [
 
 fn origin(headers: &[Header]) -> Option<Origin> {
     let part = |name| field::last(headers, name);
-    // The scheme is `kafka`, or the name of a further broker.
+    // The scheme is `kafka`, or the name of an additional broker.
     let (_, topic) = str::from_utf8(part("original-destination")?)
         .ok()?
         .split_once("://topic/")?;
-    // Behind a retry topic, partition and offset are those in the retry topic: the first place is lost.
+    // After a retry topic, partition and offset refer to that topic. The original position is lost.
     if part("wolverine-kafka-retry-source").is_some_and(|source| source != topic.as_bytes()) {
         return None;
     }

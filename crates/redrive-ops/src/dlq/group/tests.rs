@@ -23,7 +23,8 @@ fn letter(reason: &str, detail: &str, history: &str) -> Letter {
     )
 }
 
-/// Details are made of few pieces, so that many are equal, or prefixes of each other, or differ only beyond the fingerprint.
+/// Details are made of few pieces, so that many are equal, or prefixes of each other, or differ
+/// only beyond the fingerprint.
 fn any_letter() -> impl Strategy<Value = Letter> {
     let pieces = [
         "500 ",

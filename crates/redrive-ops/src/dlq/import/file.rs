@@ -10,14 +10,14 @@ use crate::dlq::view::Shown;
 use crate::dlq::{DlqError, view};
 use redrive_topology::text_file::{self, TextError};
 
-/// Holds a value of 20 MiB in base64: twenty times Kafka's default limit for a record.
+/// Fits a 20 MiB value in base64, which is twenty times Kafka's default record limit.
 const LONGEST_LINE: u64 = 32 << 20;
 
 /// One line that is not blank.
 pub struct Entry {
-    /// From 1.
+    /// Starts at 1.
     pub number: usize,
-    /// With its line end.
+    /// Includes the line ending.
     pub text: String,
     pub(super) letter: Letter,
 }
@@ -34,7 +34,7 @@ struct Fields {
     headers: Vec<(String, Option<Shown>)>,
 }
 
-/// The dead letters of a file. Stop at the first error.
+/// The dead letters of a file. Callers must stop at the first error.
 pub fn entries(reader: impl BufRead) -> impl Iterator<Item = Result<Entry, DlqError>> {
     let lines = (1..).zip(text_file::lines(reader, LONGEST_LINE));
     lines.filter_map(|(number, line)| entry(number, line).transpose())

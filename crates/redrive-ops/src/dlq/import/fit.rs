@@ -1,4 +1,5 @@
-//! Whether a record fits a topic, told without writing it. The broker limits the size of a batch after compression.
+//! Checks whether a record fits a topic without writing it. The broker limits the compressed size
+//! of a batch.
 
 use std::io::Write;
 
@@ -8,12 +9,13 @@ use flate2::write::GzEncoder;
 use redrive_core::record::Record;
 use redrive_topology::model::Kafka;
 
-/// The header of a record batch, which is never compressed (<https://kafka.apache.org/documentation/#recordbatch>).
+/// The header of a record batch, which is never compressed
+/// (<https://kafka.apache.org/documentation/#recordbatch>).
 const BATCH_HEADER: usize = 61;
 /// librdkafka's default.
 const ZSTD_LEVEL: i32 = 3;
 
-/// A lower bound of the bytes that a record takes, if that is more than `limit`.
+/// A lower bound on the size of a record, if that exceeds `limit`.
 pub(super) fn excess(record: &Record, limit: usize, kafka: &Kafka) -> Option<usize> {
     let headers = record.headers.iter().flat_map(|header| {
         [

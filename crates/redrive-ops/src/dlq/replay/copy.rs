@@ -1,4 +1,4 @@
-//! The copy of a record for the replay lane.
+//! Builds the copy of a record for the replay lane.
 
 use crate::dlq::dead_letter::{Letter, header, origin_headers, record};
 use crate::dlq::replay::job::Job;
@@ -9,7 +9,7 @@ use redrive_core::record::{Header, HeaderName, Record};
 use redrive_core::replay::ReplayKind;
 use redrive_core::time::Timestamp;
 
-/// What a record keeps through a replay, beside its bytes, its origin and its operation id.
+/// The headers that a replay keeps, besides the origin and the operation id.
 const KEPT: [HeaderName; 6] = [
     name::EVENT_ID,
     name::FIRST_ATTEMPT_AT,
@@ -19,17 +19,18 @@ const KEPT: [HeaderName; 6] = [
     name::FIRST_LANE,
 ];
 
-/// What it keeps unless its value is corrected.
+/// The headers that are kept unless the value is edited.
 const OF_VALUE: [HeaderName; 2] = [name::VERSION, name::SCHEMA_ID];
 
-/// Of a dead letter, or of a record of the source.
+/// Copies a dead letter or a source record.
 pub(super) fn of(
     letter: Letter,
     Job { id, by, order, .. }: &Job,
     rules: &Rules,
     now: Timestamp,
 ) -> Record {
-    // What stands there for these is only the event id in its place: the owner of the task looks for the real one again.
+    // With these reasons the operation id header holds only the event id as a fallback. The task
+    // owner extracts the real one again.
     let is_named = !matches!(
         letter.parsed(&name::REASON),
         Some(Reason::NoOperationId | Reason::DecodeFailed | Reason::UnknownSchema)

@@ -1,4 +1,5 @@
-//! The records of a plan, read a little ahead, and handed out from all partitions in turn: so all tasks have work.
+//! Reads the records of a plan ahead and yields them round-robin by partition, so that all tasks
+//! have work.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::{Bound, ControlFlow};
@@ -13,10 +14,10 @@ use redrive_core::headers::{PREFIX, foreign, name};
 use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::record::Record;
 
-/// So many records are read ahead, of all partitions together.
+/// The number of records to read ahead, over all partitions.
 const AHEAD: usize = 8_000;
 
-/// What is left of a plan.
+/// The unsent part of a plan.
 #[derive(Debug)]
 pub(super) struct Feed {
     topic: TopicName,
@@ -24,7 +25,7 @@ pub(super) struct Feed {
     unread: BTreeMap<Partition, VecDeque<Offset>>,
     ready: BTreeMap<Partition, VecDeque<Letter>>,
     served: Option<Partition>,
-    /// How many were passed over since the value that they name is gone.
+    /// The number of records skipped because their referenced payload is deleted.
     pub(super) lost: u64,
 }
 
@@ -44,7 +45,7 @@ impl Feed {
         self.unread.is_empty() && self.ready.is_empty()
     }
 
-    /// From the first record that is left of each partition to behind its last.
+    /// The offset range of the remaining records in each partition.
     pub(super) fn ranges(&self) -> Vec<OffsetRange> {
         let ready = self.ready.iter().filter_map(|(task, letters)| {
             Some((
@@ -72,7 +73,7 @@ impl Feed {
         ranges.into_values().collect()
     }
 
-    /// Up to `most` records, whole. Those that were deleted since the plan was made are passed over.
+    /// Up to `most` records with their payloads. Skips records deleted since planning.
     pub(super) fn take(&mut self, office: &Office, most: u64) -> Result<Vec<Letter>, DlqError> {
         if self.ready.is_empty() {
             self.read_ahead(office)?;
@@ -122,7 +123,7 @@ impl Feed {
         letter
     }
 
-    /// With its payload, where the dead letter only names that.
+    /// Fetches the payload if the dead letter holds only a reference.
     fn whole(&self, office: &Office, mut letter: Letter) -> Result<Option<Letter>, DlqError> {
         if self.kind != Kind::Replay || letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(Some(letter));
@@ -138,7 +139,8 @@ impl Feed {
         } else {
             None
         };
-        // A topic that was made anew has another record there. Not every other system tells the time of the origin.
+        // A recreated topic has a different record at that offset. Not every foreign system records
+        // the origin timestamp.
         let is_it = |record: &Record| {
             record.timestamp == letter.case.born || letter.parsed::<u32>(&name::REPLAYS) == Some(0)
         };
@@ -203,7 +205,7 @@ impl Feed {
     }
 }
 
-/// In allocations of its own: it would keep those of all that were read with it.
+/// Copies the bytes. Otherwise the record keeps the buffer of its whole fetch alive.
 fn apart(mut record: Record) -> Record {
     let parts = [&mut record.key, &mut record.value].into_iter();
     for part in parts

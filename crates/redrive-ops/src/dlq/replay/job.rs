@@ -1,7 +1,8 @@
-//! A replay as the topic of jobs has it, and what anybody can tell it from anywhere.
+//! Replay jobs as stored in the jobs topic, and the commands that control them.
 //!
-//! Three keys, each with JSON: `job/<id>`, which only the process that runs it writes, in its transactions; and `wish/<id>` and
-//! `rate/<id>`, which anybody writes. The last of each counts.
+//! A job has three keys with JSON values. Only the process that runs the job writes `job/<id>`, in
+//! its transactions. Any process may write `wish/<id>` and `rate/<id>`. The latest value of each
+//! wins.
 
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
@@ -27,10 +28,10 @@ use redrive_kafka::ops::producer::{Line, Scribe};
 /// A process writes its job at least this often.
 pub(super) const BEAT: Duration = Duration::from_secs(3);
 
-/// A job that was not written for so long has no process.
+/// A job that was not written for this long counts as interrupted.
 const SILENCE: Duration = Duration::from_secs(10);
 
-/// One replay, and its report. Times are milliseconds since 1970.
+/// A replay and its report. Times are epoch milliseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Job {
@@ -45,33 +46,34 @@ pub struct Job {
     pub started: i64,
     /// When its process last wrote it.
     pub written: i64,
-    /// How many it set out to send.
+    /// The number of records to send.
     pub planned: u64,
     pub sent: u64,
-    /// How many of those planned it could not send: their values were gone, or the replay topic refused them.
+    /// The number of planned records that were not sent because the payload was deleted or the
+    /// replay topic rejected them.
     pub(super) lost: u64,
-    /// The first that the replay topic refused, in words. They are also among `troubles`.
+    /// Messages for the first records that the replay topic rejected. `troubles` includes them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub(super) refused: Vec<String>,
-    /// How many that matched it did not, by why.
+    /// The number of matching records that were skipped, by reason.
     pub left_out: BTreeMap<String, u64>,
-    /// Where those stand that are not sent: `topic/partition/from-to`.
+    /// The unsent ranges, as `topic/partition/from-to`.
     pub left: Vec<String>,
-    /// Of those that were sent and have ended.
+    /// The number of finished records, by result.
     pub results: BTreeMap<String, u64>,
-    /// The first that have failed or were dropped, in words.
+    /// Messages for the first records that failed or were dropped.
     pub troubles: Vec<String>,
-    /// Where the results are not what was expected, in words.
+    /// Messages for results that differ from `--expect`.
     pub differences: Vec<String>,
     /// Records per second.
     pub rate: Option<f64>,
-    /// Where its receipts begin, by task.
+    /// The offset of the cases topic at which its receipts begin, by task.
     pub(super) receipts_from: Vec<i64>,
-    /// False in jobs that 0.1.0 wrote. Their `reason` keeps its exact match, so that they resume with the records that they planned.
+    /// False in jobs that 0.1.0 wrote. Their `reason` keeps its exact match, so that they resume
+    /// with the records that they planned.
     pub(super) matches_last_failure: bool,
 }
 
-/// How far a job has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
 pub enum JobState {
@@ -80,14 +82,14 @@ pub enum JobState {
     Paused,
     /// It has not ended, and no process runs it.
     Interrupted,
-    /// All was sent, and has ended.
+    /// All records were sent and have a result.
     Done,
-    /// By its canary or a threshold.
+    /// Stopped by its canary or a failure threshold.
     Stopped,
     Cancelled,
 }
 
-/// What can be told to a job.
+/// A command to a job.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Steer {
     Pause,
@@ -97,15 +99,15 @@ pub enum Steer {
     Rate(String),
 }
 
-/// The last record of each key of the topic.
+/// The latest value of each key in the jobs topic.
 #[derive(Debug, Default)]
 pub(super) struct Board {
     entries: BTreeMap<Bytes, Bytes>,
-    /// Behind what is read.
+    /// The next offset to read.
     pub(super) next: Option<Offset>,
 }
 
-/// What a job was told, and by whom.
+/// A stored job command and its author.
 #[derive(Serialize, Deserialize)]
 struct Told {
     what: String,
@@ -124,19 +126,20 @@ impl JobState {
         }
     }
 
-    /// Whether it sends nothing more, whoever runs it.
+    /// Whether the state is final.
     pub const fn has_ended(self) -> bool {
         matches!(self, Self::Done | Self::Stopped | Self::Cancelled)
     }
 }
 
 impl Job {
-    /// How many were sent and have not ended.
+    /// The number of sent records that have no result yet.
     pub fn under_way(&self) -> u64 {
         self.sent.saturating_sub(self.results.values().sum())
     }
 
-    /// Whether it has ended as was expected; where nothing was, without a failure.
+    /// Whether the job finished with the expected results, or without failures if none were
+    /// specified.
     pub fn is_success(&self) -> bool {
         let is_judged = self.order.options.expect.is_some()
             || !self.results.contains_key(ReplayResult::Failed.as_str());
@@ -155,9 +158,10 @@ impl Job {
             .collect()
     }
 
-    /// Takes in the results so far, and compares them once it has ended.
+    /// Updates the results, and compares them with `expected` once the job has ended.
     pub(super) fn note(&mut self, results: &Results, expected: &BTreeMap<ReplayResult, u64>) {
-        // It knows better until those of an earlier process are all heard again, and once receipts are deleted.
+        // The stored counts are more complete until the receipts of an earlier process are reread,
+        // and after receipts are deleted.
         if results.ended() < self.results.values().sum() {
             return;
         }
@@ -200,12 +204,12 @@ impl Office {
         Ok(jobs)
     }
 
-    /// One job with the results as they are now; `None` where no job has this id.
+    /// A job with its current results, or `None` if the id is unknown.
     pub fn job(&self, id: &ReplayId) -> Result<Option<Job>, DlqError> {
         let Some(mut job) = self.job_on(&self.board_to_report()?, id)? else {
             return Ok(None);
         };
-        // Receipts are kept for as long as cases are; what a job has counted, for ever.
+        // Receipts have the retention of cases. The counts in a job never expire.
         if job.under_way() > 0 {
             let expected = job
                 .order
@@ -218,7 +222,7 @@ impl Office {
         Ok(Some(job))
     }
 
-    /// Tells a job something, whether a process runs it or not. Gives it as it is then.
+    /// Sends a command to a job, running or not, and returns the updated job.
     pub fn steer(&self, id: &ReplayId, steer: &Steer, actor: &Actor) -> Result<Job, DlqError> {
         let (kind, what) = match steer {
             Steer::Pause => ("wish", "pause"),
@@ -237,7 +241,7 @@ impl Office {
             filter: Vec::new(),
         };
         let mut board = self.board_at_once()?;
-        // It may stand behind an open transaction.
+        // An open transaction may hide the job.
         if self.job_on(&board, id)?.is_none() {
             board = self.board()?;
         }
@@ -269,7 +273,7 @@ impl Office {
             },
         );
         board.take(told.2.clone());
-        // The audit first: a job is told nothing that is not there.
+        // Audit first, so that no command takes effect unaudited.
         let scribe = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
         scribe.write(vec![self.audited(
             &action,
@@ -310,7 +314,7 @@ impl Office {
         )
     }
 
-    /// With everything that was written before this is called.
+    /// Reads everything written before this call.
     pub(super) fn board(&self) -> Result<Board, DlqError> {
         self.board_in(
             &self
@@ -319,12 +323,12 @@ impl Office {
         )
     }
 
-    /// As far as it can be read without waiting for the transaction that a killed process has left open.
+    /// Reads without waiting for a transaction that a killed process left open.
     pub(super) fn board_at_once(&self) -> Result<Board, DlqError> {
         self.board_in(&self.logs.bounds(&self.topology.jobs.name)?)
     }
 
-    /// With a warning if an open transaction hides a part of it.
+    /// Reads without waiting, and adds a warning if an open transaction hides records.
     fn board_to_report(&self) -> Result<Board, DlqError> {
         self.board_in(&self.logs.ranges(&self.topology.jobs.name)?)
     }
@@ -344,7 +348,7 @@ impl Office {
 
 impl Board {
     pub(super) fn take(&mut self, record: Record) {
-        // Copied: each would keep what was read with it.
+        // Copy the bytes, or each entry keeps the buffer of its whole fetch alive.
         let (key, value) = (
             Bytes::copy_from_slice(&record.key.unwrap_or_default()),
             record.value,
@@ -355,7 +359,7 @@ impl Board {
         };
     }
 
-    /// Lets a job that has not ended be what it was told last.
+    /// Applies the latest commands to a job that has not ended.
     pub(super) fn tell(&self, job: &mut Job) {
         if job.state.has_ended() {
             return;

@@ -1,4 +1,5 @@
-//! What a replay would send, and what it would leave out: the dry run, and the first thing that the real one does.
+//! Decides which records a replay sends and which it skips. This is the dry run, and the first step
+//! of a real replay.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::ops::ControlFlow;
@@ -22,23 +23,22 @@ use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::replay::ReplayResult;
 use redrive_core::time::Timestamp;
 
-/// So many of those that are left out are named.
+/// The maximum number of skipped records to list.
 const NAMED: usize = 20;
-/// Why records of a plan were not sent after all.
+/// Skip reason: the record changed or was deleted after planning.
 pub(super) const PASSED_OVER: &str = "changed";
-/// Why a dead letter that only names its value is not sent.
+/// Skip reason: the referenced payload is deleted.
 pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
-/// Why a case that may already be recovered or closed is not sent.
+/// Skip reason: the case may already be recovered or closed.
 const HISTORY_LOST: &str = "history-lost";
 
-/// The records of a replay.
 #[derive(Debug)]
 pub struct Plan {
     pub preview: Preview,
-    /// What times in the filter are counted from.
+    /// The reference for relative times in the filter.
     pub(super) at: Timestamp,
     pub(super) topic: TopicName,
-    /// Their offsets, rising.
+    /// The offsets to send, ascending.
     pub(super) chosen: BTreeMap<Partition, VecDeque<Offset>>,
 }
 
@@ -53,25 +53,26 @@ impl Plan {
 pub struct Preview {
     pub matched: u64,
     pub to_send: u64,
-    /// Of those, by `class reason`.
+    /// The records to send, counted by `class reason`.
     pub groups: BTreeMap<String, u64>,
-    /// Of those, what the guard would make `stale`, `duplicate` or `failed`, were all others to succeed.
+    /// How many of them the guard would make `stale`, `duplicate` or `failed` if all others
+    /// succeed.
     pub foreseen: BTreeMap<&'static str, u64>,
     pub replayed_before: u64,
-    /// How many are not sent, by why: see [`why_in_words`].
+    /// The number of skipped records, by reason. See [`why_in_words`].
     pub left_out: BTreeMap<&'static str, u64>,
-    /// The first of them, each with why.
+    /// The first skipped records, with their reasons.
     pub left_out_first: Vec<(String, &'static str)>,
-    /// The topic that they go to, and the tier that they then wait in.
+    /// The destination topic, and the tier that the records then wait in.
     pub destination: String,
-    /// Records per second; `None`: as fast as they are handled.
+    /// Records per second. `None` means as fast as they are handled.
     pub rate: Option<f64>,
     pub seconds: Option<f64>,
-    /// Why it may not be done as it stands.
+    /// Why the replay would be refused.
     pub refusal: Option<String>,
 }
 
-/// Why a record is left out, for people.
+/// Explains a skip reason.
 pub fn why_in_words(why: &str) -> &'static str {
     match why {
         "replaying" => "another replay has them",
@@ -117,10 +118,10 @@ struct Planner<'a> {
     by: &'a str,
     now: Timestamp,
     versions: Versions<'a>,
-    /// Whether a job goes on: it takes nothing that it has left out when it began.
+    /// Whether the job is resumed. It then sends nothing that it skipped at the start.
     goes_on: bool,
     referred: Referred<'a>,
-    /// Of a resend: where the pipeline stands in the source, and the records there that are dead letters.
+    /// For a resend: the committed source offsets, and the source records that are dead letters.
     committed: Option<BTreeMap<Partition, Offset>>,
     dead: BTreeSet<(Partition, Offset)>,
     failed: Result<(), DlqError>,
@@ -130,7 +131,7 @@ struct Planner<'a> {
 }
 
 impl Office {
-    /// What an order of this person comes to now.
+    /// Plans a replay for the operator `by`.
     pub fn plan(&self, order: &Order, by: &str) -> Result<Plan, DlqError> {
         check(order)?;
         let mask = &self.pipeline.policy.dead_letters.mask;
@@ -148,7 +149,7 @@ impl Office {
         self.plan_in(order, by, self.now(), None)
     }
 
-    /// The same as of a time. A `resumed` job is planned only in the ranges that it has left.
+    /// Plans as of `at`. A `resumed` job is planned only in its remaining ranges.
     pub(super) fn plan_in(
         &self,
         order: &Order,
@@ -186,7 +187,8 @@ impl Office {
             &self.pipeline.source,
             self.logs.ranges(&self.pipeline.source)?,
         );
-        // Sent again from here, it would leave its case open, and be run once more from there.
+        // Resending a dead-lettered record would leave its case open, and a later replay would run
+        // it again.
         let of_source = Terms {
             origin: Some(topic.to_string()),
             ..Terms::default()
@@ -222,7 +224,8 @@ impl Office {
         planner.finish(&rules, at, topic)
     }
 
-    /// The ranges of the source that a filter names; what retention has cut into is a `refusal`.
+    /// The source ranges that a filter selects. Sets `refusal` if retention has deleted a part of
+    /// them.
     fn of_source(
         &self,
         filter: &Filter,
@@ -263,7 +266,8 @@ impl Office {
                         (range.from.max(offsets.start), range.to.min(offsets.end));
                     offsets.start < kept.from
                 }
-                // Nothing that is kept is older than the range, so something that is deleted may have been in it.
+                // No retained record is older than the range, so deleted records may have been in
+                // it.
                 None => {
                     filter.since.is_some()
                         && kept.from > Offset(0)
@@ -279,7 +283,7 @@ impl Office {
     }
 }
 
-/// Whether an order says enough, and nothing that means nothing.
+/// Rejects an order with missing or inapplicable conditions.
 fn check(
     Order {
         kind,
@@ -376,7 +380,7 @@ impl Planner<'_> {
             format!("{} {}", letter.class(), letter.reason())
         };
         let next = u32::try_from(self.groups.len()).unwrap_or(u32::MAX);
-        // Of one that only names its value, that is not known here.
+        // The verdict is unknown for a dead letter that holds only a payload reference.
         let judged = keyed.filter(|_| {
             !self.order.options.force_version && letter.text(&name::PAYLOAD_REF).is_none()
         });

@@ -1,4 +1,4 @@
-//! What has become of the records of a replay, from the receipts that the owners of tasks write.
+//! Collects the results of a replay from the receipts that task owners write.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::ControlFlow;
@@ -13,23 +13,23 @@ use redrive_core::replay::{ReplayId, ReplayResult};
 use redrive_kafka::admin::offsets::Isolation;
 use redrive_kafka::ops::range_reader::Logs;
 
-/// The rate of failures is that of so many results.
+/// The number of results over which the failure rate is computed.
 const RECENT: usize = 100;
 
-/// So many of those that were not recovered are named.
+/// The maximum number of unrecovered records to list.
 pub(super) const NAMED: usize = 10;
 
-/// The receipts so far.
+/// The receipts read so far.
 #[derive(Debug)]
 pub(crate) struct Results {
     id: ReplayId,
-    /// Of those that have ended.
+    /// The number of finished records, by result.
     pub(crate) counts: BTreeMap<ReplayResult, u64>,
-    /// How many the owners have read, whether they have ended or not.
+    /// The number of records that task owners have read, finished or not.
     pub(super) taken: u64,
-    /// The first that have failed or were dropped, in words.
+    /// Messages for the first records that failed or were dropped.
     pub(super) troubles: Vec<String>,
-    /// Whether `failures_in_100` were ever reached.
+    /// Whether `failures_in_100` was ever reached.
     pub(super) has_tripped: bool,
     failures_in_100: Option<usize>,
     recent: VecDeque<bool>,
@@ -37,7 +37,7 @@ pub(crate) struct Results {
 }
 
 impl Office {
-    /// Where receipts of what is sent from now on can begin, by task.
+    /// The end offsets of the cases topic, by task. Receipts for records sent later begin there.
     pub(crate) fn case_ends(&self) -> Result<Vec<i64>, DlqError> {
         Ok(self
             .case_ranges(&Shelf::Own)?
@@ -48,7 +48,7 @@ impl Office {
 }
 
 impl Results {
-    /// Those that there are now, from these [ends](Office::case_ends) on.
+    /// Reads the existing receipts from these [offsets](Office::case_ends) on.
     pub(super) fn read(office: &Office, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
         let mut ranges = office.case_ranges(&Shelf::Own)?;
         ranges
@@ -63,7 +63,7 @@ impl Results {
         Ok(results)
     }
 
-    /// None yet: they are [heard](Self::hear), from these ends on.
+    /// Starts following receipts from these offsets. [`Self::hear`] reads them.
     pub(crate) fn follow(
         office: &Office,
         id: &ReplayId,
@@ -84,7 +84,7 @@ impl Results {
         })
     }
 
-    /// Takes in what has come, waiting up to `wait`. Says whether anything has.
+    /// Reads new receipts, waiting up to `wait`. Returns whether there were any.
     pub(crate) fn hear(&mut self, wait: Duration) -> Result<bool, DlqError> {
         let (before, followed) = (self.taken + self.ended(), self.followed.take());
         let heard = followed

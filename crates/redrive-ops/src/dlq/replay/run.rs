@@ -1,4 +1,4 @@
-//! A job at work: it sends while its results allow that.
+//! Runs a replay job, sending for as long as its results allow.
 
 use std::ops::ControlFlow;
 use std::time::Duration;
@@ -23,13 +23,13 @@ use redrive_kafka::ops::control_client::{Actor, DeskError, PATIENCE};
 use redrive_kafka::ops::producer::{Line, Scribe, WriteError};
 use redrive_kafka::ops::range_reader::Logs;
 
-/// Results and commands are looked at this often, and under a rate no batch follows another sooner.
+/// The interval for polling results and commands, and the minimum gap between rate-limited batches.
 const TURN: Duration = Duration::from_millis(100);
 
-/// In a job's `left_out`: the replay topic refuses the record.
+/// Skip reason: the replay topic rejected the record.
 const REFUSED: &str = "refused";
 
-/// The one process that runs a job.
+/// Runs a job. Only one process does so at a time.
 #[derive(Debug)]
 pub struct Runner<'a> {
     office: &'a Office,
@@ -41,15 +41,17 @@ pub struct Runner<'a> {
     scribe: Scribe,
     results: Results,
     board: Board,
-    /// Hears commands at once, also behind the open transaction of another job.
+    /// Reads commands uncommitted, so that another job's open transaction does not delay them.
     commands: Logs,
     written: Monotonic,
-    /// The most records in a transaction. Halved when the replay topic refuses one, until that record is sent alone.
+    /// The most records in a transaction. Halved when the replay topic refuses one, until that
+    /// record is sent alone.
     transaction_size: u64,
 }
 
 impl Office {
-    /// Begins a job, or goes on with the one that has this id; whoever ran that before is fenced. Nothing is sent yet.
+    /// Starts a job, or resumes the one with this id and fences its previous process. Sends no
+    /// copies yet.
     pub fn begin(
         &self,
         id: &ReplayId,
@@ -62,12 +64,12 @@ impl Office {
             filter: order.filter.words(),
         };
         order.options.read(&self.pipeline)?;
-        // A command that is wrong must not fence a job that runs.
+        // An invalid command must not fence a running job.
         let found = self.job_on(&self.board_at_once()?, id)?;
         if let Some(why) = refusal(id, found.as_ref(), order, actor) {
             return Err(self.refuse(&action, &why));
         }
-        // Initialised first: only then is it certain how far the process before has come.
+        // Initialise the producer first. Only then is the progress of the previous process final.
         let scribe = Scribe::transactional(
             &self.topology.kafka,
             &self.pipeline,
@@ -170,7 +172,7 @@ impl Office {
     }
 }
 
-/// Why a person may not begin this, or go on with it.
+/// Why the job may not be started or resumed.
 pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor) -> Option<String> {
     let Some(job) = found else {
         return actor
@@ -201,12 +203,11 @@ pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor)
 }
 
 impl<'a> Runner<'a> {
-    /// As it stands.
     pub const fn job(&self) -> &Job {
         &self.job
     }
 
-    /// Works until the job has ended, or until `turn`, which sees it several times a second, has had enough.
+    /// Runs until the job ends or `turn` breaks. `turn` is called several times a second.
     pub fn run(mut self, mut turn: impl FnMut(&Job) -> ControlFlow<()>) -> Result<Job, DlqError> {
         let (mut pace, mut sent_at) = (Pace::new(self.now()), None);
         let mut wait = Duration::ZERO;
@@ -222,7 +223,7 @@ impl<'a> Runner<'a> {
                 return self.end();
             }
             if turn(&self.job).is_break() {
-                // Whoever looks is to see at once that nobody runs it.
+                // Makes readers see at once that the job is interrupted.
                 self.job.written = 0;
                 let entry = self.entry();
                 self.scribe.write(vec![entry])?;
@@ -251,7 +252,8 @@ impl<'a> Runner<'a> {
         if job.state != JobState::Running || self.feed.is_empty() {
             return 0;
         }
-        // One that waits in a tier may still fail: under a threshold it counts until it has ended.
+        // A record that waits in a tier may still fail. With a threshold it counts as in flight
+        // until it has a result.
         let back = if options.has_threshold() {
             self.results.ended()
         } else {
@@ -327,7 +329,7 @@ impl<'a> Runner<'a> {
         }
     }
 
-    /// Ends the job where its results say so.
+    /// Ends the job if it is complete or a threshold is reached.
     fn judge(&mut self) {
         let (job, results) = (&mut self.job, &self.results);
         let (options, failed) = (&job.order.options, results.count(ReplayResult::Failed));
@@ -357,7 +359,7 @@ impl<'a> Runner<'a> {
         job.note(results, &self.rules.expect);
     }
 
-    /// What was sent is not undone: it is waited for a while, and told.
+    /// Waits a limited time for the results of sent records, then writes the final report.
     fn end(mut self) -> Result<Job, DlqError> {
         let began = self.now();
         while self.results.ended() < self.job.sent && self.now().since(began) < PATIENCE {
@@ -383,7 +385,7 @@ impl<'a> Runner<'a> {
         Ok(self.job)
     }
 
-    /// One transaction: these records, and the job as it is behind them.
+    /// Writes these records and the updated job in one transaction.
     fn write(&mut self, lines: Vec<Line<'a>>) -> Result<(), DlqError> {
         Ok(self.try_write(lines).map_err(DeskError::from)?)
     }

@@ -1,14 +1,13 @@
-//! The rate of a job.
+//! A token bucket that limits the rate of a job.
 
 use std::time::Duration;
 
 use redrive_core::forecast::approximate;
 use redrive_core::time::Monotonic;
 
-/// A job that was held up makes up for so long at most: its own transactions and reads take less.
+/// A delayed job catches up for at most this long. Its own transactions and reads take less.
 const CATCHES_UP: Duration = Duration::from_millis(500);
 
-/// How many records may be sent.
 #[derive(Debug)]
 pub(super) struct Pace {
     tokens: f64,
@@ -16,7 +15,7 @@ pub(super) struct Pace {
 }
 
 impl Pace {
-    /// The first record may go at once.
+    /// Allows the first record immediately.
     pub(super) const fn new(now: Monotonic) -> Self {
         Self {
             tokens: 1.0,
@@ -24,13 +23,13 @@ impl Pace {
         }
     }
 
-    /// How many may go now, of `most`, at so many per second.
+    /// The number of records that may be sent now at `rate` per second, up to `most`.
     pub(super) fn allows(&mut self, rate: Option<f64>, most: u64, now: Monotonic) -> u64 {
         let passed = now
             .since(std::mem::replace(&mut self.filled, now))
             .as_secs_f64();
         let Some(rate) = rate else { return most };
-        // One more, so that what is left of a token is not lost at a low rate.
+        // The extra token keeps fractions from being lost at a low rate.
         self.tokens = (self.tokens + rate * passed).min(rate * CATCHES_UP.as_secs_f64() + 1.0);
         Duration::try_from_secs_f64(self.tokens)
             .map_or(0, |whole| whole.as_secs())

@@ -24,7 +24,7 @@ fn part() -> impl Strategy<Value = Option<Bytes>> {
     option::of(bytes.prop_map(Bytes::from))
 }
 
-/// A card in its value, its key and the words of the handler, and a token in a header.
+/// Has a card number in its value, key and detail, and a token in a header.
 fn with_secrets(value: &'static str) -> (Letter, Mask) {
     let token = HeaderName::from_static("token");
     let headers = vec![

@@ -1,4 +1,4 @@
-//! Who a request is from, by its head alone; and that no other site has made a browser send it.
+//! Authenticates a request from its headers, and rejects cross-site requests.
 
 use std::net::IpAddr;
 
@@ -7,14 +7,14 @@ use axum::http::{HeaderMap, HeaderValue, Method, StatusCode};
 use crate::http::operations::response::Problem;
 use crate::http::operations::tokens::{Person, Role, Tokens};
 
-/// Who is named in the audit where there are no tokens. Anybody on the machine is, so that is no admin.
+/// The audit name when no tokens are configured. It covers any local user, so it is not an admin.
 const LOCAL: &str = "localhost";
 
-/// Lets in who has a token; without tokens, who is on this machine.
+/// Admits callers with a token, or local callers if no tokens are configured.
 #[derive(Debug)]
 pub(super) struct Gate {
     tokens: Option<Tokens>,
-    /// Cookies know no ports: two apps on one host need two names.
+    /// Cookies ignore ports, so two apps on one host need different names.
     cookie: String,
 }
 
@@ -30,14 +30,14 @@ impl Gate {
         self.tokens.is_some()
     }
 
-    /// Who asks. A header counts before a cookie.
+    /// Authenticates the caller. The `Authorization` header takes precedence over the cookie.
     pub(super) fn admit(&self, method: &Method, headers: &HeaderMap) -> Result<Person, Problem> {
         self.check(method, headers)?;
         let bearer = text(headers, "authorization").and_then(|value| value.split_once(' '));
         let bearer = bearer
             .filter(|(scheme, _)| scheme.eq_ignore_ascii_case("bearer"))
             .map(|(_, token)| token.trim());
-        // The cookie of another program on this host may be anything.
+        // Other programs on this host may set cookies with arbitrary bytes.
         let cookies = headers
             .get_all("cookie")
             .iter()
@@ -51,10 +51,10 @@ impl Gate {
         }))
     }
 
-    /// Refuses what another site has made a browser send, whatever token goes with it.
+    /// Rejects cross-site requests, even with a valid token.
     pub(super) fn check(&self, method: &Method, headers: &HeaderMap) -> Result<(), Problem> {
         let host = text(headers, "host").unwrap_or_default();
-        // A name of another site can be made to point at 127.0.0.1, and then that site is this one to a browser.
+        // Guards against DNS rebinding: another site's name can be made to resolve to 127.0.0.1.
         let is_relayed = ["forwarded", "x-forwarded-for"]
             .into_iter()
             .any(|name| headers.contains_key(name));
@@ -63,8 +63,10 @@ impl Gate {
                          hint: name `http.tokens-file` to be reached by another name or through a proxy";
             return Err(Problem::new(StatusCode::FORBIDDEN, words));
         }
-        // Browsers send the first over HTTPS and to loopback only (https://www.w3.org/TR/fetch-metadata/), the second with
-        // every POST; programs send neither. Another port of this host is the same site, and gets the cookie sent.
+        // Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback
+        // (https://www.w3.org/TR/fetch-metadata/), and `Origin` with every POST. Other clients send
+        // neither. Another port of this host counts as the same site, so its requests carry the
+        // cookie.
         let is_own = match (text(headers, "sec-fetch-site"), text(headers, "origin")) {
             (Some(site), _) => matches!(site, "same-origin" | "none"),
             (None, Some(origin)) => origin
@@ -76,7 +78,8 @@ impl Gate {
             let words = "the request is cross-site\nhint: open the page at this address itself; a proxy must pass `Host` on";
             return Err(Problem::new(StatusCode::FORBIDDEN, words));
         }
-        // No form can say this, and a script only once it was allowed to, which it never is.
+        // A form cannot send this content type, and a script needs a CORS preflight, which is never
+        // granted.
         let kind = text(headers, "content-type").and_then(|kind| kind.split(';').next());
         if method == Method::POST
             && !kind.is_some_and(|kind| kind.trim().eq_ignore_ascii_case("application/json"))
@@ -87,7 +90,7 @@ impl Gate {
         Ok(())
     }
 
-    /// Whose token this is.
+    /// The user that a token belongs to.
     pub(super) fn holder(&self, token: Option<&str>) -> Result<Person, Problem> {
         let Some(tokens) = &self.tokens else {
             return Ok(Person {
@@ -107,7 +110,7 @@ impl Gate {
         tokens.holder(token).cloned().ok_or_else(unknown)
     }
 
-    /// The header that has a browser keep a token that is known until it is closed, or forget it.
+    /// The header that stores a valid token in a session cookie, or clears the cookie.
     pub(super) fn cookie(&self, token: Option<&str>, request: &HeaderMap) -> HeaderMap {
         let secure = if text(request, "origin").is_some_and(|origin| origin.starts_with("https:")) {
             "; Secure"
@@ -115,7 +118,8 @@ impl Gate {
             ""
         };
         let value = token.filter(|_| self.has_tokens()).unwrap_or("; Max-Age=0");
-        // Without a path it is for the folder of the page, wherever a proxy has put that.
+        // Without `Path` the cookie applies to the directory of the page, wherever a proxy mounts
+        // it.
         let cookie = HeaderValue::try_from(format!(
             "{}={value}; HttpOnly; SameSite=Strict{secure}",
             self.cookie
@@ -127,14 +131,14 @@ impl Gate {
     }
 }
 
-/// One that is no text is there, and matches nothing.
+/// A header that is not text counts as present and matches nothing.
 fn text<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     headers
         .get(name)
         .map(|value| value.to_str().unwrap_or_default())
 }
 
-/// With any port: a tunnel may end here.
+/// Accepts any port, because the request may come through a tunnel.
 fn is_loopback(host: &str) -> bool {
     let name = host
         .rsplit_once(':')

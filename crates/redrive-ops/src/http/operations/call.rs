@@ -1,4 +1,4 @@
-//! What a request asks for, and the role that it takes.
+//! Parses a request and determines the role that it requires.
 
 use std::fmt;
 use std::time::Duration;
@@ -22,14 +22,14 @@ use redrive_core::mask::{MASKED, Mask};
 use redrive_core::replay::ReplayId;
 use redrive_topology::duration;
 
-/// As on the command line.
+/// The same default as on the command line.
 pub(super) const ROWS: usize = 50;
-/// Each may have a value of a megabyte.
+/// Each row may hold a megabyte value.
 const MOST_ROWS: usize = 500;
-/// Long enough to look into a case, and over by the next shift.
+/// Long enough to investigate a case, and expired by the next shift.
 const LEASE: Duration = Duration::from_secs(3600);
 
-/// What method and path say.
+/// The operation that the method and path select.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Verb {
     List,
@@ -50,7 +50,7 @@ pub(super) enum Verb {
     GoOn(ReplayId),
 }
 
-/// A request that is understood.
+/// A parsed request.
 #[derive(Debug)]
 pub(super) struct Call {
     pub(super) verb: Verb,
@@ -61,7 +61,7 @@ pub(super) struct Call {
     pub(super) work: Work,
 }
 
-/// What is to be done with the dead letters of its filter.
+/// The operation with its arguments.
 #[derive(Debug)]
 pub(super) enum Work {
     List(usize, Option<Cursor>, Sight),
@@ -69,7 +69,7 @@ pub(super) enum Work {
     Select,
     Export(Sight),
     Show(String, Sight),
-    /// With the claim-version that was seen.
+    /// Includes the claim version that the caller saw.
     Change(Change, (Option<u32>, Followers), Run),
     Replay(Box<Order>, Run),
     Jobs,
@@ -78,7 +78,7 @@ pub(super) enum Work {
     GoOn(ReplayId),
 }
 
-/// Whether it is done, or only told.
+/// Whether to apply the operation or only preview it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Run {
     Dry,
@@ -110,7 +110,7 @@ struct Body {
 }
 
 impl Verb {
-    /// With the name of the pipeline. What has a filter is a POST: a URL gets into logs.
+    /// Also returns the pipeline name. Requests with a filter use POST, because URLs get logged.
     pub(super) fn of<'a>(method: &Method, path: &'a str) -> Result<(&'a str, Self), Problem> {
         let unknown = || {
             let words = format!(
@@ -187,7 +187,7 @@ impl Verb {
     }
 }
 
-/// Its words in the audit.
+/// The name used in audit records.
 impl fmt::Display for Verb {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
@@ -243,7 +243,7 @@ impl Call {
         })
     }
 
-    /// The least role that may ask this, and for what.
+    /// The minimum role for this request, and the action that requires it.
     pub(super) fn needs(&self, mask: &Mask) -> (Role, String) {
         let (role, what) = match &self.work {
             Work::List(_, _, sight) | Work::Export(sight) | Work::Show(_, sight) => match sight {
@@ -383,7 +383,7 @@ impl Body {
     }
 }
 
-/// The least role that may have the records of an order sent, and for what.
+/// The minimum role to run a replay, and the action that requires it.
 pub(super) fn to_run(order: &Order) -> (Role, &'static str) {
     match order.kind {
         Kind::Edit => (Role::Admin, "editing"),
@@ -394,7 +394,7 @@ pub(super) fn to_run(order: &Order) -> (Role, &'static str) {
     }
 }
 
-/// The words of somebody's filter, without the values that this role could not have asked for.
+/// A filter as arguments, with the values masked that this role may not filter by.
 pub(super) fn words_for(role: Role, filter: &Terms, mask: &Mask) -> Vec<String> {
     let told = |word: String| match to_filter_by(&word, mask) {
         Some((least, term)) if least > role => format!("--{term}={MASKED}"),
@@ -412,7 +412,8 @@ pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
     })
 }
 
-/// Whether something matches tells what it holds: a word of a filter takes the role that may see that. With its term.
+/// The role that a filter argument requires, and the name of the condition. A match reveals the
+/// value, so filtering requires the role that may see it.
 fn to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
     let (term, value) = word.strip_prefix("--")?.split_once('=')?;
     match term {
@@ -427,7 +428,7 @@ fn to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
                 format!("header={name:.64}"),
             ))
         }
-        // Each may repeat a masked field.
+        // Each may contain a masked field.
         "key" | "event-id" | "operation-id" | "version" if *mask != Mask::default() => {
             Some((Role::Operator, term.to_owned()))
         }

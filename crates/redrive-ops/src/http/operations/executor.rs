@@ -1,4 +1,4 @@
-//! Does what is asked, or notes in the audit why not: on threads that may block, at offices that are kept open.
+//! Runs operations on blocking threads with pooled clients, and audits refusals.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -31,43 +31,45 @@ use redrive_core::time::Monotonic;
 use redrive_kafka::ops::control_client::Actor;
 use redrive_topology::model::{Pipeline, Topology};
 
-/// So many calls are attended at once, and the others wait: each may hold tens of megabytes, beside the workers.
+/// The maximum number of concurrent operations. Each may hold tens of megabytes in addition to the
+/// workers' memory.
 const AT_ONCE: usize = 4;
-/// For those, for the refusal of a stranger, and for the lag.
+/// One thread per operation, one to audit unauthenticated requests, and one for the lag report.
 pub(super) const THREADS: usize = AT_ONCE + 2;
 
-/// So many requests that name nobody get into the audit in a minute: anybody can send them, and must not fill it.
+/// The maximum number of unauthenticated requests audited per minute, so that they cannot flood the
+/// audit topic.
 const STRANGERS: u32 = 30;
 const MINUTE: Duration = Duration::from_secs(60);
 const STRANGER: &str = "(unknown)";
 
-/// So many groups of a kind, cases of a change, or jobs are named in an answer.
+/// The maximum number of groups per kind, cases or jobs in a response.
 const NAMED: usize = 100;
 
 /// An export is held in memory until it is sent. The command line streams larger ones.
 const EXPORT_MIB: usize = 32;
 
-/// Of all pipelines.
+/// Runs the operations of all pipelines.
 pub(super) struct Clerk {
     topology: Topology,
     clocks: Clocks,
     branches: Vec<Arc<Branch>>,
     turns: Arc<Semaphore>,
-    /// Strangers wait for each other, and nobody waits for them.
+    /// Unauthenticated requests queue separately, so they cannot delay others.
     strangers_turn: Arc<Semaphore>,
-    /// Since when they are counted, and how many there were.
+    /// The start of the current minute, and its number of unauthenticated requests.
     strangers: Mutex<(Monotonic, u32)>,
     replays: Replays,
 }
 
-/// One pipeline, with the offices that no call is using.
+/// The idle clients of one pipeline.
 #[derive(Debug)]
 pub(super) struct Branch {
     pipeline: Pipeline,
     idle: Mutex<Vec<Office>>,
 }
 
-/// One call at an office.
+/// One operation in progress.
 struct Visit<'a> {
     clerk: &'a Clerk,
     office: &'a Office,
@@ -94,7 +96,7 @@ impl Clerk {
         }
     }
 
-    /// Their names, in the order of the file.
+    /// The pipeline names, in topology order.
     pub(super) fn pipelines(&self) -> Vec<&str> {
         self.branches
             .iter()
@@ -116,7 +118,7 @@ impl Clerk {
             })
     }
 
-    /// What is begun is finished, also where nobody waits for the answer any more.
+    /// A started operation runs to completion even if the caller disconnects.
     pub(super) async fn attend(
         self: &Arc<Self>,
         branch: Arc<Branch>,
@@ -150,7 +152,7 @@ impl Clerk {
         .await
     }
 
-    /// Notes that the gate has refused a request, and gives the refusal back.
+    /// Audits a request that failed authentication, and returns the error.
     pub(super) async fn turn_away(
         self: &Arc<Self>,
         branch: Arc<Branch>,
@@ -184,7 +186,7 @@ impl Clerk {
                 )
                 .to_string())
         });
-        // What the brokers say is not for strangers.
+        // Do not reveal broker errors to an unauthenticated caller.
         if noted.await.is_ok_and(|told| told == words) {
             Problem::new(status, words)
         } else {
@@ -192,7 +194,7 @@ impl Clerk {
         }
     }
 
-    /// Interrupts the replays that it runs.
+    /// Interrupts the running replays.
     pub(super) fn close(&self) {
         self.replays.interrupt();
     }
@@ -208,7 +210,7 @@ impl Clerk {
             let kept = locked(&branch.idle).pop();
             let office = kept.map_or_else(|| clerk.open(&branch.pipeline), Ok)?;
             let done = work(&clerk, &office);
-            // A client that has failed may be of no more use.
+            // Discard a client after a server error, since it may be broken.
             if !done
                 .as_ref()
                 .is_err_and(|problem| problem.status.is_server_error())
@@ -302,7 +304,8 @@ impl Visit<'_> {
                 if let Some(why) = digest(&wishes).refusal(call.digest.as_ref()) {
                     return Err(office.refuse(&self.action, &why).into());
                 }
-                // The preview listed these as refused, and a claim can expire before the worker reads the request.
+                // The preview listed these as refused, and a claim can expire before the worker
+                // reads the request.
                 wishes.retain(|wish| call.digest.is_none() || wish.obstacle.is_none());
                 responded(office.ask(&self.action, &wishes)?)
             }
@@ -322,7 +325,7 @@ impl Visit<'_> {
             )?,
             Work::Jobs => {
                 let mut jobs = office.jobs()?;
-                // However many have ended since, one that has not is there to be steered.
+                // List unfinished jobs first, so that truncation does not hide them.
                 jobs.sort_by_key(|job| job.state.has_ended());
                 Answer::ok(
                     &json!({ "jobs": jobs.iter().take(NAMED).map(|job| self.told(job)).collect::<Vec<_>>() }),
@@ -364,7 +367,7 @@ impl Visit<'_> {
     ) -> Result<Value, DlqError> {
         let (office, filter) = (self.office, terms.read(AWAITING, self.office.now())?);
         let page = office.newest(&Shelf::Own, &filter, rows, after)?;
-        // Finding those takes all cases, so only who names them waits for it.
+        // Finding these reads all cases, so do it only on request.
         let asks_for_lost = filter.names_evidence_lost() && after.is_none();
         let lost = if asks_for_lost {
             office.without_evidence(&filter)?
@@ -421,7 +424,7 @@ impl Visit<'_> {
         Ok(json!({ "exported": exported, "partial": partial, "ndjson": ndjson }))
     }
 
-    /// Nothing is unmasked that the audit does not know of.
+    /// Audits access to unmasked data before it is returned.
     fn note_sight(&self, sight: Sight, letters: usize) -> Result<(), DlqError> {
         match sight {
             Sight::Plain => {
@@ -459,7 +462,7 @@ impl Visit<'_> {
     }
 }
 
-/// The answers of the owners of tasks; what was not obeyed comes first.
+/// Builds the response from the task owners' results, listing requests that were not applied first.
 fn responded(mut responses: Vec<Response>) -> Answer {
     let counts = tally(&responses);
     responses.sort_by_key(|response| {

@@ -1,4 +1,4 @@
-//! The replays that this process runs, each on a thread of its own: they outlive the request that has begun them.
+//! Runs replays on their own threads, so that they outlive the request that started them.
 
 use std::ops::ControlFlow;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,14 +13,14 @@ use redrive_core::replay::ReplayId;
 use redrive_kafka::ops::control_client::Actor;
 use redrive_telemetry::event::Operated;
 
-/// Each has four clients, and its plan in memory.
+/// Each replay holds four Kafka clients and its plan in memory.
 const MOST: usize = 8;
 
-/// So long the end of the process waits for them to say that nobody runs them. One that has not is as good as killed, which loses
-/// nothing.
+/// How long shutdown waits for replays to mark themselves interrupted. A replay that takes longer
+/// is treated as killed, which loses nothing.
 const LEAVE_WITHIN: Duration = Duration::from_secs(3);
 
-/// All of them.
+/// The replays of this process.
 #[derive(Debug, Default)]
 pub(super) struct Replays(Arc<Running>);
 
@@ -31,11 +31,12 @@ struct Running {
     ending: AtomicBool,
 }
 
-/// Counts one until it is dropped.
+/// Counts as one running replay until dropped.
 struct Seat(Arc<Running>);
 
 impl Replays {
-    /// Waits until a job has begun, or has not. The outer error says why that was not tried, and is not in the audit yet.
+    /// Waits until the job has started or failed to start. The outer error means that no start was
+    /// attempted, and is not audited yet.
     pub(super) fn start(
         &self,
         office: Office,
@@ -52,7 +53,7 @@ impl Replays {
                 Ok(runner) => runner,
                 Err(error) => return drop(tell.send(Err(error))),
             };
-            // It goes on whether anybody still waits or not.
+            // The replay continues even if the caller has gone.
             drop(tell.send(Ok(runner.job().clone())));
             let turn = |_: &Job| {
                 if seat.0.ending.load(Ordering::Relaxed) {
@@ -75,7 +76,7 @@ impl Replays {
                 detail: &detail,
             }
             .tell();
-            // Its clients are closed before the process may end.
+            // Close the clients before the process may exit.
             drop(office);
             drop(seat);
         };
@@ -89,7 +90,7 @@ impl Replays {
         })
     }
 
-    /// Has them stop where they are, and waits a little for that.
+    /// Interrupts all replays and waits briefly for them to stop.
     pub(super) fn interrupt(&self) {
         self.0.ending.store(true, Ordering::Relaxed);
         drop(

@@ -1,4 +1,4 @@
-//! What is answered: always JSON, and where nothing was done, why.
+//! JSON responses and errors of the admin API.
 
 use axum::http::{HeaderValue, StatusCode, header};
 use axum::response::{IntoResponse, Response};
@@ -9,21 +9,21 @@ use crate::dlq::DlqError;
 use crate::dlq::warning::{Warning, attach};
 use redrive_core::invisible;
 
-/// An answer that is ready to be sent.
+/// A status and a JSON body.
 #[derive(Debug)]
 pub(super) struct Answer(StatusCode, Value);
 
-/// Why nothing was done.
+/// An error response.
 #[derive(Debug)]
 pub(super) struct Problem {
     pub(super) status: StatusCode,
-    /// With `hint: …` on a line of its own where there is a next step.
+    /// The message. A next step follows on its own line as `hint: …`.
     pub(super) words: String,
 }
 
 impl Answer {
     pub(super) fn new(status: StatusCode, body: &impl Serialize) -> Self {
-        // All keys are texts, so this cannot fail.
+        // All keys are strings, so this cannot fail.
         Self(status, serde_json::to_value(body).unwrap_or_default())
     }
 
@@ -57,7 +57,7 @@ impl Problem {
         }
     }
 
-    /// What was asked cannot be understood.
+    /// A 400 response.
     pub(super) fn input(words: impl Into<String>) -> Self {
         Self::new(StatusCode::BAD_REQUEST, words)
     }

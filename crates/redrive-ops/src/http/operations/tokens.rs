@@ -1,6 +1,6 @@
-//! `http.tokens-file`: a table for each person, with a role and a token.
+//! Parses `http.tokens-file`, which has one table per user with a role and a token.
 //!
-//! Only the SHA-256 of a token is kept, and no message repeats anything that may be one.
+//! Only the SHA-256 of a token is kept. No message quotes text that may be a token.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -16,39 +16,39 @@ use redrive_topology::diagnostic::{MOST_SHOWN, pasted_character, shortened};
 use redrive_topology::text_file::{self, TextError};
 use redrive_topology::toml_size;
 
-/// As much as a Kubernetes Secret holds.
+/// The size limit of a Kubernetes Secret.
 const LARGEST_FILE: u64 = 1 << 20;
-/// Nothing slows down whoever guesses, so a token must be beyond that: 96 bits in base64.
+/// Guessing is not rate-limited, so a token needs 96 bits in base64.
 const SHORTEST_TOKEN: usize = 16;
-/// It has to fit a cookie.
+/// A token must fit in a cookie.
 const LONGEST_TOKEN: usize = 512;
 
 const FORM: &str =
     "each person is a table: `[ada]`, then `role = \"operator\"` and `token = \"…\"`";
 
-/// What somebody may do; each may do all that those before it may.
+/// Each role includes the permissions of those before it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Role {
     /// Sees cases and replays, without values.
     Viewer,
-    /// Sees values but for what is masked; changes cases, replays.
+    /// Sees values with the mask applied, changes cases and runs replays.
     Operator,
     /// Unmasks, edits, forces and skips versions.
     Admin,
 }
 
-/// Whom a token names.
+/// The owner of a token.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Person {
-    /// For the audit.
+    /// The name in audit records.
     pub(super) name: String,
     pub(super) role: Role,
 }
 
-/// All who may come in.
+/// The token hashes and their users.
 pub struct Tokens(Vec<(Hash, Person)>);
 
-/// The file cannot be used; with its mistakes, each with its line and a hint.
+/// The tokens file is invalid. Lists each problem with its line and a hint.
 #[derive(Debug, thiserror::Error)]
 #[error("`http.tokens-file`: `{}` {words}", path.display())]
 pub struct TokensError {
@@ -58,11 +58,11 @@ pub struct TokensError {
 
 type Hash = [u8; 32];
 
-/// Where in the text, what, and the next step.
+/// The span, the message and the hint.
 type Mistake = (Range<usize>, String, &'static str);
 
 impl Role {
-    /// Its word in the file and in answers.
+    /// The name in the file and in responses.
     pub(super) const fn as_str(self) -> &'static str {
         match self {
             Self::Viewer => "viewer",
@@ -87,7 +87,7 @@ impl Tokens {
             })
     }
 
-    /// Whose token this is. Takes as long whoever's it is, and however much of it is right.
+    /// The owner of a token. Takes constant time, whichever entry or prefix matches.
     pub(super) fn holder(&self, token: &str) -> Option<&Person> {
         let hash = is_token(token).then(|| hash(token))?;
         self.0.iter().fold(None, |found, (known, person)| {
@@ -103,7 +103,7 @@ impl Tokens {
         toml_size::check(text).map_err(|error| format!("cannot be read: {error}"))?;
         let (mut tokens, mut mistakes) = (BTreeMap::<Hash, Person>::new(), Vec::<Mistake>::new());
         match DeTable::parse(text) {
-            // Its own words would quote the line.
+            // The parser's full message would quote the line.
             Err(error) => {
                 let span = error.span().unwrap_or_default();
                 let hint = pasted_character(text, &span).unwrap_or(FORM);
@@ -222,7 +222,7 @@ fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, P
     }
 }
 
-/// What a `Bearer` header (RFC 6750, 2.1) and a cookie both carry as it is.
+/// Whether both a `Bearer` header (RFC 6750, 2.1) and a cookie can carry the text unescaped.
 fn is_token(text: &str) -> bool {
     (SHORTEST_TOKEN..=LONGEST_TOKEN).contains(&text.len())
         && text

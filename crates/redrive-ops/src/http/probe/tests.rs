@@ -6,7 +6,7 @@ fn at(seconds: u64) -> Monotonic {
     Monotonic::from_start(Duration::from_secs(seconds))
 }
 
-/// Two workers, begun at 100 s; the first is a whole member.
+/// Two workers started at 100 s. The first has its producers and an assignment.
 fn two() -> (Health, WorkerHealth, WorkerHealth) {
     let health = Health::new(["payments/0", "payments/1"].map(str::to_owned), at(100));
     let (first, second) = (health.worker(0).unwrap(), health.worker(1).unwrap());
@@ -203,10 +203,10 @@ fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fai
         "worker `payments/0` has had no answer of the Kafka client to its transaction for 601 s\n";
     assert_eq!(both(1_601).0.to_string(), stuck);
 
-    // Brokers are away for a day: the outcome is asked for again and again.
+    // The brokers are unreachable for a day, and the transactor keeps retrying.
     transacting(1_000, 87_400, 10);
     assert!(both(87_401).0.is_good());
-    // The longest transactions that brokers take.
+    // The longest transaction timeout that brokers accept.
     transacting(1_000, 1_000, 900);
     assert!(both(10_000).0.is_good());
     assert!(!both(10_001).0.is_good());

@@ -1,4 +1,4 @@
-//! The cases of a pipeline of two tasks, from the bulletins of their owners to the scrape.
+//! Tests the case counts of a two-task pipeline, from heartbeats to metrics.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -27,7 +27,7 @@ fn ago(seconds: i64) -> i64 {
     NOW - 1_000 * seconds
 }
 
-/// What a task tells of its cases: of each state how many, and the age of the oldest.
+/// A task status with the count and the oldest age of each case state.
 fn task(states: &[(&str, u64, i64)]) -> Value {
     let states = states
         .iter()
@@ -42,7 +42,7 @@ fn referring(age: i64) -> Value {
     task
 }
 
-/// The report, where each of these has the tasks that it names, and the last was heard last.
+/// The report for workers with these tasks, given in heartbeat order.
 fn report(workers: &[Value], reading: &Reading) -> PipelineLag {
     let pipeline = Topology::compile(TOPOLOGY, "f", &Process)
         .unwrap()

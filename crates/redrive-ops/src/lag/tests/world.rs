@@ -1,4 +1,5 @@
-//! A pipeline of two tasks with one worker in virtual time, as brokers and bulletins show it. Records come to partition 0.
+//! Simulates the offsets and heartbeats of a pipeline with two tasks and one worker, in virtual
+//! time. Records arrive on partition 0.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -122,7 +123,7 @@ impl World {
         self.worker.tasks.get_mut(&number.parse().unwrap()).unwrap()
     }
 
-    /// Does steps of a timeline; its file says what they are.
+    /// Runs timeline steps, which `tests/cases/lag-timelines.txt` documents.
     pub(super) fn play(&mut self, steps: &str) {
         for step in steps.split(',') {
             let (now, count) = (self.now(), |word: &str| word.parse::<usize>().unwrap());

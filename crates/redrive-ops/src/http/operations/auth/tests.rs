@@ -21,7 +21,7 @@ fn headers(lines: &[&str]) -> HeaderMap {
     lines.iter().map(header).collect()
 }
 
-/// The name of whoever is let in, or the status.
+/// The name of the authenticated user, or the error status.
 fn post(gate: &Gate, lines: &[&str]) -> Result<String, u16> {
     gate.admit(&Method::POST, &headers(lines))
         .map(|person| person.name)

@@ -1,7 +1,7 @@
 use super::*;
 
 const TOKEN: &str = "s3cret-s3cret-s3cret";
-/// As `sha256sum` has it.
+/// Computed with `sha256sum`.
 const ITS_SHA256: &str = "4a3057fd3371720d01f5d351fecab0d7948fd22e15a5c2c2b92b0b2696d3eeca";
 
 #[test]
