@@ -24,16 +24,16 @@ pub struct Action<'a> {
 impl Office {
     /// Audits a completed action with its counts.
     pub fn audit(&self, action: &Action<'_>, words: &str, counts: Value) -> Result<(), DlqError> {
-        self.note(self.audited(action, RequestStatus::Obeyed, words, counts))
+        self.write_audit(self.audited(action, RequestStatus::Obeyed, words, counts))
     }
 
     /// Audits a refusal and returns it as an error. The error also reports a failed audit write.
     pub fn refuse(&self, action: &Action<'_>, why: &str) -> DlqError {
         let (words, _) = why.split_once('\n').unwrap_or((why, ""));
-        match self.note(self.audited(action, RequestStatus::Refused, words, Value::Null)) {
+        match self.write_audit(self.audited(action, RequestStatus::Refused, words, Value::Null)) {
             Ok(()) => DlqError::Refused(why.to_owned()),
             Err(error) => {
-                DlqError::Refused(format!("{why}\nthis refusal is not in the audit: {error}"))
+                DlqError::Refused(format!("{why}\nthis refusal was not audited: {error}"))
             }
         }
     }
@@ -56,7 +56,7 @@ impl Office {
         ) = (action, self.now());
         let line = json!({
             "version": 1, "at": now.as_millis(), "by": actor.by, "what": what, "pipeline": self.pipeline.name,
-            "ticket": actor.ticket, "result": result.as_str(), "words": words, "filter": self.told(filter), "counts": counts,
+            "ticket": actor.ticket, "result": result.as_str(), "words": words, "filter": self.redact_filter(filter), "counts": counts,
         });
         (
             &self.topology.audit.name,
@@ -66,8 +66,8 @@ impl Office {
     }
 
     /// Redacts the values of masked headers in a filter.
-    pub(super) fn told(&self, filter: &[String]) -> Vec<String> {
-        let told = |word: &String| match word
+    pub(super) fn redact_filter(&self, filter: &[String]) -> Vec<String> {
+        let redact_filter = |word: &String| match word
             .strip_prefix("--header=")
             .and_then(|header| header.split_once('='))
         {
@@ -76,10 +76,10 @@ impl Office {
             }
             Some(_) | None => word.clone(),
         };
-        filter.iter().map(told).collect()
+        filter.iter().map(redact_filter).collect()
     }
 
-    fn note(&self, line: Line<'_>) -> Result<(), DlqError> {
+    fn write_audit(&self, line: Line<'_>) -> Result<(), DlqError> {
         Ok(Scribe::plain(&self.topology.kafka, &self.pipeline)?.write(vec![line])?)
     }
 }

@@ -20,7 +20,7 @@ use redrive_core::position::Partition;
 use redrive_kafka::ops::control_client::{Actor, Desk, PATIENCE};
 
 /// The number of requests written before waiting for their responses.
-const AT_ONCE: usize = 500;
+const REQUEST_BATCH: usize = 500;
 /// The result of a request that has no response yet.
 pub const QUEUED: &str = "queued";
 
@@ -52,8 +52,8 @@ pub struct Wish {
 
 /// Covers each case, its claim version and whether it has an obstacle, in any order of `wishes`.
 pub(crate) fn digest(wishes: &[Wish]) -> Digest {
-    let version = |wish: &Wish| {
-        if let Command::Case { seen, .. } = wish.command {
+    let version = |prepared: &Wish| {
+        if let Command::Case { seen, .. } = prepared.command {
             Some(seen)
         } else {
             None
@@ -61,7 +61,13 @@ pub(crate) fn digest(wishes: &[Wish]) -> Digest {
     };
     let cases: BTreeSet<_> = wishes
         .iter()
-        .map(|wish| (&wish.subject, version(wish), wish.obstacle.is_some()))
+        .map(|prepared| {
+            (
+                &prepared.subject,
+                version(prepared),
+                prepared.obstacle.is_some(),
+            )
+        })
         .collect();
     Digest::of(&cases)
 }
@@ -88,15 +94,15 @@ impl Office {
         (seen, followers): (Option<u32>, Followers),
         actor: &Actor,
     ) -> Result<Vec<Wish>, DlqError> {
-        let usual: &[State] = match change {
+        let default_states: &[State] = match change {
             Change::Claim(_) => &[State::Open],
             Change::Release => &[State::Claimed],
             Change::Close(..) => &[State::Open, State::Claimed, State::EvidenceLost],
             Change::Reopen => &[State::Compensated, State::WontFix, State::Cancelled],
         };
         let (now, policy) = (self.now(), &self.pipeline.policy);
-        let filter = terms.read(usual, now)?;
-        let wish = |task, id: &CaseId, case: &Case| Wish {
+        let filter = terms.read(default_states, now)?;
+        let prepared = |task, id: &CaseId, case: &Case| Wish {
             subject: id.to_string(),
             obstacle: change.of(case, &actor.by, policy.deadline, now).err(),
             task,
@@ -136,60 +142,66 @@ impl Office {
                     });
             wishes.push(Wish {
                 then: missing,
-                ..wish(task, &letter.id, &letter.case)
+                ..prepared(task, &letter.id, &letter.case)
             });
             ControlFlow::Continue(())
         })?;
-        versions.were_read()?;
+        versions.check_decoded()?;
         if filter.states.contains(&State::EvidenceLost)
             && (filter.cases.is_empty() || wishes.len() < filter.cases.len())
         {
-            let found: BTreeSet<String> = wishes.iter().map(|wish| wish.subject.clone()).collect();
+            let found: BTreeSet<String> = wishes
+                .iter()
+                .map(|prepared| prepared.subject.clone())
+                .collect();
             let lost = self
                 .without_evidence(&filter)?
                 .into_iter()
-                .map(|(task, id, case)| wish(task, &id, &case));
-            wishes.extend(lost.filter(|wish| !found.contains(&wish.subject)));
+                .map(|(task, id, case)| prepared(task, &id, &case));
+            wishes.extend(lost.filter(|prepared| !found.contains(&prepared.subject)));
         }
-        let blocking = wishes.iter().filter(|wish| wish.then.is_some()).count();
+        let blocking = wishes
+            .iter()
+            .filter(|prepared| prepared.then.is_some())
+            .count();
         match followers {
             Followers::Unsaid if blocking > 0 => Err(DlqError::Input(format!(
-                "later versions of their keys wait for `{blocking}` of these cases\n\
-                 hint: --skip-version lets them go on without, --keep-blocked leaves them waiting"
+                "later versions of the same key wait for {blocking} of these cases\n\
+                 hint: pass --skip-version to unblock them, or --keep-blocked to leave them waiting"
             ))),
             Followers::Unsaid | Followers::Blocked => Ok(wishes
                 .into_iter()
-                .map(|wish| Wish { then: None, ..wish })
+                .map(|prepared| Wish {
+                    then: None,
+                    ..prepared
+                })
                 .collect()),
-            Followers::Released => skips_no_other(&wishes, &versions, first).map(|()| wishes),
+            Followers::Released => check_no_gaps(&wishes, &versions, first).map(|()| wishes),
         }
     }
 
     /// Sends the requests and waits for as long as responses keep arriving. Refuses an empty list.
     pub fn ask(&self, action: &Action<'_>, wishes: &[Wish]) -> Result<Vec<Response>, DlqError> {
         if wishes.is_empty() {
-            return Err(self.refuse(
-                action,
-                "nothing matches, among those to which that can be done",
-            ));
+            return Err(self.refuse(action, "nothing matches in a state that allows this action"));
         }
-        let desk = Desk::open(&self.topology.kafka, &self.pipeline)?;
-        let mut responses = self.ask_at(&desk, action.actor, wishes)?;
+        let control_client = Desk::open(&self.topology.kafka, &self.pipeline)?;
+        let mut responses = self.send_batches(&control_client, action.actor, wishes)?;
         let obeyed = wishes
             .iter()
             .zip(&responses)
             .filter(|(_, response)| response.is_obeyed());
         let mut next: Vec<Wish> = obeyed
-            .filter_map(|(wish, _)| {
+            .filter_map(|(prepared, _)| {
                 Some(Wish {
-                    command: wish.then.clone()?,
-                    ..wish.clone()
+                    command: prepared.then.clone()?,
+                    ..prepared.clone()
                 })
             })
             .collect();
         // Versions must be skipped in version order, which may differ from the dead letter order.
-        next.sort_by_key(|wish| {
-            if let Command::SkipVersions { to, .. } = wish.command {
+        next.sort_by_key(|prepared| {
+            if let Command::SkipVersions { to, .. } = prepared.command {
                 Some(to)
             } else {
                 None
@@ -198,20 +210,20 @@ impl Office {
         let queued = wishes
             .iter()
             .zip(&responses)
-            .filter(|(wish, response)| wish.skips() && response.result == QUEUED);
-        let owed = |(wish, _): (&Wish, _)| Response {
-            subject: wish.subject.clone(),
+            .filter(|(prepared, response)| prepared.skips() && response.result == QUEUED);
+        let not_skipped = |(prepared, _): (&Wish, _)| Response {
+            subject: prepared.subject.clone(),
             result: "not-skipped",
-            words: "later versions go on waiting; once the case is closed, \
-                    `redrive versions skip KEY --to N` lets them go"
+            words: "later versions keep waiting; once the case is closed, \
+                    `redrive versions skip KEY --to N` unblocks them"
                 .to_owned(),
             request: String::new(),
         };
-        let owed: Vec<Response> = queued.map(owed).collect();
+        let not_skipped: Vec<Response> = queued.map(not_skipped).collect();
         responses.extend(
-            self.ask_at(&desk, action.actor, &next)?
+            self.send_batches(&control_client, action.actor, &next)?
                 .into_iter()
-                .chain(owed),
+                .chain(not_skipped),
         );
         // Task owners audit each request but do not know the filter.
         if action.filter.is_empty() || action.filter.iter().any(|word| word.starts_with("--")) {
@@ -224,31 +236,33 @@ impl Office {
         Ok(responses)
     }
 
-    fn ask_at(
+    fn send_batches(
         &self,
-        desk: &Desk<'_>,
+        control_client: &Desk<'_>,
         actor: &Actor,
         wishes: &[Wish],
     ) -> Result<Vec<Response>, DlqError> {
-        let (mut responses, mut patience) = (Vec::with_capacity(wishes.len()), PATIENCE);
-        for wishes in wishes.chunks(AT_ONCE) {
-            let (ids, mut answers) = desk.ask(
+        let (mut responses, mut timeout) = (Vec::with_capacity(wishes.len()), PATIENCE);
+        for wishes in wishes.chunks(REQUEST_BATCH) {
+            let (ids, mut answers) = control_client.ask(
                 actor,
                 self.now(),
-                wishes.iter().map(|wish| (wish.task, wish.command.clone())),
-                patience,
+                wishes
+                    .iter()
+                    .map(|prepared| (prepared.task, prepared.command.clone())),
+                timeout,
             )?;
             if answers.is_empty() {
-                patience = Duration::ZERO;
+                timeout = Duration::ZERO;
             }
-            responses.extend(wishes.iter().zip(ids).map(|(wish, id)| {
+            responses.extend(wishes.iter().zip(ids).map(|(prepared, id)| {
                 let (result, words) = match answers.remove(&id) {
                     Some(Ok(answer)) => (answer.compliance.as_str(), answer.words),
                     Some(Err(bad)) => ("unreadable", bad.to_string()),
                     None => (QUEUED, "no worker is running".to_owned()),
                 };
                 Response {
-                    subject: wish.subject.clone(),
+                    subject: prepared.subject.clone(),
                     result,
                     words,
                     request: id.to_string(),
@@ -270,15 +284,15 @@ pub fn tally(responses: &[Response]) -> BTreeMap<&'static str, u64> {
 
 /// A skip covers all versions up to the given one. Fails unless the versions in between are closed
 /// too, because they would silently become stale.
-fn skips_no_other(
+fn check_no_gaps(
     wishes: &[Wish],
     versions: &Versions<'_>,
     first: Option<First>,
 ) -> Result<(), DlqError> {
     let mut closed = BTreeMap::new();
-    for wish in wishes.iter().filter(|wish| wish.obstacle.is_none()) {
-        if let Some(Command::SkipVersions { key, to }) = &wish.then {
-            closed.insert((wish.task, key, to.0), &wish.subject);
+    for prepared in wishes.iter().filter(|prepared| prepared.obstacle.is_none()) {
+        if let Some(Command::SkipVersions { key, to }) = &prepared.then {
+            closed.insert((prepared.task, key, to.0), &prepared.subject);
         }
     }
     for ((task, key, version), case) in &closed {

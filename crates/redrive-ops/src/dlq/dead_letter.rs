@@ -87,38 +87,38 @@ impl Letter {
         system: Option<System>,
     ) -> Self {
         let Some(system) = system
-            .filter(|named| named.has_signed(&record))
+            .filter(|named| named.has_marker_header(&record))
             .or_else(|| System::of(&record))
             .or(system)
         else {
             return Self::outside(topic, partition, record);
         };
-        let account = system.read(&record);
+        let metadata = system.read(&record);
         let here = || Origin {
             topic: topic.clone(),
             partition,
             offset: record.offset,
         };
         let id = CaseId {
-            origin: account.origin.unwrap_or_else(here),
+            origin: metadata.origin.unwrap_or_else(here),
             number: 1,
         };
-        let mut all = headers::foreign(account.headers);
+        let mut all = headers::foreign(metadata.headers);
         all.extend(origin_headers(
             &id.origin,
-            account.origin_timestamp.unwrap_or(record.timestamp),
+            metadata.origin_timestamp.unwrap_or(record.timestamp),
         ));
         all.extend([
-            header(name::CLASS, account.class),
-            header(name::REASON, account.reason),
-            header(name::DETAIL, account.detail),
+            header(name::CLASS, metadata.class),
+            header(name::REASON, metadata.reason),
+            header(name::DETAIL, metadata.detail),
         ]);
         all.extend(
-            account
+            metadata
                 .attempts
                 .map(|attempts| header(name::ATTEMPT, attempts)),
         );
-        all.extend((!account.has_payload).then(|| header(name::PAYLOAD_REF, &id.origin)));
+        all.extend((!metadata.has_payload).then(|| header(name::PAYLOAD_REF, &id.origin)));
         all.push(header(name::CASE, id));
         Self::new(
             topic,

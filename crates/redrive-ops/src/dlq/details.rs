@@ -44,19 +44,24 @@ pub struct Moment {
 }
 
 impl Office {
-    pub fn dossier(&self, shelf: &Shelf, id: &str, sight: Sight) -> Result<Dossier, DlqError> {
+    pub fn dossier(
+        &self,
+        dlq_source: &Shelf,
+        id: &str,
+        redaction: Sight,
+    ) -> Result<Dossier, DlqError> {
         let terms = Terms {
             cases: vec![id.to_owned()],
             ..Terms::default()
         };
         let filter = self
-            .with_case_numbers(shelf, &terms)?
+            .with_case_numbers(dlq_source, &terms)?
             .read(&[], self.now())?;
-        let steps = self.history_of_named(shelf, &filter)?;
+        let steps = self.history_of_named(dlq_source, &filter)?;
         let mut letter = None;
         self.scan_in(
-            shelf,
-            self.shelved_by(shelf, &filter, &steps)?,
+            dlq_source,
+            self.candidate_ranges_with(dlq_source, &filter, &steps)?,
             &filter,
             |found| {
                 letter = Some(found);
@@ -96,7 +101,7 @@ impl Office {
         } else {
             self.no_versions()
         };
-        let line = letter.as_ref().map(|letter| self.line(letter, sight));
+        let line = letter.as_ref().map(|letter| self.line(letter, redaction));
         let applied = letter.as_ref().and_then(|letter| {
             versions
                 .key_of(letter)

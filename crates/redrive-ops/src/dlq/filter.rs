@@ -36,7 +36,7 @@ pub struct Terms {
     // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub group: Vec<String>,
-    /// With commas: permanent, transient, throttled, unknown, poison
+    /// Comma-separated classes: permanent, transient, throttled, unknown, poison
     #[arg(long)]
     pub class: Option<String>,
     /// Like exhausted or http-422. Also matches the last failure of a record that ran out of
@@ -56,20 +56,20 @@ pub struct Terms {
     /// TOPIC/PARTITION/FROM-TO without TO itself
     #[arg(long)]
     pub origin: Option<String>,
-    /// Written then or later: so long ago, like 2h, or a time like '2026-05-01 03:00' (UTC unless
+    /// Written at or after this time: an age like 2h, or a time like '2026-05-01 03:00' (UTC unless
     /// it has an offset)
     #[arg(long, value_name = "TIME")]
     pub since: Option<String>,
-    /// Written before then
+    /// Written before this time
     #[arg(long, value_name = "TIME")]
     pub until: Option<String>,
-    /// So many attempts: N, or FROM-TO with both; either may be left out
+    /// The number of attempts: N, or the inclusive range FROM-TO; either end is optional
     #[arg(long, value_name = "N", allow_hyphen_values = true)]
     pub attempts: Option<String>,
     /// A header with this value; may be repeated
     #[arg(long, value_name = "NAME=VALUE")]
     pub header: Vec<String>,
-    /// The detail holds this regular expression
+    /// The detail matches this regular expression
     #[arg(long, value_name = "REGEX")]
     pub detail_matches: Option<String>,
     /// The version of the record
@@ -78,14 +78,14 @@ pub struct Terms {
     /// The id of the schema of the value
     #[arg(long, value_name = "N")]
     pub schema_id: Option<u32>,
-    /// States, with commas: open, claimed, replaying, recovered, failed, compensated, duplicate,
+    /// Comma-separated states: open, claimed, replaying, recovered, failed, compensated, duplicate,
     /// stale, wont-fix, cancelled, evidence-lost; or awaiting, closed, any
     #[arg(long)]
     pub state: Option<String>,
     /// Claimed by this person
     #[arg(long, value_name = "WHO")]
     pub owner: Option<String>,
-    /// Taken by this replay, in whatever state
+    /// Sent by this replay, in any state
     #[arg(long, value_name = "ID")]
     pub replayed_by: Option<String>,
 }
@@ -162,8 +162,8 @@ impl Terms {
         words
     }
 
-    /// Parses the filter, resolving relative times against `now`. `usual` holds the default states.
-    pub fn read(&self, usual: &[State], now: Timestamp) -> Result<Filter, DlqError> {
+    /// Parses the filter, resolving relative times against `now`. `default_states` holds the default states.
+    pub fn read(&self, default_states: &[State], now: Timestamp) -> Result<Filter, DlqError> {
         let bad = |flag: &str, text: &str, wanted: &str| {
             DlqError::Input(format!("`--{flag}`: `{text}` is not {wanted}"))
         };
@@ -194,7 +194,7 @@ impl Terms {
             None if self.owner.is_some() => vec![State::Claimed],
             None if !self.cases.is_empty() || self.replayed_by.is_some() => State::ALL.to_vec(),
             None if groups.iter().any(|group| group.kind == Kind::State) => State::ALL.to_vec(),
-            None => usual.to_vec(),
+            None => default_states.to_vec(),
         };
         let key = |text: &String| match text.strip_prefix("base64:") {
             Some(coded) => STANDARD
@@ -251,7 +251,7 @@ impl Filter {
     ///
     /// The detail is masked before matching, or a pattern could reveal masked data.
     /// `is_decoded_key` is called if the wanted key differs from the record's bytes.
-    pub(super) fn takes_evidence(
+    pub(super) fn matches_record(
         &self,
         letter: &Letter,
         mask: &Mask,
@@ -286,7 +286,7 @@ impl Filter {
                     .last_failure()
                     .is_some_and(|last| last.eq_ignore_ascii_case(wanted))
         };
-        self.takes_place(&letter.id, record.timestamp)
+        self.matches_id_and_time(&letter.id, record.timestamp)
             && self
                 .classes
                 .as_ref()
@@ -332,7 +332,7 @@ impl Filter {
     }
 
     /// Whether the case id and the write time match.
-    pub(super) fn takes_place(&self, id: &CaseId, written: Timestamp) -> bool {
+    pub(super) fn matches_id_and_time(&self, id: &CaseId, written: Timestamp) -> bool {
         (self.cases.is_empty() || self.cases.contains(id))
             && self.since.is_none_or(|since| written >= since)
             && self.until.is_none_or(|until| written < until)
@@ -344,7 +344,7 @@ impl Filter {
 
     /// Whether the state, owner and replay of a case match. A case whose source record `is_lost`
     /// still matches as open or claimed.
-    pub(super) fn takes_case(&self, case: &Case, is_lost: bool) -> bool {
+    pub(super) fn matches_case(&self, case: &Case, is_lost: bool) -> bool {
         let shown = if is_lost {
             State::EvidenceLost
         } else {
@@ -366,7 +366,7 @@ impl Filter {
     }
 
     /// Whether any condition needs the dead letter record itself.
-    pub(super) fn needs_evidence(&self) -> bool {
+    pub(super) fn needs_record(&self) -> bool {
         let Terms {
             cases,
             group,

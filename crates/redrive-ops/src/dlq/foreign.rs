@@ -63,7 +63,7 @@ impl System {
         let signed_by = |name| {
             Self::ALL
                 .into_iter()
-                .find(|system| system.signs_with(name, record))
+                .find(|system| system.is_marker_header(name, record))
         };
         record
             .headers
@@ -73,11 +73,11 @@ impl System {
     }
 
     /// Whether any header of the record identifies this system.
-    pub(crate) fn has_signed(self, record: &Record) -> bool {
+    pub(crate) fn has_marker_header(self, record: &Record) -> bool {
         record
             .headers
             .iter()
-            .any(|header| self.signs_with(header.name.as_str(), record))
+            .any(|header| self.is_marker_header(header.name.as_str(), record))
     }
 
     /// Reads a record as a dead letter of this system, whether it is one or not.
@@ -93,14 +93,14 @@ impl System {
     }
 
     /// Whether this header identifies the record as a dead letter of this system.
-    fn signs_with(self, name: &str, record: &Record) -> bool {
+    fn is_marker_header(self, name: &str, record: &Record) -> bool {
         match self {
-            Self::Spring => spring::signs_with(name),
+            Self::Spring => spring::is_marker_header(name),
             Self::Connect => name.starts_with(apache::CONNECT),
             Self::Streams => name.starts_with(apache::STREAMS),
             Self::ShareGroup => name.starts_with(apache::SHARE_GROUP),
-            Self::Karafka => karafka::signs_with(name, record),
-            Self::Wolverine => wolverine::signs_with(name, record),
+            Self::Karafka => karafka::is_marker_header(name, record),
+            Self::Wolverine => wolverine::is_marker_header(name, record),
         }
     }
 

@@ -78,13 +78,13 @@ struct Counts {
 
 impl Office {
     /// Counts all dead letters that match.
-    pub fn groups(&self, shelf: &Shelf, filter: &Filter) -> Result<Groups, DlqError> {
+    pub fn groups(&self, dlq_source: &Shelf, filter: &Filter) -> Result<Groups, DlqError> {
         let mut counts = Counts::default();
-        self.scan(shelf, filter, |letter| {
+        self.scan(dlq_source, filter, |letter| {
             counts.add(&letter, &self.pipeline.policy.dead_letters.mask, filter.now);
             ControlFlow::Continue(())
         })?;
-        if matches!(shelf, Shelf::Own) && filter.states.contains(&State::EvidenceLost) {
+        if matches!(dlq_source, Shelf::Own) && filter.states.contains(&State::EvidenceLost) {
             for (_, id, case) in self.without_evidence(filter)? {
                 counts.add_to(Kind::State, State::EvidenceLost.as_str(), &id, case.opened);
                 counts.total += 1;

@@ -62,10 +62,10 @@ pub struct Imported {
 
 /// Assigns dead letters to tasks and detects duplicates.
 struct Sorter<'a> {
-    office: &'a Office,
+    client: &'a Office,
     tasks: NonZeroU32,
     versions: Versions<'a>,
-    dockets: BTreeMap<Partition, CaseIndex>,
+    indexes: BTreeMap<Partition, CaseIndex>,
     counts: Imported,
 }
 
@@ -89,12 +89,12 @@ impl Office {
         limit: Option<usize>,
     ) -> Result<Imported, DlqError> {
         let id = draw_id("import", self.now());
-        self.sort(source, |whence, task, letter| {
+        self.sort(source, |location, task, letter| {
             let Some(limit) = limit else { return Ok(()) };
             let (topic, _, record) = self.copy_to_import(&id, task, letter);
             fit::excess(&record, limit, &self.topology.kafka).map_or(Ok(()), |size| {
                 Err(DlqError::Input(format!(
-                    "{whence} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
+                    "{location} is too large: it takes at least {size} bytes, and `max.message.bytes` of `{topic}` is {limit}\n\
                      hint: leave it out, or raise that setting for the replay, retry and dead letter topics"
                 )))
             })
@@ -110,7 +110,7 @@ impl Office {
             return Err(self.refuse(action, "nothing matches"));
         }
         let id = draw_id("import", self.now());
-        let scribe = Scribe::transactional(
+        let producer = Scribe::transactional(
             &self.topology.kafka,
             &self.pipeline,
             self.transactional_id(&id),
@@ -120,17 +120,17 @@ impl Office {
             vec![self.audited(action, RequestStatus::Obeyed, id.as_str(), json!(preview))],
             0,
         );
-        let mut counts = self.sort(source, |whence, task, letter| {
+        let mut counts = self.sort(source, |location, task, letter| {
             let line = self.copy_to_import(&id, task, letter);
             let size = weight(&line.2);
             if size > limit.unwrap_or(SENT_ALONE_ABOVE) {
                 if !batch.is_empty() {
                     bytes = 0;
-                    scribe.write(std::mem::take(&mut batch))?;
+                    producer.write(std::mem::take(&mut batch))?;
                 }
-                let mut written = scribe.write(vec![line]);
+                let mut written = producer.write(vec![line]);
                 if let Err(DeskError::Topic { detail, .. }) = &mut written {
-                    *detail = format!("{whence} was not written: {detail}");
+                    *detail = format!("{location} was not written: {detail}");
                 }
                 return Ok(written?);
             }
@@ -138,17 +138,18 @@ impl Office {
             batch.push(line);
             if bytes >= BATCH_BYTES {
                 bytes = 0;
-                scribe.write(std::mem::take(&mut batch))?;
+                producer.write(std::mem::take(&mut batch))?;
             }
             Ok(())
         })?;
         if !batch.is_empty() {
-            scribe.write(batch)?;
+            producer.write(batch)?;
         }
-        let mut heard = (self.clocks)().mono;
-        while results.ended() < counts.sent && (self.clocks)().mono.since(heard) < PATIENCE {
-            if results.hear(Duration::from_millis(100))? {
-                heard = (self.clocks)().mono;
+        let mut last_progress = (self.clocks)().mono;
+        while results.ended() < counts.sent && (self.clocks)().mono.since(last_progress) < PATIENCE
+        {
+            if results.poll_receipts(Duration::from_millis(100))? {
+                last_progress = (self.clocks)().mono;
             }
         }
         counts.results = results
@@ -174,16 +175,16 @@ impl Office {
             .ok()
             .and_then(NonZeroU32::new)
             .unwrap_or(NonZeroU32::MIN);
-        let mut sorter = Sorter {
-            office: self,
+        let mut assigner = Sorter {
+            client: self,
             tasks,
             versions: self.versions()?,
-            dockets: BTreeMap::new(),
+            indexes: BTreeMap::new(),
             counts: Imported::default(),
         };
         self.steps(&cases, |task, step| {
-            sorter
-                .dockets
+            assigner
+                .indexes
                 .entry(task)
                 .or_default()
                 .set(&step.id, &step.case)
@@ -195,18 +196,18 @@ impl Office {
             |Letter {
                  place, id, case, ..
              }| {
-                sorter
-                    .dockets
+                assigner
+                    .indexes
                     .entry(place.partition)
                     .or_default()
                     .set(&id, &case);
                 ControlFlow::Continue(())
             },
         )?;
-        let mut take = |whence: &str, mut letter: Letter| {
-            let task = sorter.task_of(&mut letter);
-            sorter.versions.were_read()?;
-            task.map_or(Ok(()), |task| send(whence, task, letter))
+        let mut take = |location: &str, mut letter: Letter| {
+            let task = assigner.task_of(&mut letter);
+            assigner.versions.check_decoded()?;
+            task.map_or(Ok(()), |task| send(location, task, letter))
         };
         match source {
             Source::File(open) => {
@@ -217,9 +218,9 @@ impl Office {
                     take(&format!("line {number}"), letter)?;
                 }
             }
-            Source::Topic(shelf, filter) => {
+            Source::Topic(dlq_source, filter) => {
                 let mut failed = Ok(());
-                self.scan(shelf, filter, |letter| {
+                self.scan(dlq_source, filter, |letter| {
                     failed = take(&format!("record `{}`", letter.place), letter);
                     if failed.is_ok() {
                         ControlFlow::Continue(())
@@ -230,7 +231,7 @@ impl Office {
                 failed?;
             }
         }
-        Ok(sorter.counts)
+        Ok(assigner.counts)
     }
 
     fn copy_to_import(&self, id: &ReplayId, task: Partition, letter: Letter) -> Line<'_> {
@@ -294,13 +295,13 @@ impl Sorter<'_> {
     /// replaced by the next free one.
     fn task_of(&mut self, letter: &mut Letter) -> Option<Partition> {
         let task = self.place(letter);
-        let docket = self.dockets.entry(task).or_default();
+        let index = self.indexes.entry(task).or_default();
         let why = if letter.case.state.is_finished() {
             Some("finished")
         } else if letter.record.unnamed_headers > 0 {
             Some("bad-header-name")
         } else {
-            docket
+            index
                 .has_record(&letter.id, letter.case.born)
                 .then_some("there-already")
         };
@@ -313,8 +314,8 @@ impl Sorter<'_> {
             .id
             .number
             .min(HIGHEST_NUMBER)
-            .max(docket.highest(&letter.id.origin).saturating_add(1));
-        docket.set(&letter.id, &letter.case);
+            .max(index.highest(&letter.id.origin).saturating_add(1));
+        index.set(&letter.id, &letter.case);
         self.counts.sent += 1;
         Some(task)
     }
@@ -329,7 +330,7 @@ impl Sorter<'_> {
             .key
             .as_ref()
             .and_then(|key| Partitioner::Java.place(key, self.tasks));
-        let likely = if origin.topic == self.office.pipeline.source && kept == origin.partition {
+        let likely = if origin.topic == self.client.pipeline.source && kept == origin.partition {
             kept
         } else {
             by_key.unwrap_or(kept)

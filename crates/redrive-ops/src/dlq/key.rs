@@ -5,10 +5,10 @@ use crate::dlq::dead_letter::Letter;
 use crate::dlq::filter::Filter;
 
 impl Office {
-    /// [`Filter::takes_evidence`] with this pipeline's mask and key schemas.
-    pub(super) fn takes_evidence(&self, filter: &Filter, letter: &Letter) -> bool {
+    /// [`Filter::matches_record`] with this pipeline's mask and key schemas.
+    pub(super) fn matches_record(&self, filter: &Filter, letter: &Letter) -> bool {
         let mask = &self.pipeline.policy.dead_letters.mask;
-        filter.takes_evidence(letter, mask, |typed| self.has_decoded_key(letter, typed))
+        filter.matches_record(letter, mask, |typed| self.has_decoded_key(letter, typed))
     }
 
     /// A key whose schema cannot be fetched does not match, and the result gets a warning.

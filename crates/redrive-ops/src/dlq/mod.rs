@@ -110,7 +110,7 @@ impl Office {
 
 impl fmt::Debug for Office {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Office")
+        f.debug_struct("DlqClient")
             .field("pipeline", &self.pipeline.name)
             .finish_non_exhaustive()
     }

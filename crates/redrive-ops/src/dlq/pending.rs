@@ -43,7 +43,7 @@ impl Office {
         let named = |name: &String| {
             Origin::read(name).ok_or_else(|| {
                 DlqError::Input(format!(
-                    "`{name}` is no waiting record, like `retry.10m/3/17`"
+                    "`{name}` is not the name of a pending record, like `retry.10m/3/17`"
                 ))
             })
         };
@@ -99,7 +99,7 @@ impl Office {
                 });
                 if !is_gone
                     && (names.is_empty() || named(task).any(|named| named == offset))
-                    && self.takes_evidence(filter, &letter)
+                    && self.matches_record(filter, &letter)
                 {
                     let due = letter
                         .parsed(&name::DUE)

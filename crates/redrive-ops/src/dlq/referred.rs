@@ -10,15 +10,15 @@ use redrive_core::position::{Offset, Origin, Partition, TopicName};
 /// Caches the log start offsets of source topics. Each is fetched once and lazily, because the
 /// caller may lack the ACLs.
 pub(super) struct Referred<'a> {
-    office: &'a Office,
+    client: &'a Office,
     /// `None` if the fetch failed.
     starts: BTreeMap<TopicName, Option<BTreeMap<Partition, Offset>>>,
 }
 
 impl<'a> Referred<'a> {
-    pub(super) const fn new(office: &'a Office) -> Self {
+    pub(super) const fn new(client: &'a Office) -> Self {
         Self {
-            office,
+            client,
             starts: BTreeMap::new(),
         }
     }
@@ -36,7 +36,7 @@ impl<'a> Referred<'a> {
         } = &letter.id.origin;
         if !self.starts.contains_key(topic) {
             let (logs, starts) = (
-                &self.office.logs,
+                &self.client.logs,
                 self.starts.entry(topic.clone()).or_default(),
             );
             let ranges = if logs.partitions(topic)?.is_some() {

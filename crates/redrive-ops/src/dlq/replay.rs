@@ -66,10 +66,10 @@ pub enum Kind {
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
 #[command(next_help_heading = "Replay")]
 pub struct Options {
-    /// All of them: needed where there is no filter
+    /// Select all records; required if there is no filter
     #[arg(long)]
     pub(crate) all: bool,
-    /// The results that make it a success, like recovered=1200,stale=3; also failed, duplicate,
+    /// The results expected for success, like recovered=1200,stale=3; also failed, duplicate,
     /// dropped
     #[arg(long, value_name = "RESULT=N")]
     pub expect: Option<String>,
@@ -77,26 +77,26 @@ pub struct Options {
     /// they are handled
     #[arg(long)]
     pub(crate) rate: Option<String>,
-    /// So many go first; the rest only once those have ended, and none of them has failed
+    /// Send N records first, and the rest only after all of them finish without failure
     #[arg(long, value_name = "N")]
     pub(crate) canary: Option<u64>,
-    /// Stop once so many are dead letters again
+    /// Stop after N records become dead letters again
     #[arg(long, value_name = "N")]
     pub(crate) stop_after_failures: Option<u64>,
-    /// Stop once so many of the last 100 results are failures, like 2%
+    /// Stop when this share of the last 100 results are failures, like 2%
     #[arg(long, value_name = "PERCENT")]
     pub(crate) stop_at_failure_rate: Option<String>,
     /// Only the oldest N
     #[arg(long, value_name = "N")]
     pub(crate) limit: Option<u64>,
-    /// The most that are under way, and so are sent after a threshold is reached. Default: 100 with
+    /// The maximum number of records in flight, which still run after a threshold is reached. Default: 100 with
     /// a threshold, else 2000
     #[arg(long, value_name = "N")]
     pub(crate) batch: Option<u64>,
-    /// Let them wait in this tier first, like retry.5s
+    /// Delay the records in this retry tier first, like retry.5s
     #[arg(long, value_name = "TIER")]
     pub(crate) to: Option<String>,
-    /// It was checked by hand that the work of those of class `unknown` was not done
+    /// Confirm that you checked that records of class `unknown` were not processed
     #[arg(long)]
     pub(crate) verified: bool,
     /// Also send cases whose history was lost with the cases topic, although they may already be
@@ -105,7 +105,7 @@ pub struct Options {
     // The last release rejects a stored job with an unknown field.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub(crate) ignore_lost_history: bool,
-    /// Call the handler even where their version, or a newer one, is applied. Needs
+    /// Call the handler even if the record's version, or a newer one, is applied. Needs
     /// --yes=force-version
     #[arg(long)]
     pub force_version: bool,
@@ -181,7 +181,7 @@ impl Options {
                 bad(
                     "stop-at-failure-rate",
                     text,
-                    "a part above 0% and up to 100%",
+                    "a percentage above 0% and up to 100%",
                 )
             })
         };
@@ -233,7 +233,10 @@ impl Office {
 }
 
 /// Generates an id from the kind and the time, like `replay-20260501-0312-9f3c`.
-#[expect(clippy::expect_used, reason = "a word, digits and hyphens")]
+#[expect(
+    clippy::expect_used,
+    reason = "the id consists of a word, digits and hyphens"
+)]
 pub fn draw_id(what: &'static str, now: Timestamp) -> ReplayId {
     let digits: Vec<char> = now
         .to_rfc3339()

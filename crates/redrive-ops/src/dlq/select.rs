@@ -55,7 +55,7 @@ pub struct Cursor(Timestamp, Offset, Partition);
 #[derive(Debug, Default)]
 struct Changed {
     /// The cases that changed after they were opened.
-    dockets: BTreeMap<Partition, CaseIndex>,
+    indexes: BTreeMap<Partition, CaseIndex>,
     /// The time of the oldest first step. The first step of an older dead letter is missing.
     oldest: BTreeMap<Partition, Timestamp>,
 }
@@ -64,16 +64,21 @@ impl Office {
     /// Calls `each` for every matching dead letter, in offset order within a task.
     pub fn scan(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         filter: &Filter,
         each: impl FnMut(Letter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
-        self.scan_in(shelf, self.shelved(shelf, filter)?, filter, each)
+        self.scan_in(
+            dlq_source,
+            self.candidate_ranges(dlq_source, filter)?,
+            filter,
+            each,
+        )
     }
 
     /// The same terms with full case ids: a source record like `orders/3/17` stands for its only
     /// case.
-    pub fn with_case_numbers(&self, shelf: &Shelf, terms: &Terms) -> Result<Terms, DlqError> {
+    pub fn with_case_numbers(&self, dlq_source: &Shelf, terms: &Terms) -> Result<Terms, DlqError> {
         let first = |text: &String| {
             Some(CaseId {
                 origin: Origin::read(text)?,
@@ -81,7 +86,7 @@ impl Office {
             })
         };
         let short: Vec<CaseId> = terms.cases.iter().filter_map(first).collect();
-        let is_needed = !short.is_empty() && matches!(shelf, Shelf::Own);
+        let is_needed = !short.is_empty() && matches!(dlq_source, Shelf::Own);
         let steps = if is_needed {
             self.history(&short.iter().collect())?
         } else {
@@ -119,13 +124,13 @@ impl Office {
     /// The newest `rows` dead letters that match, of those that are listed `after` a cursor.
     pub fn newest(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         filter: &Filter,
         rows: usize,
         after: Option<Cursor>,
     ) -> Result<Page, DlqError> {
-        let mut left = self.shelved(shelf, filter)?;
-        let (mut changed, mut cases_left) = (Changed::default(), self.case_ranges(shelf)?);
+        let mut left = self.candidate_ranges(dlq_source, filter)?;
+        let (mut changed, mut cases_left) = (Changed::default(), self.case_ranges(dlq_source)?);
         let (mut page, mut reached, mut referred) =
             (Page::default(), BTreeMap::new(), Referred::new(self));
         let mut step = u64::try_from(rows)
@@ -156,14 +161,14 @@ impl Office {
                 .map(|range| split_tail(range, most))
                 .collect();
             let (mut found, mut oldest) = (Vec::new(), BTreeMap::new());
-            self.letters(shelf, &tails, |letter| {
+            self.letters(dlq_source, &tails, |letter| {
                 let (task, at) = (letter.place.partition, letter.record.timestamp);
                 reached
                     .entry(task)
                     .and_modify(|known| *known = at.min(*known))
                     .or_insert(at);
                 if after.is_none_or(|after| Cursor::of(&letter) < after)
-                    && self.takes_evidence(filter, &letter)
+                    && self.matches_record(filter, &letter)
                 {
                     oldest
                         .entry(task)
@@ -174,11 +179,9 @@ impl Office {
                 ControlFlow::Continue(())
             })?;
             self.read_back(&mut changed, &mut cases_left, &oldest)?;
-            page.letters.extend(
-                found.into_iter().filter_map(|letter| {
-                    self.judged(shelf, &changed, letter, filter, &mut referred)
-                }),
-            );
+            page.letters.extend(found.into_iter().filter_map(|letter| {
+                self.with_matching_case(dlq_source, &changed, letter, filter, &mut referred)
+            }));
             page.letters
                 .sort_by_key(|letter| Reverse(Cursor::of(letter)));
             page.more += u64::try_from(page.letters.len().saturating_sub(rows)).unwrap_or(0);
@@ -196,14 +199,14 @@ impl Office {
         let mut ranges = self.logs.ranges(&self.pipeline.dead_letter.name)?;
         let mut lost = Vec::new();
         // A partition that still has its very first record has lost none.
-        ranges.retain(|range| range.from > Offset(0) && !filter.needs_evidence());
+        ranges.retain(|range| range.from > Offset(0) && !filter.needs_record());
         let cases = if ranges.is_empty() {
             Vec::new()
         } else {
             self.case_ranges(&Shelf::Own)?
         };
         for range in &ranges {
-            let (task, mut first, mut docket) = (range.partition, None, CaseIndex::default());
+            let (task, mut first, mut index) = (range.partition, None, CaseIndex::default());
             self.logs.read(std::slice::from_ref(range), |_, record| {
                 first = Some(record.timestamp);
                 ControlFlow::Break(())
@@ -216,14 +219,14 @@ impl Office {
                     .as_slice(),
                 |_, step| {
                     if step.case.opened < first.unwrap_or(asked) {
-                        docket.set(&step.id, &step.case);
+                        index.set(&step.id, &step.case);
                     }
                 },
             )?;
-            let meant = docket.cases().filter(|(id, case)| {
-                case.state.awaits_person() && filter.takes_place(id, case.opened)
+            let matching = index.cases().filter(|(id, case)| {
+                case.state.awaits_person() && filter.matches_id_and_time(id, case.opened)
             });
-            lost.extend(meant.map(|(id, case)| (task, id, case)));
+            lost.extend(matching.map(|(id, case)| (task, id, case)));
         }
         Ok(lost)
     }
@@ -231,13 +234,13 @@ impl Office {
     /// As [`Self::scan`], in these ranges.
     pub(super) fn scan_in(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         mut ranges: Vec<OffsetRange>,
         filter: &Filter,
         mut each: impl FnMut(Letter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         ranges.retain(|range| length(range) > 0);
-        let mut cases = self.case_ranges(shelf)?;
+        let mut cases = self.case_ranges(dlq_source)?;
         if let Some(since) = filter.since {
             cases = self.logs.since(cases, |_| since)?;
         }
@@ -263,10 +266,12 @@ impl Office {
                 .filter_map(|range| cases.get(&range.partition).cloned())
                 .collect();
             self.steps(&of_them, |task, step| changed.take(task, &step))?;
-            self.letters(shelf, together, |letter| {
+            self.letters(dlq_source, together, |letter| {
                 if let Some(letter) = self
-                    .takes_evidence(filter, &letter)
-                    .then(|| self.judged(shelf, &changed, letter, filter, &mut referred))
+                    .matches_record(filter, &letter)
+                    .then(|| {
+                        self.with_matching_case(dlq_source, &changed, letter, filter, &mut referred)
+                    })
                     .flatten()
                 {
                     flow = each(letter);
@@ -279,34 +284,38 @@ impl Office {
     }
 
     /// The offset ranges that can contain matching dead letters.
-    pub(super) fn shelved(
+    pub(super) fn candidate_ranges(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         filter: &Filter,
     ) -> Result<Vec<OffsetRange>, DlqError> {
-        self.shelved_by(shelf, filter, &self.history_of_named(shelf, filter)?)
+        self.candidate_ranges_with(
+            dlq_source,
+            filter,
+            &self.history_of_named(dlq_source, filter)?,
+        )
     }
 
     /// The [history](Self::history) of the cases that a filter names.
     pub(super) fn history_of_named(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         filter: &Filter,
     ) -> Result<Vec<(Partition, Step)>, DlqError> {
-        if filter.cases.is_empty() || !matches!(shelf, Shelf::Own) {
+        if filter.cases.is_empty() || !matches!(dlq_source, Shelf::Own) {
             return Ok(Vec::new());
         }
         self.history(&filter.cases.iter().collect())
     }
 
-    /// Like [`Self::shelved`], for callers that have already read the history.
-    pub(super) fn shelved_by(
+    /// Like [`Self::candidate_ranges`], for callers that have already read the history.
+    pub(super) fn candidate_ranges_with(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         filter: &Filter,
         history: &[(Partition, Step)],
     ) -> Result<Vec<OffsetRange>, DlqError> {
-        let topic = match shelf {
+        let topic = match dlq_source {
             Shelf::Own => &self.pipeline.dead_letter.name,
             Shelf::Foreign(topic, _) => topic,
         };
@@ -385,8 +394,8 @@ impl Office {
     }
 
     /// Fetch these after the dead letter ranges, so that they cover the case of every dead letter.
-    pub(super) fn case_ranges(&self, shelf: &Shelf) -> Result<Vec<OffsetRange>, DlqError> {
-        Ok(if matches!(shelf, Shelf::Own) {
+    pub(super) fn case_ranges(&self, dlq_source: &Shelf) -> Result<Vec<OffsetRange>, DlqError> {
+        Ok(if matches!(dlq_source, Shelf::Own) {
             self.logs.ranges(&self.pipeline.cases.name)?
         } else {
             Vec::new()
@@ -395,12 +404,12 @@ impl Office {
 
     fn letters(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         ranges: &[OffsetRange],
         mut each: impl FnMut(Letter) -> ControlFlow<()>,
     ) -> Result<(), DlqError> {
         Ok(self.logs.read(ranges, |partition, record| {
-            each(match shelf {
+            each(match dlq_source {
                 Shelf::Own => Letter::new(&self.pipeline.dead_letter.name, partition, record),
                 Shelf::Foreign(topic, system) => Letter::foreign(topic, partition, record, *system),
             })
@@ -434,9 +443,9 @@ impl Office {
     }
 
     /// Attaches the case to a dead letter. `None` if the case does not match the filter.
-    fn judged(
+    fn with_matching_case(
         &self,
-        shelf: &Shelf,
+        dlq_source: &Shelf,
         changed: &Changed,
         mut letter: Letter,
         filter: &Filter,
@@ -444,9 +453,9 @@ impl Office {
     ) -> Option<Letter> {
         let (task, written) = (letter.place.partition, letter.record.timestamp);
         if let Some(case) = changed
-            .dockets
+            .indexes
             .get(&task)
-            .and_then(|docket| docket.case(&letter.id))
+            .and_then(|index| index.case(&letter.id))
         {
             letter.case = Case {
                 opened: letter.case.opened,
@@ -457,10 +466,10 @@ impl Office {
         // A caller without access to the source topic can still list dead letters.
         letter.is_lost =
             letter.case.state.awaits_person() && referred.is_gone(&letter).unwrap_or(false);
-        if !filter.takes_case(&letter.case, letter.is_lost) {
+        if !filter.matches_case(&letter.case, letter.is_lost) {
             return None;
         }
-        letter.is_history_lost = matches!(shelf, Shelf::Own)
+        letter.is_history_lost = matches!(dlq_source, Shelf::Own)
             && letter.case.state.awaits_person()
             && match changed.oldest.get(&task) {
                 Some(oldest) => written < *oldest,
@@ -524,12 +533,12 @@ impl Changed {
                 .or_insert(case.opened);
         }
         if case.version > 1 || case.state != State::Open {
-            let docket = self.dockets.entry(task).or_default();
-            if docket
+            let index = self.indexes.entry(task).or_default();
+            if index
                 .case(id)
                 .is_none_or(|known| known.version < case.version)
             {
-                docket.set(id, case);
+                index.set(id, case);
             }
         }
     }

@@ -28,7 +28,7 @@ impl Office {
             .iter()
             .chain(pipeline.outputs.values())
             .map(|topic| (topic, Stop::Output));
-        let stops = tiers
+        let topics = tiers
             .chain(
                 pipeline
                     .policy
@@ -49,7 +49,7 @@ impl Office {
                     .map(|topic| (topic, Stop::Stale)),
             );
         let (mut moments, mut cases, mut origins) = (Vec::new(), BTreeSet::new(), BTreeSet::new());
-        for (topic, stop) in stops {
+        for (topic, role) in topics {
             self.each_record(topic, since, |partition, record| {
                 let is_it = |header: &Header| {
                     let id = || str::from_utf8(header.value.as_deref()?).ok();
@@ -57,12 +57,12 @@ impl Office {
                         && id().is_some_and(|id| unique_id::is_named_by(id, event_id))
                 };
                 if record.headers.iter().any(is_it)
-                    && (stop != Stop::Held || record.key.as_deref().is_some_and(is_held_key))
+                    && (role != Stop::Held || record.key.as_deref().is_some_and(is_held_key))
                 {
                     let letter = Letter::new(topic, partition, record);
-                    moments.push(moment(&letter, stop.in_words(&letter)));
-                    origins.extend((stop != Stop::Output).then(|| letter.id.origin.clone()));
-                    cases.extend((stop == Stop::Dead).then_some(letter.id));
+                    moments.push(moment(&letter, role.describe(&letter)));
+                    origins.extend((role != Stop::Output).then(|| letter.id.origin.clone()));
+                    cases.extend((role == Stop::Dead).then_some(letter.id));
                 }
             })?;
         }
@@ -117,7 +117,7 @@ impl Office {
                 .into_iter()
                 .for_each(|record| look(partition, record));
         }
-        versions.were_read().map(|()| moments)
+        versions.check_decoded().map(|()| moments)
     }
 
     fn each_record(
@@ -149,7 +149,7 @@ enum Stop {
 }
 
 impl Stop {
-    fn in_words(self, letter: &Letter) -> String {
+    fn describe(self, letter: &Letter) -> String {
         let attempt = letter
             .parsed::<u32>(&name::ATTEMPT)
             .filter(|attempt| *attempt > 0);

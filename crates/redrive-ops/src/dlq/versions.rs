@@ -27,7 +27,7 @@ pub(super) struct Versions<'a> {
     pipeline: &'a Pipeline,
     codec: Codec,
     /// The schema registry's error, if it kept a needed value from being decoded.
-    away: Option<String>,
+    registry_error: Option<String>,
     tasks: BTreeMap<Partition, Keys>,
     hasher: KeyHasher,
 }
@@ -60,7 +60,7 @@ impl Office {
         Versions {
             pipeline,
             codec: self.codec().clone(),
-            away: None,
+            registry_error: None,
             tasks: BTreeMap::new(),
             hasher: KeyHasher::new(random()),
         }
@@ -69,10 +69,10 @@ impl Office {
 
 impl Versions<'_> {
     /// Fails if keys, versions or ids may be wrong because the schema registry was unavailable.
-    pub(super) fn were_read(&self) -> Result<(), DlqError> {
-        self.away.as_ref().map_or(Ok(()), |detail| {
+    pub(super) fn check_decoded(&self) -> Result<(), DlqError> {
+        self.registry_error.as_ref().map_or(Ok(()), |detail| {
             Err(DlqError::Refused(format!(
-                "values must be read for this, and {detail}\nhint: try again when it answers"
+                "this requires decoding values, but {detail}\nhint: try again when the schema registry is available"
             )))
         })
     }
@@ -96,13 +96,13 @@ impl Versions<'_> {
     fn envelope(&mut self, letter: &Letter, read_as: Option<Lane>) -> Envelope {
         let (policy, mut records) = (&self.pipeline.policy, [letter.record.clone()]);
         let mut awaited = Awaited::one_try();
-        if let Some(lane) = read_as.filter(|_| self.away.is_none())
+        if let Some(lane) = read_as.filter(|_| self.registry_error.is_none())
             && self.codec.decode(lane, &mut records, &mut awaited) == 0
         {
-            self.away = Some(
+            self.registry_error = Some(
                 awaited
                     .hindrance()
-                    .unwrap_or_else(|| "the registry has only just come back".to_owned()),
+                    .unwrap_or_else(|| "the schema registry has only just recovered".to_owned()),
             );
         }
         let [mut record] = records;
@@ -147,7 +147,7 @@ impl Versions<'_> {
 
     /// Predicts the guard's verdict. `None` means that the record passes; if it is admitted, its
     /// version then counts as applied.
-    pub(super) fn foresee(
+    pub(super) fn predict(
         &mut self,
         task: Partition,
         (key, version): (&[u8], Version),

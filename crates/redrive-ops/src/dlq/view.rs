@@ -90,16 +90,16 @@ pub struct Line {
 
 impl Office {
     /// Renders a dead letter at a redaction level.
-    pub fn line(&self, letter: &Letter, sight: Sight) -> Line {
+    pub fn line(&self, letter: &Letter, redaction: Sight) -> Line {
         let mask = &self.pipeline.policy.dead_letters.mask;
         // Masked fields of the value are scrubbed from all other fields, so a mask needs the value.
-        let is_needed = sight != Sight::Hidden || !mask.is_empty();
+        let is_needed = redaction != Sight::Hidden || !mask.is_empty();
         let rendered = if is_needed {
             self.codec().render(&letter.record)
         } else {
             self.codec().render_key(&letter.record)
         };
-        Line::of(letter, &rendered, mask, sight, self.now())
+        Line::of(letter, &rendered, mask, redaction, self.now())
     }
 
     /// The matching cases whose dead letters are deleted, newest first. Empty unless the filter
@@ -124,7 +124,13 @@ impl Office {
 }
 
 impl Line {
-    fn of(letter: &Letter, rendered: &Rendered, mask: &Mask, sight: Sight, now: Timestamp) -> Self {
+    fn of(
+        letter: &Letter,
+        rendered: &Rendered,
+        mask: &Mask,
+        redaction: Sight,
+        now: Timestamp,
+    ) -> Self {
         let (
             Letter {
                 id,
@@ -135,7 +141,11 @@ impl Line {
             },
             none,
         ) = (letter, Mask::default());
-        let mask = if sight == Sight::Plain { &none } else { mask };
+        let mask = if redaction == Sight::Plain {
+            &none
+        } else {
+            mask
+        };
         let Rendered {
             key: key_json,
             value: json,
@@ -145,7 +155,7 @@ impl Line {
         // Without decoding, the masked fields are unknown, and the key or the ids may repeat them.
         let is_blind = why_not.is_some() && !mask.is_empty();
         let hides_key = is_blind || key_json.as_deref().is_some_and(|key| secrets.are_in(key));
-        let decoded = |json: &Option<Bytes>| json.clone().filter(|_| sight != Sight::Hidden);
+        let decoded = |json: &Option<Bytes>| json.clone().filter(|_| redaction != Sight::Hidden);
         let has_masked_fields = is_blind
             || json.as_deref().is_some_and(|json| {
                 !mask.pointers.is_empty() || mask.value(json, &secrets).as_deref() != Some(json)
@@ -162,7 +172,7 @@ impl Line {
         };
         let detail = secrets.scrub_cut(letter.text(&name::DETAIL).unwrap_or_default().to_owned());
         let header = |Header { name, value }: &Header| {
-            let shown = value.as_deref().map(|value| match sight {
+            let shown = value.as_deref().map(|value| match redaction {
                 _ if mask.hides(name.as_str()) => Shown::Masked {
                     masked: MASKED.to_owned(),
                 },
@@ -179,7 +189,7 @@ impl Line {
             });
             (name.as_str().to_owned(), shown)
         };
-        let value = |value: &[u8]| match (sight != Sight::Hidden)
+        let value = |value: &[u8]| match (redaction != Sight::Hidden)
             .then(|| mask.value(value, &secrets))
             .flatten()
         {
@@ -222,10 +232,10 @@ impl Line {
             }),
             decoded_key: key_json
                 .as_ref()
-                .filter(|_| !is_blind && (sight != Sight::Hidden || !hides_key))
+                .filter(|_| !is_blind && (redaction != Sight::Hidden || !hides_key))
                 .map(|key| Shown::scrubbed(key, &secrets)),
             decoded_value: decoded(json).as_deref().map(value),
-            not_decoded: why_not.clone().filter(|_| sight != Sight::Hidden),
+            not_decoded: why_not.clone().filter(|_| redaction != Sight::Hidden),
             // The encoded bytes may happen to be JSON with nothing at the masked paths.
             value: record.value.as_deref().map(|bytes| {
                 if has_masked_fields {
@@ -276,7 +286,7 @@ impl Line {
             bytes(self.value)?,
             headers,
         );
-        let place = Origin::read(&self.place).ok_or("it names no `place`")?;
+        let place = Origin::read(&self.place).ok_or("`place` is missing or invalid")?;
         let mut letter = Letter::new(
             &place.topic,
             place.partition,
@@ -285,7 +295,10 @@ impl Line {
                 ..record
             },
         );
-        letter.case.state = self.state.parse().map_err(|_| "it names no `state`")?;
+        letter.case.state = self
+            .state
+            .parse()
+            .map_err(|_| "`state` is missing or invalid")?;
         Ok(letter)
     }
 }
@@ -360,7 +373,7 @@ impl Shown {
             Self::Binary { b64 } => STANDARD
                 .decode(b64)
                 .map(Bytes::from)
-                .map_err(|_| "a `b64` is no base64"),
+                .map_err(|_| "a `b64` field is not valid base64"),
             Self::Hidden { .. } => Err("its values are hidden\nhint: export it with --show-values"),
             Self::Masked { .. } => Err("a part of it is masked\nhint: export it with --unmask"),
         }

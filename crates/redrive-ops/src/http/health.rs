@@ -55,7 +55,7 @@ pub struct WorkerHealth {
 impl Health {
     /// Tracks the workers with these display names, like `payments/0`. Their startup begins `now`.
     pub fn new(workers: impl IntoIterator<Item = String>, now: Monotonic) -> Self {
-        let notes = |name| Notes {
+        let state = |name| Notes {
             name,
             begun: AtomicBool::new(false),
             beat: AtomicU64::new(millis(now)),
@@ -71,7 +71,7 @@ impl Health {
             restores: Mutex::new(BTreeMap::new()),
         };
         Self(Arc::new(Shared {
-            workers: workers.into_iter().map(notes).collect(),
+            workers: workers.into_iter().map(state).collect(),
             fatal: OnceLock::new(),
         }))
     }
@@ -96,8 +96,8 @@ impl Health {
             .0
             .workers
             .iter()
-            .filter(|notes| notes.awaits_start_offsets.load(Ordering::Relaxed));
-        waiting.map(|notes| notes.name.as_str())
+            .filter(|state| state.awaits_start_offsets.load(Ordering::Relaxed));
+        waiting.map(|state| state.name.as_str())
     }
 
     /// A copy of the current state.
@@ -117,75 +117,75 @@ const OUTSIDE: u8 = 2;
 impl WorkerHealth {
     /// Records that a loop iteration finished.
     pub fn beat(&self, now: Monotonic) {
-        self.note(|notes| {
-            notes.beat.store(millis(now), Ordering::Relaxed);
-            notes.begun.store(true, Ordering::Release);
+        self.note(|state| {
+            state.beat.store(millis(now), Ordering::Relaxed);
+            state.begun.store(true, Ordering::Release);
         });
     }
 
     /// Records that startup is still waiting for the brokers.
     pub fn starting(&self, now: Monotonic) {
-        self.note(|notes| notes.beat.store(millis(now), Ordering::Relaxed));
+        self.note(|state| state.beat.store(millis(now), Ordering::Relaxed));
     }
 
     /// Both producers are initialised.
     pub fn producers_ready(&self) {
-        self.note(|notes| notes.producers.store(true, Ordering::Relaxed));
+        self.note(|state| state.producers.store(true, Ordering::Relaxed));
     }
 
     /// The worker is not ready until [`Self::start_offsets_committed`]. To be called before it
     /// joins its group.
     pub fn await_start_offsets(&self) {
-        self.note(|notes| notes.awaits_start_offsets.store(true, Ordering::Relaxed));
+        self.note(|state| state.awaits_start_offsets.store(true, Ordering::Relaxed));
     }
 
     /// The group has an offset for every source partition.
     pub fn start_offsets_committed(&self) {
-        self.note(|notes| notes.awaits_start_offsets.store(false, Ordering::Relaxed));
+        self.note(|state| state.awaits_start_offsets.store(false, Ordering::Relaxed));
     }
 
     /// Records an assignment with this total number of tasks, which may be zero.
     pub fn assigned(&self, tasks: usize) {
-        self.note(|notes| {
-            notes.tasks.store(tasks, Ordering::Relaxed);
-            notes.membership.store(MEMBER, Ordering::Release);
+        self.note(|state| {
+            state.tasks.store(tasks, Ordering::Relaxed);
+            state.membership.store(MEMBER, Ordering::Release);
         });
     }
 
     /// The worker is outside the group until it is assigned again: it lost its tasks, or it is
     /// leaving.
     pub fn outside(&self, now: Monotonic) {
-        self.note(|notes| {
-            notes.tasks.store(0, Ordering::Relaxed);
-            notes.outside_since.store(millis(now), Ordering::Relaxed);
-            notes.membership.store(OUTSIDE, Ordering::Release);
+        self.note(|state| {
+            state.tasks.store(0, Ordering::Relaxed);
+            state.outside_since.store(millis(now), Ordering::Relaxed);
+            state.membership.store(OUTSIDE, Ordering::Release);
         });
     }
 
     /// Records that some or all tasks of the worker are blocked.
     pub fn blocked(&self, by: BlockedBy) {
-        self.note(|notes| {
-            notes.blocked.fetch_or(bit(by), Ordering::Relaxed);
+        self.note(|state| {
+            state.blocked.fetch_or(bit(by), Ordering::Relaxed);
         });
     }
 
     /// Clears a cause set by [`Self::blocked`].
     pub fn unblocked(&self, by: BlockedBy) {
-        self.note(|notes| {
-            notes.blocked.fetch_and(!bit(by), Ordering::Relaxed);
+        self.note(|state| {
+            state.blocked.fetch_and(!bit(by), Ordering::Relaxed);
         });
     }
 
     /// Records how long the worker waits for its group member name. Use it with
     /// [`BlockedBy::MemberName`].
     pub fn waits_for_name(&self, until: Monotonic) {
-        self.note(|notes| notes.name_until.store(millis(until), Ordering::Relaxed));
+        self.note(|state| state.name_until.store(millis(until), Ordering::Relaxed));
     }
 
     /// Records the transaction in progress, if any.
     pub fn transacting(&self, at: Option<Transacting>) {
-        self.note(|notes| {
-            *notes
+        self.note(|state| {
+            *state
                 .transacting
                 .lock()
                 .unwrap_or_else(PoisonError::into_inner) = at
@@ -194,25 +194,25 @@ impl WorkerHealth {
 
     /// Records that a task waits for an operator to run this command.
     pub fn asks(&self, task: Partition, command: String) {
-        self.note(|notes| drop(notes.asks().insert(task, command)));
+        self.note(|state| drop(state.asks().insert(task, command)));
     }
 
     /// Clears the command of a task that resumed or was revoked.
     pub fn asks_nothing(&self, task: Partition) {
-        self.note(|notes| drop(notes.asks().remove(&task)));
+        self.note(|state| drop(state.asks().remove(&task)));
     }
 
     /// Records the restore progress of a task: the next offset and the end offset.
     pub fn restores(&self, task: Partition, progress: (Offset, Offset)) {
-        self.note(|notes| {
-            notes.restores().insert(task, progress);
+        self.note(|state| {
+            state.restores().insert(task, progress);
         });
     }
 
     /// Clears the progress of a task that was restored or revoked.
     pub fn restored(&self, task: Partition) {
-        self.note(|notes| {
-            notes.restores().remove(&task);
+        self.note(|state| {
+            state.restores().remove(&task);
         });
     }
 
@@ -221,13 +221,13 @@ impl WorkerHealth {
         self.shared
             .workers
             .get(self.index)
-            .map(|notes| (notes.blocked(), notes.asks().clone()))
+            .map(|state| (state.blocked(), state.asks().clone()))
             .unwrap_or_default()
     }
 
     fn note(&self, write: impl FnOnce(&Notes)) {
-        if let Some(notes) = self.shared.workers.get(self.index) {
-            write(notes);
+        if let Some(state) = self.shared.workers.get(self.index) {
+            write(state);
         }
     }
 }

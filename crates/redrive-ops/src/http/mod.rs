@@ -59,7 +59,7 @@ impl std::fmt::Debug for Sources {
 /// The listener could not bind: the address is in use or is not local.
 #[derive(Debug, thiserror::Error)]
 #[error(
-    "`http.listen` cannot listen on `{address}`: {source}\nhint: another process has it, or it is not this machine's"
+    "`http.listen` cannot listen on `{address}`: {source}\nhint: the address is in use, or is not a local address"
 )]
 pub struct ListenError {
     /// The address in the topology.
@@ -111,7 +111,7 @@ pub fn listen_beside(
         .map_err(|source| ListenError { address, source })
 }
 
-/// Serves on a thread with this name. Up to `threads` blocking threads run [`aside`] work.
+/// Serves on a thread with this name. Up to `threads` blocking threads run [`run_blocking`] work.
 fn serve(name: &str, address: SocketAddr, threads: usize, routes: Router) -> io::Result<Listener> {
     let runtime = tokio::runtime::Builder::new_current_thread()
         .max_blocking_threads(threads)
@@ -161,7 +161,7 @@ async fn ready(State(sources): State<Sources>) -> Response {
 }
 
 async fn metrics(State(sources): State<Sources>) -> Response {
-    aside(move || {
+    run_blocking(move || {
         let mut text = sources.lag.metrics();
         text.extend(of_process(&sources));
         exposition(text)
@@ -194,7 +194,7 @@ fn exposition(text: Vec<u8>) -> Response {
 }
 
 /// Runs slow work, such as rendering megabytes, off the thread that serves probes.
-async fn aside<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) -> T {
+async fn run_blocking<T: Send + 'static>(write: impl FnOnce() -> T + Send + 'static) -> T {
     match tokio::task::spawn_blocking(write)
         .await
         .map_err(JoinError::try_into_panic)

@@ -43,7 +43,7 @@ const LONGEST_BODY: usize = 64 << 10;
 /// The body limit of an edit. It fits a record of the broker's default maximum size in base64.
 const LONGEST_EDIT: usize = 2 << 20;
 /// Limits how long a slow upload can hold memory.
-const BODY_WITHIN: Duration = Duration::from_secs(10);
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The line of `page.html` that the dead letter section replaces.
 const SLOT: &str = "// letters.js\n";
@@ -73,7 +73,7 @@ pub enum OpenError {
     /// The address is in use or is not local.
     #[error(
         "`http.admin-listen` cannot listen on `{address}`: {source}\n\
-         hint: another process has it, or it is not this machine's; `off` serves no operations"
+         hint: the address is in use, or is not a local address; `off` disables the admin API"
     )]
     Listen {
         address: SocketAddr,
@@ -83,8 +83,8 @@ pub enum OpenError {
 
 #[derive(Debug)]
 struct Shared {
-    gate: Gate,
-    clerk: Arc<Clerk>,
+    auth: Gate,
+    executor: Arc<Clerk>,
 }
 
 impl Operations {
@@ -104,11 +104,11 @@ impl Operations {
         if tokens.is_none() && !address.ip().is_loopback() {
             return Err(OpenError::NeedsTokens(address));
         }
-        let (gate, clerk) = (
+        let (auth, executor) = (
             Gate::new(&topology.app, tokens),
             Arc::new(Clerk::new(topology, clocks)),
         );
-        let shared = Arc::new(Shared { gate, clerk });
+        let shared = Arc::new(Shared { auth, executor });
         match serve(
             "operations",
             address,
@@ -134,17 +134,20 @@ impl Operations {
 
 impl Drop for Operations {
     fn drop(&mut self) {
-        self.shared.clerk.close();
+        self.shared.executor.close();
     }
 }
 
 fn routes(shared: &Arc<Shared>, lag: Feed) -> Router {
     page::numbers(lag)
-        .route_layer(middleware::from_fn_with_state(Arc::clone(shared), admitted))
+        .route_layer(middleware::from_fn_with_state(
+            Arc::clone(shared),
+            require_auth,
+        ))
         .route("/", get(whole_page))
         .route("/session", get(session).post(sign_in).delete(sign_out))
         .fallback(operate)
-        .layer(middleware::map_response(private))
+        .layer(middleware::map_response(add_security_headers))
         .with_state(Arc::clone(shared))
 }
 
@@ -159,14 +162,14 @@ async fn whole_page() -> Response {
         .into_response()
 }
 
-async fn admitted(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
-    match shared.gate.admit(request.method(), request.headers()) {
+async fn require_auth(State(shared): State<Arc<Shared>>, request: Request, next: Next) -> Response {
+    match shared.auth.admit(request.method(), request.headers()) {
         Ok(_) => next.run(request).await,
         Err(problem) => problem.into_response(),
     }
 }
 
-async fn private(mut response: Response) -> Response {
+async fn add_security_headers(mut response: Response) -> Response {
     let headers = response.headers_mut();
     headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     headers.insert(
@@ -177,7 +180,7 @@ async fn private(mut response: Response) -> Response {
 }
 
 async fn session(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
-    Ok(shared.introduce(&shared.gate.admit(request.method(), request.headers())?))
+    Ok(shared.session_info(&shared.auth.admit(request.method(), request.headers())?))
 }
 
 async fn sign_in(State(shared): State<Arc<Shared>>, request: Request) -> Result<Response, Problem> {
@@ -188,32 +191,32 @@ async fn sign_in(State(shared): State<Arc<Shared>>, request: Request) -> Result<
     }
     let (head, body) = request.into_parts();
     let body = read(body, LONGEST_BODY).await?;
-    shared.gate.check(&head.method, &head.headers)?;
+    shared.auth.check(&head.method, &head.headers)?;
     let SignIn { token } = call::parsed(&body)?;
-    let person = shared.gate.holder(Some(&token))?;
-    let cookie = shared.gate.cookie(Some(&token), &head.headers);
-    Ok((cookie, shared.introduce(&person)).into_response())
+    let user = shared.auth.holder(Some(&token))?;
+    let cookie = shared.auth.cookie(Some(&token), &head.headers);
+    Ok((cookie, shared.session_info(&user)).into_response())
 }
 
 async fn sign_out(
     State(shared): State<Arc<Shared>>,
     request: Request,
 ) -> Result<(HeaderMap, Answer), Problem> {
-    shared.gate.check(request.method(), request.headers())?;
+    shared.auth.check(request.method(), request.headers())?;
     Ok((
-        shared.gate.cookie(None, request.headers()),
+        shared.auth.cookie(None, request.headers()),
         Answer::ok(&Value::Null),
     ))
 }
 
 async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<Answer, Problem> {
-    let ((head, body), Shared { gate, clerk }) = (request.into_parts(), &*shared);
-    let (person, asked) = (
-        gate.admit(&head.method, &head.headers),
+    let ((head, body), Shared { auth, executor }) = (request.into_parts(), &*shared);
+    let (user, asked) = (
+        auth.admit(&head.method, &head.headers),
         Verb::of(&head.method, head.uri.path()),
     );
     let is_edit = matches!(
-        (&person, &asked),
+        (&user, &asked),
         (
             Ok(Person {
                 role: Role::Admin,
@@ -225,22 +228,24 @@ async fn operate(State(shared): State<Arc<Shared>>, request: Request) -> Result<
     // Read the body of a rejected request too. Closing with unread bytes resets the connection, and
     // the response is lost.
     let body = read(body, if is_edit { LONGEST_EDIT } else { LONGEST_BODY }).await;
-    let asked = asked.and_then(|(pipeline, verb)| Ok((clerk.branch(pipeline)?, verb)));
-    match (person, asked) {
-        (Ok(person), Ok((branch, verb))) => {
-            clerk
-                .attend(branch, person, Call::read(verb, &body?)?)
+    let asked = asked.and_then(|(pipeline, verb)| Ok((executor.pool(pipeline)?, verb)));
+    match (user, asked) {
+        (Ok(user), Ok((pool, verb))) => {
+            executor
+                .execute(pool, user, Call::read(verb, &body?)?)
                 .await
         }
-        (Err(problem), Ok((branch, verb))) => Err(clerk.turn_away(branch, &verb, problem).await),
+        (Err(problem), Ok((pool, verb))) => {
+            Err(executor.reject_unauthenticated(pool, &verb, problem).await)
+        }
         // Do not reveal the pipelines to an unauthenticated caller.
         (Err(problem), Err(_)) | (Ok(_), Err(problem)) => Err(problem),
     }
 }
 
 impl Shared {
-    fn introduce(&self, Person { name, role }: &Person) -> Answer {
-        let (tokens, pipelines) = (self.gate.has_tokens(), self.clerk.pipelines());
+    fn session_info(&self, Person { name, role }: &Person) -> Answer {
+        let (tokens, pipelines) = (self.auth.has_tokens(), self.executor.pipelines());
         Answer::ok(
             &json!({ "name": name, "role": role.as_str(), "tokens": tokens, "pipelines": pipelines }),
         )
@@ -248,15 +253,15 @@ impl Shared {
 }
 
 async fn read(body: Body, most: usize) -> Result<Bytes, Problem> {
-    match tokio::time::timeout(BODY_WITHIN, axum::body::to_bytes(body, most)).await {
+    match tokio::time::timeout(BODY_TIMEOUT, axum::body::to_bytes(body, most)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(_)) => Err(Problem::new(
             StatusCode::PAYLOAD_TOO_LARGE,
-            format!("the body is cut, or longer than `{most}` bytes"),
+            format!("the body is truncated or longer than {most} bytes"),
         )),
         Err(_) => Err(Problem::new(
             StatusCode::REQUEST_TIMEOUT,
-            "the body has not come in time",
+            "timed out reading the request body",
         )),
     }
 }

@@ -11,7 +11,7 @@ use axum::response::sse::{Event, KeepAlive, Sse};
 use axum::response::{Html, IntoResponse, Response};
 use axum::routing::get;
 
-use crate::http::aside;
+use crate::http::run_blocking;
 use crate::lag::Feed;
 use crate::lag::report::Lag;
 
@@ -50,7 +50,7 @@ async fn lag(State(feed): State<Feed>) -> Response {
     let Some(lag) = feed.latest() else {
         return (
             StatusCode::SERVICE_UNAVAILABLE,
-            "the first look at the brokers is under way: ask again in a few seconds\n",
+            "the first lag report is not ready yet: retry in a few seconds\n",
         )
             .into_response();
     };
@@ -90,7 +90,7 @@ async fn events(State(feed): State<Feed>) -> impl IntoResponse {
 }
 
 async fn json(lag: Arc<Lag>) -> serde_json::Result<Vec<u8>> {
-    aside(move || {
+    run_blocking(move || {
         let mut text = lag.buffer();
         serde_json::to_writer(&mut text, &*lag).map(|()| text)
     })

@@ -72,20 +72,21 @@ pub fn live(snapshot: &Snapshot, now: Monotonic) -> Verdict {
         {
             let seconds = now.since(*heard).as_secs();
             let what = format!(
-                "worker `{name}` has had no answer of the Kafka client to its transaction for {seconds} s"
+                "worker `{name}` has been stuck in a transactional Kafka client call for {seconds} s"
             );
             verdict.against.push(what);
         }
         match pulse {
             Pulse::Starting { last } if now.since(*last) > LONGEST_START => {
                 let seconds = now.since(*last).as_secs();
-                let what = format!("worker `{name}` has said nothing of its start for {seconds} s");
+                let what =
+                    format!("worker `{name}` has reported no startup progress for {seconds} s");
                 verdict.against.push(what);
             }
             Pulse::Turning { last } if now.since(*last) > LONGEST_TURN => {
                 let seconds = now.since(*last).as_secs();
                 let what =
-                    format!("worker `{name}` has not finished a turn of its loop for {seconds} s");
+                    format!("worker `{name}` has not finished a loop iteration for {seconds} s");
                 verdict.against.push(what);
             }
             Pulse::Starting { .. } | Pulse::Turning { .. } => {}
@@ -140,7 +141,7 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
             let seconds = now.since(transacting.since).as_secs();
             let timeout = in_words(transacting.timeout);
             verdict.notes.push(format!(
-                "worker `{name}` has a transaction under way for {seconds} s, and all its tasks wait for that \
+                "worker `{name}` has had a transaction in progress for {seconds} s, which blocks all its tasks \
                  (`transaction-timeout` is {timeout})"
             ));
         }
@@ -157,16 +158,16 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                 BlockedBy::MemberName => {
                     let seconds = worker.name_until.since(now).as_secs();
                     verdict.notes.push(format!(
-                        "worker `{name}` waits for its name in the group: another process has it, or had it and its \
-                         session is not over; after {seconds} s at most it has it or ends"
+                        "worker `{name}` waits for its name in the group: another process holds it, or the previous holder's \
+                         session has not expired; within {seconds} s the worker gets the name or exits"
                     ));
                 }
                 BlockedBy::PositionsStale | BlockedBy::StateUnusable => {
-                    let text = format!("has tasks that wait for a person ({})", by.as_str());
+                    let text = format!("has tasks that wait for an operator ({})", by.as_str());
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
                 BlockedBy::Held => {
-                    let text = "has tasks that read no further: as much is held as may be";
+                    let text = "has tasks that paused their source: held-record limit reached";
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
                 BlockedBy::Registry => {
@@ -176,7 +177,7 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                 }
                 BlockedBy::Partitions => {
                     let text =
-                        "has tasks that wait: topics of redrive's own have too few partitions";
+                        "has tasks that wait: redrive's internal topics have too few partitions";
                     verdict.notes.push(format!("worker `{name}` {text}"));
                 }
                 BlockedBy::Output
@@ -192,7 +193,7 @@ pub fn ready(snapshot: &Snapshot, now: Monotonic) -> Verdict {
                 BlockedBy::Cases | BlockedBy::Audit => {
                     let by = by.as_str();
                     verdict.notes.push(format!(
-                        "worker `{name}` answers no request: `{by}` cannot be written"
+                        "worker `{name}` cannot process control requests: `{by}` cannot be written"
                     ));
                 }
             }

@@ -19,7 +19,7 @@ pub(super) fn routes<S>(feed: Feed) -> Router<S> {
 async fn scale(State(feed): State<Feed>, Path(name): Path<String>) -> Response {
     let unknown = |why: &str| (StatusCode::SERVICE_UNAVAILABLE, format!("{why}\n")).into_response();
     let Some(lag) = feed.latest() else {
-        return unknown("the first look at the brokers is under way");
+        return unknown("the first lag report is not ready yet");
     };
     let Some(it) = lag.pipelines.iter().find(|it| it.pipeline == name) else {
         let known: Vec<_> = lag

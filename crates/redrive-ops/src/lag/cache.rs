@@ -10,7 +10,7 @@ use redrive_core::position::Partition;
 use redrive_core::time::Monotonic;
 
 /// A worker that is silent for this long counts as dead. By then its `/live` fails too.
-pub(super) const SILENCE: Duration = Duration::from_secs(10);
+pub(super) const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Heartbeats by record key. Clones share the cache.
 #[derive(Clone, Debug, Default)]
@@ -22,18 +22,18 @@ pub struct Board {
 
 #[derive(Clone, Debug)]
 struct Posted {
-    bulletin: Arc<Bulletin>,
+    heartbeat: Arc<Bulletin>,
     heard: Monotonic,
     is_own: bool,
 }
 
 impl Board {
     /// Stores the heartbeat of a worker of this process.
-    pub fn post(&self, key: &str, bulletin: Arc<Bulletin>, now: Monotonic) {
+    pub fn post(&self, key: &str, heartbeat: Arc<Bulletin>, now: Monotonic) {
         self.lock().insert(
             key.to_owned(),
             Posted {
-                bulletin,
+                heartbeat,
                 heard: now,
                 is_own: true,
             },
@@ -57,22 +57,22 @@ impl Board {
     /// Removes a revoked task from a worker's heartbeat.
     pub fn withdraw(&self, key: &str, task: Partition) {
         if let Some(posted) = self.lock().get_mut(key) {
-            Arc::make_mut(&mut posted.bulletin).tasks.remove(&task.0);
+            Arc::make_mut(&mut posted.heartbeat).tasks.remove(&task.0);
         }
     }
 
     /// Applies a record of the heartbeat topic, which may hold any bytes.
-    pub(super) fn hear(&self, key: &[u8], value: Option<&[u8]>, now: Monotonic) {
+    pub(super) fn ingest(&self, key: &[u8], value: Option<&[u8]>, now: Monotonic) {
         let Ok(key) = str::from_utf8(key) else { return };
         if self.lock().get(key).is_some_and(|posted| posted.is_own) {
             return;
         }
         match value.map(serde_json::from_slice) {
             None => drop(self.lock().remove(key)),
-            Some(Ok(bulletin)) => drop(self.lock().insert(
+            Some(Ok(heartbeat)) => drop(self.lock().insert(
                 key.to_owned(),
                 Posted {
-                    bulletin: Arc::new(bulletin),
+                    heartbeat: Arc::new(heartbeat),
                     heard: now,
                     is_own: false,
                 },
@@ -84,11 +84,11 @@ impl Board {
     /// The live workers of a pipeline with their names, the most recent heartbeat last.
     pub(super) fn live(&self, pipeline: &str, now: Monotonic) -> Vec<(String, Arc<Bulletin>)> {
         let mut board = self.lock();
-        board.retain(|_, posted| now.since(posted.heard) <= SILENCE);
+        board.retain(|_, posted| now.since(posted.heard) <= HEARTBEAT_TIMEOUT);
         let mut live: Vec<_> = of(&board, pipeline).collect();
-        live.sort_by_key(|(_, posted)| (posted.heard, posted.bulletin.at));
+        live.sort_by_key(|(_, posted)| (posted.heard, posted.heartbeat.at));
         live.into_iter()
-            .map(|(name, posted)| (name.to_owned(), Arc::clone(&posted.bulletin)))
+            .map(|(name, posted)| (name.to_owned(), Arc::clone(&posted.heartbeat)))
             .collect()
     }
 
@@ -96,7 +96,7 @@ impl Board {
     pub(super) fn own_tasks(&self, pipeline: &str) -> BTreeSet<i32> {
         of(&self.lock(), pipeline)
             .filter(|(_, posted)| posted.is_own)
-            .flat_map(|(_, posted)| posted.bulletin.tasks.keys().copied())
+            .flat_map(|(_, posted)| posted.heartbeat.tasks.keys().copied())
             .collect()
     }
 

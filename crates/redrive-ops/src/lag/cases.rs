@@ -13,14 +13,14 @@ use redrive_topology::model::Pipeline;
 
 /// `None` unless all tasks have reported, because a partial sum would look like progress.
 pub(super) fn of(
-    crew: &Crew<'_>,
+    live_workers: &Crew<'_>,
     pipeline: &Pipeline,
     reading: &Reading,
     now: Timestamp,
 ) -> Option<Cases> {
     let news: Vec<_> = reading
         .tasks()
-        .map(|task| crew.owner(task)?.1.cases.as_ref())
+        .map(|task| live_workers.owner(task)?.1.cases.as_ref())
         .collect::<Option<_>>()?;
     let (policy, age) = (&pipeline.policy.dead_letters, |since| {
         now.since(Timestamp::from_millis(since)).as_secs_f64()
@@ -35,7 +35,7 @@ pub(super) fn of(
     let full = news
         .iter()
         .filter(|news| news.references.len() >= CaseNews::MOST_REFERENCES);
-    let untold = full
+    let unlisted = full
         .filter_map(|news| left_of(news.references.last()?.0))
         .reduce(f64::min);
     let news: Vec<_> = news
@@ -48,15 +48,17 @@ pub(super) fn of(
         ..Cases::default()
     };
     for state in State::ALL {
-        let told = || {
+        let reported = || {
             news.iter()
                 .filter_map(|news| news.states.get(state.as_str()))
         };
         cases.states.insert(
             state.as_str(),
-            told().map(|(count, _)| *count).fold(0, u64::saturating_add),
+            reported()
+                .map(|(count, _)| *count)
+                .fold(0, u64::saturating_add),
         );
-        let oldest = told()
+        let oldest = reported()
             .map(|(_, opened)| *opened)
             .min()
             .filter(|_| !state.is_finished());
@@ -75,7 +77,7 @@ pub(super) fn of(
     cases.evidence_expires_seconds = awaiting
         .map(|age| policy.retention.as_secs_f64() - age)
         .chain(referred)
-        .chain(untold)
+        .chain(unlisted)
         .reduce(f64::min);
     (!news.is_empty()).then_some(cases)
 }

@@ -27,7 +27,7 @@ const PAUSE_PER_PARTITION: Duration = Duration::from_millis(6);
 const PAUSE_PER_WORKER: Duration = Duration::from_millis(250);
 
 /// The interval for polling heartbeats.
-const HEAR_EVERY: Duration = Duration::from_millis(250);
+const POLL_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The upper bounds of the timeline buckets in seconds, about as fine as retry schedules.
 const TIMELINE: [u64; 10] = [10, 30, 60, 120, 300, 600, 1200, 1800, 2700, 3600];
@@ -82,19 +82,19 @@ impl Collector {
     pub fn next(&mut self, stop: &Receiver<()>, detail: impl Fn() -> Detail) -> Option<Lag> {
         self.subscriber.begin();
         let is_first = self.pause.is_none();
-        self.hear(self.pause.unwrap_or(heartbeat::EVERY + HEAR_EVERY), stop)?;
+        self.poll_heartbeats(self.pause.unwrap_or(heartbeat::EVERY + POLL_INTERVAL), stop)?;
         let lag = self.refresh(detail());
         // Rates need two samples, and a missing heartbeat may only be late.
-        if is_first && !lag.pipelines.iter().all(is_plain) {
-            self.hear(LEAST_PAUSE, stop)?;
+        if is_first && !lag.pipelines.iter().all(is_conclusive) {
+            self.poll_heartbeats(LEAST_PAUSE, stop)?;
             return Some(self.refresh(detail()));
         }
         Some(lag)
     }
 
-    fn hear(&mut self, time: Duration, stop: &Receiver<()>) -> Option<()> {
+    fn poll_heartbeats(&mut self, time: Duration, stop: &Receiver<()>) -> Option<()> {
         let until = (self.clocks)().mono.plus(time);
-        while stop.recv_timeout(HEAR_EVERY) == Err(RecvTimeoutError::Timeout) {
+        while stop.recv_timeout(POLL_INTERVAL) == Err(RecvTimeoutError::Timeout) {
             let now = (self.clocks)().mono;
             self.subscriber.read(|key, value| {
                 if self
@@ -102,7 +102,7 @@ impl Collector {
                     .iter()
                     .any(|(gauge, _)| key.starts_with(gauge.pipeline().name.as_bytes()))
                 {
-                    self.board.hear(key, value, now);
+                    self.board.ingest(key, value, now);
                 }
             });
             if now >= until {
@@ -117,7 +117,7 @@ impl Collector {
         let look = Look {
             board: &self.board,
             clocks: &self.clocks,
-            deaf: self.subscriber.trouble(),
+            subscriber_error: self.subscriber.trouble(),
             detail,
         };
         let pipelines: Vec<PipelineLag> = thread::scope(|scope| {
@@ -160,7 +160,7 @@ impl Collector {
 }
 
 /// Whether a second sample would add nothing.
-fn is_plain(lag: &PipelineLag) -> bool {
+fn is_conclusive(lag: &PipelineLag) -> bool {
     lag.total
         .is_none_or(|total| total.due == 0 && total.uncommitted == 0 && lag.exit_code == 0)
 }
@@ -169,7 +169,7 @@ fn is_plain(lag: &PipelineLag) -> bool {
 struct Look<'a> {
     board: &'a Board,
     clocks: &'a Clocks,
-    deaf: Option<String>,
+    subscriber_error: Option<String>,
     detail: Detail,
 }
 
@@ -188,19 +188,19 @@ impl Look<'_> {
             .as_ref()
             .err()
             .map(|error| error.to_string().replace("\nhint: ", "; "))
-            .or_else(|| self.deaf.clone());
+            .or_else(|| self.subscriber_error.clone());
         let is_refused = matches!(read, Err(AdminError::Authentication { .. }));
         let sample = Sample {
             pipeline: gauge.pipeline(),
             now,
             reading: &read.unwrap_or_default(),
-            crew: Crew::of(&live),
+            live_workers: Crew::of(&live),
             trouble,
         };
         let mut lag = tracker.assess(&sample, |wanted| {
             gauge.peek(wanted, sample.reading.tasks().count())
         });
-        if sample.crew.reads_beyond(gauge.pipeline()) {
+        if sample.live_workers.reads_beyond(gauge.pipeline()) {
             gauge.look_for_tiers();
         }
         self.board.note_growth(&lag.pipeline, tracker.saw_growth);

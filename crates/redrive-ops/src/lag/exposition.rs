@@ -24,7 +24,7 @@ const OF_PARTITION: [Family<Numbers>; 8] = [
     ),
     (
         "redrive_waiting_records",
-        "Offsets that wait for their time.",
+        "Offsets that are not due yet.",
         |it| Some(approximate(it.waiting)),
     ),
     (
@@ -44,7 +44,7 @@ const OF_PARTITION: [Family<Numbers>; 8] = [
     ),
     (
         "redrive_next_due_seconds",
-        "Until the first record is due, where any waits.",
+        "Seconds until the first waiting record is due.",
         |it| it.next_due_seconds,
     ),
     (
@@ -107,7 +107,7 @@ const OF_PIPELINE: [Family<PipelineLag>; 9] = [
     ),
     (
         "redrive_case_evidence_expires_seconds",
-        "Until retention may delete the evidence of the first case that awaits a person.",
+        "Seconds until retention may delete the evidence of the first case that needs attention.",
         |it| it.cases.as_ref()?.evidence_expires_seconds,
     ),
     (
@@ -117,32 +117,32 @@ const OF_PIPELINE: [Family<PipelineLag>; 9] = [
     ),
     (
         "redrive_live_workers",
-        "Workers of all processes that are heard.",
+        "Workers of all processes with a recent heartbeat.",
         |it| count(it.workers.len()),
     ),
     (
         "redrive_arrivals_per_second",
-        "Records that come to the source.",
+        "Records per second written to the source.",
         |it| Some(it.forecast?.arrivals_per_second),
     ),
     (
         "redrive_completions_per_second",
-        "Records that are handled with success.",
+        "Records per second handled successfully.",
         |it| Some(it.forecast?.completions_per_second),
     ),
     (
         "redrive_drain_seconds",
-        "Until the backlog is gone; absent without one, or where it does not shrink.",
+        "Seconds until the backlog is drained; absent if there is none or it does not shrink.",
         |it| it.forecast?.drain_seconds.map(approximate),
     ),
     (
         "redrive_lag_refresh_seconds",
-        "How long the last look at the brokers took.",
+        "Duration of the last lag refresh.",
         |it| Some(it.took_seconds),
     ),
     (
         "redrive_lag_refreshed_timestamp_seconds",
-        "When that was.",
+        "Unix time of the last lag refresh.",
         |it| Some(signed(it.at) / 1000.0),
     ),
 ];

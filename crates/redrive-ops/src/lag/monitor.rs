@@ -17,7 +17,7 @@ use crate::lag::report::Lag;
 use redrive_topology::model::Http;
 
 /// How long shutdown waits for a request to unreachable brokers.
-const END_WITHIN: Duration = Duration::from_secs(1);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The latest lag report, without the handler's text and URL. Clones share it. The default feed
 /// never has a report.
@@ -112,6 +112,6 @@ impl Monitor {
 impl Drop for Monitor {
     fn drop(&mut self) {
         self.stop = None;
-        let _ = self.ended.recv_timeout(END_WITHIN);
+        let _ = self.ended.recv_timeout(SHUTDOWN_TIMEOUT);
     }
 }

@@ -99,14 +99,14 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_spans_fill_the_log_in_whatever_order_the_answers_came(offsets in [0..20_i64, 0..20, 0..20, 0..20, 0..20]) {
+        fn the_spans_cover_the_log_even_if_the_offsets_are_out_of_order(offsets in [0..20_i64, 0..20, 0..20, 0..20, 0..20]) {
             let (spans, it) = numbers(offsets);
             prop_assert_eq!(spans.next.since(spans.start) + it.due + it.waiting + it.uncommitted, spans.high.since(spans.start));
             prop_assert_eq!(it.classic, it.lost + it.due + it.waiting + it.uncommitted);
         }
 
         #[test]
-        fn the_counts_are_those_of_the_formulas(s in 0..10_i64, c in 0..20_i64, d in 0..30_i64, l in 20..25_i64, h in 25..30_i64) {
+        fn the_counts_match_the_formulas(s in 0..10_i64, c in 0..20_i64, d in 0..30_i64, l in 20..25_i64, h in 25..30_i64) {
             let (it, next) = (numbers([s, c, d, l, h]).1, c.max(s));
             let expected = [s - c, d.min(l) - next, l - d.max(next), h - l, h - c].map(|span| span.max(0).unsigned_abs());
             prop_assert_eq!([it.lost, it.due, it.waiting, it.uncommitted, it.classic], expected);

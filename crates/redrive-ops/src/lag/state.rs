@@ -99,35 +99,39 @@ pub(super) struct Circumstances {
     /// Whether some task is known not to be working, so that growth is expected.
     pub(super) is_halted: bool,
     /// Whether retention can ever delete a part of the backlog.
-    pub(super) perishes: bool,
+    pub(super) can_expire: bool,
     /// Whether the brokers did not report the retention.
     pub(super) lacks_retention: bool,
 }
 
 /// Sets the findings of a report and the fields derived from the first.
-pub(super) fn judge(lag: &mut PipelineLag, circumstances: &Circumstances) {
+pub(super) fn judge(lag: &mut PipelineLag, inputs: &Circumstances) {
     let look = format!("lag {} --partitions", lag.pipeline);
     let found = |state: State, reason: Option<String>| Some(state.found(reason?, &look));
-    let caveat = if circumstances.lacks_retention {
-        "; the brokers do not tell its retention"
+    let caveat = if inputs.lacks_retention {
+        "; the brokers do not report its retention"
     } else {
         ""
     };
     let findings = [
         lost(lag),
-        unattended(lag, circumstances),
-        blocked(lag, circumstances),
+        unattended(lag, inputs),
+        blocked(lag, inputs),
         found(State::LsoStuck, pinned(lag)),
         breaker(lag).or_else(|| paused(lag)),
         found(State::Stalled, stalled(lag)),
         found(
             State::RetentionRisk,
-            behind(lag).and_then(|_| at_risk(lag, circumstances)),
+            behind(lag).and_then(|_| at_risk(lag, inputs)),
         ),
         found(State::Behind, behind(lag).map(|reason| reason + caveat)),
     ];
     lag.findings = findings.into_iter().flatten().collect();
-    let first = lag.findings.first().cloned().unwrap_or_else(|| well(lag));
+    let first = lag
+        .findings
+        .first()
+        .cloned()
+        .unwrap_or_else(|| healthy(lag));
     if lag.findings.is_empty() {
         lag.findings.push(first.clone());
     }
@@ -149,7 +153,7 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
     if !lag.losses.is_empty() {
         let tasks: Vec<i32> = lag.losses.iter().map(|loss| loss.partition).collect();
         let what = match lag.lost() {
-            0 => "a topic was made anew, and whatever was unread in it is gone".to_owned(),
+            0 => "a topic was recreated, and its unread records are lost".to_owned(),
             offsets => format!("{offsets} offsets were deleted before they were read"),
         };
         return Some(State::Lost.found(
@@ -170,8 +174,8 @@ fn lost(lag: &PipelineLag) -> Option<Finding> {
     Some(State::Lost.found(reason, &next))
 }
 
-fn unattended(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
-    let Some(why) = &circumstances.unknown else {
+fn unattended(lag: &PipelineLag, inputs: &Circumstances) -> Option<Finding> {
+    let Some(why) = &inputs.unknown else {
         let is_asked = lag
             .lanes
             .iter()
@@ -197,21 +201,21 @@ fn unattended(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Findin
     (!is_told && !all_are_heard).then(|| State::Unknown.found(why.clone(), "topics plan"))
 }
 
-fn blocked(lag: &PipelineLag, circumstances: &Circumstances) -> Option<Finding> {
+fn blocked(lag: &PipelineLag, inputs: &Circumstances) -> Option<Finding> {
     let mut certain = lag
         .blocked
         .iter()
-        .filter(|blocked| blocked.by != NO_WORKER || circumstances.unknown.is_none());
+        .filter(|blocked| blocked.by != NO_WORKER || inputs.unknown.is_none());
     let (first, name) = (certain.next()?, &lag.pipeline);
     // The text gets pasted into a shell, and comes from any client that may write heartbeats.
-    let is_plain = |text: &str| {
+    let is_shell_safe = |text: &str| {
         text.chars()
             .all(|it| it.is_ascii_alphanumeric() || " -_./".contains(it))
     };
     let next = match first
         .why
         .split_once(": redrive ")
-        .filter(|(_, asked)| is_plain(asked) && !asked.contains("--yes"))
+        .filter(|(_, asked)| is_shell_safe(asked) && !asked.contains("--yes"))
     {
         Some((_, asked)) => asked.to_owned(),
         None if first.by == BlockedBy::Held.as_str() => {
@@ -258,7 +262,7 @@ fn breaker(lag: &PipelineLag) -> Option<Finding> {
     let waits = lag.paused_tasks() == lag.tasks
         || trips.contains(&BreakerState::Open(Trip::Flood).as_str());
     let (advice, next) = if waits {
-        ("put the cause right, then resume", "resume")
+        ("fix the cause, then resume", "resume")
     } else {
         ("a probe that succeeds closes it", "status")
     };
@@ -304,12 +308,12 @@ fn stalled(lag: &PipelineLag) -> Option<String> {
     ))
 }
 
-fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
+fn at_risk(lag: &PipelineLag, inputs: &Circumstances) -> Option<String> {
     let drain = lag.forecast.and_then(|forecast| forecast.drain_seconds);
     let needed = |it: &Numbers| match drain {
         Some(drain) => approximate(drain) + SAFETY,
         // The resume time is unknown, so warn while half of the retention is left.
-        None if circumstances.is_halted => it.due_lag_seconds.unwrap_or_default().max(SAFETY),
+        None if inputs.is_halted => it.due_lag_seconds.unwrap_or_default().max(SAFETY),
         None => SAFETY,
     };
     if let Some((overdue, place)) = worst(lag, |it| {
@@ -327,7 +331,7 @@ fn at_risk(lag: &PipelineLag, circumstances: &Circumstances) -> Option<String> {
             outlook(lag)
         ));
     }
-    let grows = drain.is_none() && circumstances.has_grown && circumstances.perishes;
+    let grows = drain.is_none() && inputs.has_grown && inputs.can_expire;
     grows.then(|| {
         format!(
             "the backlog has been growing for 5m or more{}",
@@ -346,7 +350,7 @@ fn behind(lag: &PipelineLag) -> Option<String> {
     ))
 }
 
-fn well(lag: &PipelineLag) -> Finding {
+fn healthy(lag: &PipelineLag) -> Finding {
     let Numbers {
         due,
         waiting,

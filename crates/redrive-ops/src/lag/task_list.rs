@@ -33,7 +33,7 @@ pub fn grouped<T: Ord>(said: impl IntoIterator<Item = (i32, T)>) -> BTreeMap<T, 
 #[cfg(test)]
 mod tests {
     #[test]
-    fn neighbours_are_named_as_a_run() {
+    fn consecutive_tasks_are_formatted_as_a_range() {
         assert_eq!(
             [&[3][..], &[0, 1, 2, 5, 7, 8]].map(super::named),
             ["task 3", "tasks 0-2, 5, 7-8"]

@@ -60,7 +60,7 @@ fn every_timeline_has_its_states() {
 }
 
 #[test]
-fn a_day_of_waiting_is_never_anything_else_and_reads_no_record() {
+fn a_long_retry_delay_stays_waiting_and_fetches_no_record() {
     let mut world = after("write retry.2d 100000 0, end retry.2d");
     for _ in 0..43_200 {
         world.play("wait 2");
@@ -77,7 +77,7 @@ fn a_day_of_waiting_is_never_anything_else_and_reads_no_record() {
 }
 
 #[test]
-fn a_record_is_fetched_only_where_no_worker_tells_its_time_and_then_once() {
+fn a_record_is_fetched_once_and_only_if_no_worker_reports_its_timestamp() {
     let mut world = after("arrive 200, wait 60");
     assert_eq!(world.peeks, 0);
     world.play("stop, wait 60");
@@ -88,7 +88,7 @@ fn a_record_is_fetched_only_where_no_worker_tells_its_time_and_then_once() {
 }
 
 #[test]
-fn the_replay_lane_stands_between_the_tiers_and_the_control_lane() {
+fn the_replay_lane_is_listed_between_the_tiers_and_the_control_lane() {
     let lanes: Vec<_> = after("wait 2")
         .lag
         .lanes
@@ -114,7 +114,7 @@ fn a_pause_ends_the_forecast_at_once() {
 }
 
 #[test]
-fn retention_risk_is_that_of_the_vectors() {
+fn retention_risk_matches_the_test_vectors() {
     let all: Value =
         serde_json::from_str(include_str!("../../../../tests/cases/backlog.json")).unwrap();
     for case in all["retention"]
@@ -142,7 +142,7 @@ fn retention_risk_is_that_of_the_vectors() {
             &mut lag,
             &Circumstances {
                 has_grown: case["growing"] == true,
-                perishes: true,
+                can_expire: true,
                 ..Circumstances::default()
             },
         );
@@ -151,7 +151,7 @@ fn retention_risk_is_that_of_the_vectors() {
 }
 
 #[test]
-fn a_task_that_left_has_no_series_though_the_report_is_the_same() {
+fn a_revoked_task_loses_its_series_before_the_next_refresh() {
     let lag = Lag {
         app: "shop".to_owned(),
         refresh_seconds: 2.0,
@@ -179,7 +179,7 @@ fn a_task_that_left_has_no_series_though_the_report_is_the_same() {
     ));
     board.withdraw("pay/0/0", Partition(0));
     // The worker's own earlier heartbeat comes back through Kafka.
-    board.hear(
+    board.ingest(
         b"pay/0/0",
         Some(br#"{"tasks":{"0":{}}}"#),
         Monotonic::default(),
@@ -192,9 +192,9 @@ fn a_task_that_left_has_no_series_though_the_report_is_the_same() {
 }
 
 #[test]
-fn bulletins_of_other_versions_are_read_and_other_bytes_are_passed_over() {
+fn heartbeats_of_other_versions_are_read_and_invalid_ones_are_ignored() {
     let (board, now) = (Board::default(), Monotonic::default());
-    board.hear(
+    board.ingest(
         b"pay/7/0",
         Some(br#"{"later":1,"tasks":{"3":{"restoring":true,"later":[]}}}"#),
         now,
@@ -204,10 +204,13 @@ fn bulletins_of_other_versions_are_read_and_other_bytes_are_passed_over() {
         (b"\xff", b"{}"),
         (b"payments/0/0", b"{}"),
     ] {
-        board.hear(key, Some(value), now);
+        board.ingest(key, Some(value), now);
     }
-    let [(name, bulletin)] = &board.live("pay", now)[..] else {
+    let [(name, heartbeat)] = &board.live("pay", now)[..] else {
         panic!()
     };
-    assert_eq!((name.as_str(), bulletin.tasks[&3].restoring), ("7/0", true));
+    assert_eq!(
+        (name.as_str(), heartbeat.tasks[&3].restoring),
+        ("7/0", true)
+    );
 }

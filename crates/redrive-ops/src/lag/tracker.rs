@@ -7,7 +7,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::lag::cache::SILENCE;
+use crate::lag::cache::HEARTBEAT_TIMEOUT;
 use crate::lag::heartbeat::HeadNews;
 use crate::lag::report::{LaneLag, Loss, Numbers, PartitionLag, PipelineLag};
 use crate::lag::spans::Spans;
@@ -33,7 +33,7 @@ pub(super) struct Sample<'a> {
     pub(super) now: Now,
     /// Empty if the broker requests failed.
     pub(super) reading: &'a Reading,
-    pub(super) crew: Crew<'a>,
+    pub(super) live_workers: Crew<'a>,
     /// Why the requests failed, or why heartbeats of live workers may be missing.
     pub(super) trouble: Option<String>,
 }
@@ -52,7 +52,7 @@ pub(super) struct Tracker {
     /// Whether this tracker has itself seen the backlog grow for five minutes.
     pub(super) saw_growth: bool,
     /// When reading offsets or heartbeats last failed.
-    troubled: Option<Monotonic>,
+    last_error_at: Option<Monotonic>,
 }
 
 /// One partition of a lane.
@@ -69,7 +69,7 @@ struct Followed {
     stands: Option<Monotonic>,
     /// The end of the records seen to be due, and when they were seen. Kept until the lane reaches
     /// that offset.
-    owed: Option<(Offset, Monotonic)>,
+    seen_due: Option<(Offset, Monotonic)>,
     pin: Option<Pin>,
     /// When its first record is due.
     first_due: Option<Timestamp>,
@@ -104,13 +104,13 @@ impl Tracker {
             pipeline,
             now,
             reading,
-            crew,
+            live_workers,
             ..
         } = sample;
-        let mut lag = crew.report(pipeline, reading, now.wall);
+        let mut lag = live_workers.report(pipeline, reading, now.wall);
         (lag.pipeline, lag.group) = (pipeline.name.clone(), pipeline.group.clone());
         (lag.at, lag.tasks) = (now.wall.as_millis(), reading.tasks().count());
-        let mut circumstances = Circumstances {
+        let mut inputs = Circumstances {
             unknown: self.trouble(sample),
             ..Circumstances::default()
         };
@@ -128,9 +128,9 @@ impl Tracker {
             });
             for lane in lanes {
                 let found = self.lane(sample, lane, &mut backlogs);
-                circumstances.perishes |= found.numbers.due > 0
+                inputs.can_expire |= found.numbers.due > 0
                     && reading.retention.get(&lane) != Some(&Retention::Never);
-                circumstances.lacks_retention |=
+                inputs.lacks_retention |=
                     found.numbers.due > 0 && !reading.retention.contains_key(&lane);
                 lag.lanes.push(found);
             }
@@ -152,24 +152,24 @@ impl Tracker {
             lag.forecast = self.trend.forecast(
                 now.mono,
                 backlogs,
-                crew,
+                live_workers,
                 lag.together.as_ref().and_then(|all| all.rate),
             );
-            circumstances.is_halted = !reading.tasks().all(|task| crew.works_on(task));
+            inputs.is_halted = !reading.tasks().all(|task| live_workers.works_on(task));
             let pace = lag
                 .forecast
-                .filter(|pace| !pace.keeps_up && !circumstances.is_halted);
+                .filter(|pace| !pace.keeps_up && !inputs.is_halted);
             self.saw_growth =
                 self.trend
                     .has_grown(now.mono, lag.total.unwrap_or_default().due, pace);
-            circumstances.has_grown = self.saw_growth || pace.is_some() && crew.saw_growth();
+            inputs.has_grown = self.saw_growth || pace.is_some() && live_workers.saw_growth();
 
-            circumstances.unknown = circumstances.unknown.or(self.unheard(sample));
-        } else if circumstances.unknown.is_none() {
-            circumstances.unknown = Some(format!("there is no topic `{}`", pipeline.source));
+            inputs.unknown = inputs.unknown.or(self.unheard(sample));
+        } else if inputs.unknown.is_none() {
+            inputs.unknown = Some(format!("there is no topic `{}`", pipeline.source));
         }
         lag.losses.clone_from(&self.losses);
-        state::judge(&mut lag, &circumstances);
+        state::judge(&mut lag, &inputs);
         lag
     }
 
@@ -204,8 +204,8 @@ impl Tracker {
                 first: stayed
                     .and_then(|before| before.first)
                     .filter(|first| first.is_some() || same_end.is_some()),
-                owed: before
-                    .and_then(|before| before.owed)
+                seen_due: before
+                    .and_then(|before| before.seen_due)
                     .filter(|(end, _)| spans.next < *end),
                 stands: stayed.and_then(|before| before.stands),
                 first_due: None,
@@ -232,8 +232,13 @@ impl Tracker {
         ) in &self.lanes
         {
             // Do not fetch a record that has just arrived: a worker is about to read it.
-            let lies = *is_behind || *has_stayed || !sample.crew.works_on(id.partition);
-            if spans.next < spans.stable && first.is_none() && lies && sample.head(id).is_none() {
+            let is_lingering =
+                *is_behind || *has_stayed || !sample.live_workers.works_on(id.partition);
+            if spans.next < spans.stable
+                && first.is_none()
+                && is_lingering
+                && sample.head(id).is_none()
+            {
                 wanted.push((
                     Reverse(spans.numbers().due),
                     Peek {
@@ -325,7 +330,7 @@ impl Tracker {
                 .lane_delay(lane)
                 .map(|delay| delay.as_secs_f64()),
             retention_seconds: sample.retention_seconds(lane),
-            lateness_seconds: sample.crew.lateness(label),
+            lateness_seconds: sample.live_workers.lateness(label),
             numbers: partitions
                 .iter()
                 .map(|partition| partition.numbers)
@@ -337,17 +342,18 @@ impl Tracker {
 
     /// An error lingers after recovery, because workers also need time to reconnect.
     fn trouble(&mut self, sample: &Sample<'_>) -> Option<String> {
-        self.troubled = sample
+        self.last_error_at = sample
             .trouble
             .as_ref()
             .map(|_| sample.now.mono)
-            .or(self.troubled);
+            .or(self.last_error_at);
         let is_recent = self
-            .troubled
-            .is_some_and(|at| sample.now.mono.since(at) <= SILENCE);
+            .last_error_at
+            .is_some_and(|at| sample.now.mono.since(at) <= HEARTBEAT_TIMEOUT);
         sample.trouble.clone().or_else(|| {
             is_recent.then(|| {
-                "the brokers are only just back, and not all workers were heard".to_owned()
+                "the brokers are only just back, and some workers have not sent a heartbeat yet"
+                    .to_owned()
             })
         })
     }
@@ -358,7 +364,7 @@ impl Tracker {
             .reading
             .marks
             .iter()
-            .filter(|(task, _)| sample.crew.owner(**task).is_none());
+            .filter(|(task, _)| sample.live_workers.owner(**task).is_none());
         let before = std::mem::replace(
             &mut self.unowned,
             unowned.map(|(task, mark)| (*task, mark.sequence)).collect(),
@@ -374,7 +380,7 @@ impl Tracker {
             .or(self.unheard)
             .filter(is_recent);
         self.unheard
-            .map(|_| "workers commit whose bulletins do not come; their logs say why".to_owned())
+            .map(|_| "workers are committing, but their bulletins do not come (no heartbeats); see their logs".to_owned())
     }
 }
 
@@ -390,7 +396,7 @@ impl Followed {
         // The brokers search by timestamp, and a worker with a fast clock writes future timestamps.
         // Prefer its heartbeat.
         if let Some((_, head)) =
-            head.filter(|(told, head)| *told > now.wall && head.due <= told.as_millis())
+            head.filter(|(reported, head)| *reported > now.wall && head.due <= reported.as_millis())
         {
             self.spans.due_end = self
                 .spans
@@ -399,11 +405,11 @@ impl Followed {
         }
         let mut numbers = self.spans.numbers();
         let has_due = numbers.due > 0 && self.first != Some(None);
-        let works = sample.crew.works_on(id.partition);
+        let works = sample.live_workers.works_on(id.partition);
         let stands = has_due && works && head.is_none_or(|(_, head)| !head.queued);
         self.stands = stands.then(|| self.stands.unwrap_or(now.mono));
         if let Some(since) = self.stands {
-            let told = match (head, &first, sample.crew.owner(id.partition)) {
+            let reported = match (head, &first, sample.live_workers.owner(id.partition)) {
                 (Some((_, head)), ..) if head.offset >= self.spans.next.0 => {
                     Duration::from_millis(head.stood)
                 }
@@ -413,7 +419,7 @@ impl Followed {
                 }
                 _ => Duration::ZERO,
             };
-            numbers.stalled_seconds = now.mono.since(since).max(told).as_secs_f64();
+            numbers.stalled_seconds = now.mono.since(since).max(reported).as_secs_f64();
         }
         let pinned = self.pin.map(|pin| {
             now.mono
@@ -436,9 +442,9 @@ impl Followed {
         }
         // Timestamps may be missing or in the future, so the lag is at least the time since the
         // records were seen to be due.
-        self.owed = (has_due && (head.is_some() || self.first.is_some()))
-            .then(|| self.owed.unwrap_or((self.spans.due_end, now.mono)));
-        if let Some((_, seen)) = self.owed {
+        self.seen_due = (has_due && (head.is_some() || self.first.is_some()))
+            .then(|| self.seen_due.unwrap_or((self.spans.due_end, now.mono)));
+        if let Some((_, seen)) = self.seen_due {
             numbers.due_lag_seconds = Some(
                 now.mono
                     .since(seen)
@@ -452,17 +458,17 @@ impl Followed {
     fn first(&self, sample: &Sample<'_>, id: LaneId) -> Option<First> {
         let now = sample.now.wall;
         let first = match sample.head(id) {
-            Some((told, head)) => {
+            Some((reported, head)) => {
                 // If the lane has advanced since the heartbeat, assume that its lag is unchanged.
                 let as_of = if Offset(head.offset) < self.spans.next {
-                    told.min(now)
+                    reported.min(now)
                 } else {
                     now
                 };
                 // A tier uses its owner's clock. A heartbeat from the future shows how far ahead
                 // that clock is.
                 let ahead = if matches!(id.lane, Lane::Tier(_)) {
-                    told.since(now)
+                    reported.since(now)
                 } else {
                     Duration::ZERO
                 };
@@ -494,7 +500,7 @@ impl Followed {
 impl Sample<'_> {
     /// The time of the owner's heartbeat, and the head that it reports for a lane.
     fn head(&self, id: LaneId) -> Option<(Timestamp, HeadNews)> {
-        let (worker, task) = self.crew.owner(id.partition)?;
+        let (worker, task) = self.live_workers.owner(id.partition)?;
         Some((
             Timestamp::from_millis(worker.at),
             *task.heads.get(self.pipeline.lane_label(id.lane))?,

@@ -13,10 +13,10 @@ use redrive_core::time::{Monotonic, Timestamp};
 
 /// The window for rates. It spans many commits, yet shows a changed limit while the operator is
 /// still watching.
-const RATES_OVER: Duration = Duration::from_secs(10);
+const RATE_WINDOW: Duration = Duration::from_secs(10);
 
 /// A backlog is growing if it is larger than it was this long ago.
-const GROWTH_OVER: Duration = Duration::from_secs(300);
+const GROWTH_WINDOW: Duration = Duration::from_secs(300);
 
 /// Commits and bursts make a steady backlog fluctuate by this many seconds of arrivals.
 const NOISE_SECONDS: f64 = 3.0;
@@ -46,7 +46,7 @@ type Past<T> = VecDeque<(Monotonic, T)>;
 struct Point {
     source_end: Offset,
     writer: u64,
-    told: Timestamp,
+    reported_at: Timestamp,
     progress: Progress,
 }
 
@@ -56,13 +56,13 @@ impl Trend {
         &mut self,
         now: Monotonic,
         tasks: BTreeMap<Partition, TaskBacklog>,
-        crew: &Crew<'_>,
+        live_workers: &Crew<'_>,
         rate: Option<f64>,
     ) -> Option<Forecast> {
         // Collect first, so that every task is sampled even if an earlier one is unknown.
         let paces: Vec<_> = tasks
             .iter()
-            .map(|(task, due)| self.pace(now, *task, due, crew))
+            .map(|(task, due)| self.pace(now, *task, due, live_workers))
             .collect();
         let (mut all, mut behind) = (Forecast::default(), Vec::new());
         for (pace, due) in paces.into_iter().zip(tasks.values()) {
@@ -77,7 +77,7 @@ impl Trend {
         // Completions from before a pause do not predict when it ends.
         let all_work = tasks
             .iter()
-            .all(|(task, due)| !due.is_behind || crew.works_on(*task));
+            .all(|(task, due)| !due.is_behind || live_workers.works_on(*task));
         let drain_seconds = forecast::forecast(&behind, rate)
             .filter(|_| all_work)
             .map(|time| time.as_secs());
@@ -94,14 +94,16 @@ impl Trend {
         now: Monotonic,
         task: Partition,
         due: &TaskBacklog,
-        crew: &Crew<'_>,
+        live_workers: &Crew<'_>,
     ) -> Option<(Backlog, f64)> {
-        let (worker, news) = crew.owner(task).filter(|(_, news)| !news.restoring)?;
-        let (told, progress) = (Timestamp::from_millis(worker.at), news.progress);
+        let (worker, news) = live_workers
+            .owner(task)
+            .filter(|(_, news)| !news.restoring)?;
+        let (reported_at, progress) = (Timestamp::from_millis(worker.at), news.progress);
         let point = Point {
             source_end: due.source_end?,
             writer: worker.writer,
-            told,
+            reported_at,
             progress,
         };
         let past = self.tasks.entry(task).or_default();
@@ -111,7 +113,7 @@ impl Trend {
                 && was.progress.taken <= progress.taken
                 && was.progress.completed <= progress.completed
         });
-        let (then, was) = remember(past, (now, point), RATES_OVER);
+        let (then, was) = remember(past, (now, point), RATE_WINDOW);
         // A source written with transactions has fewer records than offsets.
         let (records, offsets) = match (
             progress.taken - was.progress.taken,
@@ -132,14 +134,14 @@ impl Trend {
             arrivals: arrivals * approximate(records) / approximate(offsets),
             completions: per_second(
                 progress.completed - was.progress.completed,
-                told.since(was.told),
+                reported_at.since(was.reported_at),
             )?,
         };
         Some((
             backlog,
             per_second(
                 progress.dead.saturating_sub(was.progress.dead),
-                told.since(was.told),
+                reported_at.since(was.reported_at),
             )?,
         ))
     }
@@ -149,9 +151,9 @@ impl Trend {
         if pace.is_none() {
             self.due.clear();
         }
-        let (then, was) = remember(&mut self.due, (now, due), GROWTH_OVER);
+        let (then, was) = remember(&mut self.due, (now, due), GROWTH_WINDOW);
         let noise = pace.unwrap_or_default().arrivals_per_second * NOISE_SECONDS;
-        now.since(then) >= GROWTH_OVER && approximate(due.saturating_sub(was)) > noise
+        now.since(then) >= GROWTH_WINDOW && approximate(due.saturating_sub(was)) > noise
     }
 }
 

@@ -31,10 +31,10 @@ impl<'a> Crew<'a> {
     pub(super) fn of(live: &'a [(String, Arc<Bulletin>)]) -> Self {
         let named = live
             .iter()
-            .map(|(name, bulletin)| (name.as_str(), &**bulletin));
+            .map(|(name, heartbeat)| (name.as_str(), &**heartbeat));
         let owners = named
             .clone()
-            .flat_map(|(name, bulletin)| bulletin.tasks.keys().map(move |task| (*task, name)));
+            .flat_map(|(name, heartbeat)| heartbeat.tasks.keys().map(move |task| (*task, name)));
         Self {
             owners: owners.collect(),
             workers: named.collect(),
@@ -42,8 +42,8 @@ impl<'a> Crew<'a> {
     }
 
     pub(super) fn owner(&self, task: Partition) -> Option<(&'a Bulletin, &'a TaskNews)> {
-        let bulletin = self.workers.get(self.owners.get(&task.0)?)?;
-        Some((bulletin, bulletin.tasks.get(&task.0)?))
+        let heartbeat = self.workers.get(self.owners.get(&task.0)?)?;
+        Some((heartbeat, heartbeat.tasks.get(&task.0)?))
     }
 
     pub(super) fn works_on(&self, task: Partition) -> bool {
@@ -106,17 +106,17 @@ impl<'a> Crew<'a> {
                 .filter_map(|task| Some((task.0, pause(task)?))),
         );
         let mut tasks = grouped(self.owners.clone());
-        let worker = |(name, bulletin): (&&'a str, &&Bulletin)| Worker {
+        let worker = |(name, heartbeat): (&&'a str, &&Bulletin)| Worker {
             name: (*name).to_owned(),
             tasks: tasks.remove(name).unwrap_or_default(),
-            breaker: bulletin.breaker.clone(),
-            open: bulletin.open,
+            breaker: heartbeat.breaker.clone(),
+            open: heartbeat.open,
             // An unreadable token opens the breaker even if none is configured.
-            breaker_off: bulletin.has_breaker == Some(false)
-                && bulletin.breaker == BreakerState::Closed.as_str(),
-            since: bulletin.since,
-            concurrency_limit: bulletin.concurrency_limit,
-            calls: bulletin.calls.clone(),
+            breaker_off: heartbeat.has_breaker == Some(false)
+                && heartbeat.breaker == BreakerState::Closed.as_str(),
+            since: heartbeat.since,
+            concurrency_limit: heartbeat.concurrency_limit,
+            calls: heartbeat.calls.clone(),
         };
         let keeping = reading
             .tasks()
@@ -184,12 +184,12 @@ impl<'a> Crew<'a> {
             })?;
             Some((by.as_str(), why))
         };
-        let said = |task| {
+        let reported = |task| {
             let Some((worker, news)) = self.owner(task) else {
                 return (!self.workers.is_empty()).then(|| {
                     (
                         NO_WORKER,
-                        "no worker has them: one is gone or starting, or the group rebalances"
+                        "no worker has them: a worker is down or starting, or the group is rebalancing"
                             .to_owned(),
                     )
                 });
@@ -198,7 +198,7 @@ impl<'a> Crew<'a> {
             let known = BlockedBy::ALL
                 .into_iter()
                 .find(|known| known.as_str() == by);
-            let why = known.map_or_else(|| format!("blocked by `{by}`"), in_words);
+            let why = known.map_or_else(|| format!("blocked by `{by}`"), describe);
             Some((
                 by.as_str(),
                 news.asks
@@ -213,7 +213,7 @@ impl<'a> Crew<'a> {
         }
         let causes = tasks
             .into_iter()
-            .filter_map(|task| Some((task.0, seen(task).or_else(|| said(task))?)));
+            .filter_map(|task| Some((task.0, seen(task).or_else(|| reported(task))?)));
         let mut blocked: Vec<_> = grouped(causes)
             .into_iter()
             .map(|((by, why), tasks)| Blocked {
@@ -233,7 +233,7 @@ impl<'a> Crew<'a> {
             blocked.push(Blocked {
                 tasks: Vec::new(),
                 by: by.clone(),
-                why: in_words(BlockedBy::Broker),
+                why: describe(BlockedBy::Broker),
             });
         }
         blocked
@@ -258,7 +258,7 @@ impl<'a> Crew<'a> {
             )),
             (Some(_), Some(log)) => Some((
                 by.filter(|_| log.committed > Some(log.high))?,
-                format!("the group stands behind the end of `{topic}`"),
+                format!("the group's committed offset is beyond the end of `{topic}`"),
             )),
         }
     }
@@ -279,7 +279,7 @@ fn together(mut all: Calls, one: Calls) -> Calls {
     }
 }
 
-fn in_words(by: BlockedBy) -> String {
+fn describe(by: BlockedBy) -> String {
     let words = match by {
         BlockedBy::Output
         | BlockedBy::StaleOutput
@@ -292,9 +292,9 @@ fn in_words(by: BlockedBy) -> String {
         BlockedBy::PositionsStale => "the group's offsets are gone, and repeats must be accepted",
         BlockedBy::Partitions => "the source has more partitions than redrive's own topics",
         BlockedBy::Broker => "a worker reaches no broker",
-        BlockedBy::MemberName => "another process has their worker's name in the group",
-        BlockedBy::Held => "as much is held as may be",
-        BlockedBy::StateUnusable => "they cannot go by their state",
+        BlockedBy::MemberName => "another process holds their worker's group member name",
+        BlockedBy::Held => "held-record limit reached",
+        BlockedBy::StateUnusable => "their stored state is unusable",
         BlockedBy::Registry => "they wait for schemas",
     };
     words.to_owned()

@@ -42,7 +42,7 @@ fn letter() -> Letter {
 }
 
 #[test]
-fn every_term_takes_what_it_names_and_nothing_beside_it() {
+fn each_condition_matches_only_its_own_value() {
     let terms_with_a_hit_and_a_miss = [
         ("cases", json!(["orders/3/17#2"]), json!(["orders/3/17#1"])),
         ("class", json!("transient"), json!("poison")),
@@ -81,7 +81,7 @@ fn every_term_takes_what_it_names_and_nothing_beside_it() {
             terms(&json!({ flag: value }))
                 .read(AWAITING, NOW)
                 .unwrap()
-                .takes_evidence(&letter(), &Mask::default(), |_| false)
+                .matches_record(&letter(), &Mask::default(), |_| false)
         };
         assert!(
             takes(&hit) && !takes(&miss),
@@ -91,7 +91,7 @@ fn every_term_takes_what_it_names_and_nothing_beside_it() {
 }
 
 #[test]
-fn a_pattern_cannot_spell_out_what_is_masked_in_a_detail() {
+fn a_detail_pattern_cannot_reveal_masked_data() {
     let (mut letter, mut mask) = (letter(), Mask::default());
     letter
         .record
@@ -102,7 +102,7 @@ fn a_pattern_cannot_spell_out_what_is_masked_in_a_detail() {
         let filter = terms(&json!({ "detail-matches": pattern }))
             .read(AWAITING, NOW)
             .unwrap();
-        filter.takes_evidence(&letter, &mask, |_| false)
+        filter.matches_record(&letter, &mask, |_| false)
     };
     assert!(takes("no stock") && !takes("of 4"));
 }
@@ -116,7 +116,7 @@ fn a_claim_counts_until_its_lease_ends() {
         terms(&given)
             .read(&[State::Open], NOW.plus(Duration::from_secs(seconds)))
             .unwrap()
-            .takes_case(&case, false)
+            .matches_case(&case, false)
     };
     assert!(takes(json!({ "owner": "ada" }), 59) && !takes(json!({ "owner": "ada" }), 60));
     assert!(!takes(json!({ "owner": "grace" }), 0));
@@ -127,7 +127,7 @@ fn a_claim_counts_until_its_lease_ends() {
 }
 
 #[test]
-fn what_cannot_be_read_is_named() {
+fn an_error_quotes_the_invalid_value() {
     let bad = [
         ("class", "fatal"),
         ("state", "gone"),
@@ -150,7 +150,7 @@ fn what_cannot_be_read_is_named() {
 }
 
 #[test]
-fn its_words_are_those_of_a_command_line() {
+fn a_filter_converts_to_command_line_arguments() {
     let mut words =
         terms(&json!({ "cases": ["a/0/1#1"], "header": ["a=1", "b=2"], "schema-id": 9 })).words();
     words.sort();
@@ -181,7 +181,7 @@ fn takes(filter: &Value, letter: &Letter) -> bool {
     terms(filter)
         .read(AWAITING, NOW)
         .unwrap()
-        .takes_evidence(letter, &Mask::default(), |_| false)
+        .matches_record(letter, &Mask::default(), |_| false)
 }
 
 #[test]

@@ -9,7 +9,7 @@ use redrive_core::record::Record;
 const NEW: &str = "source_";
 const OLD: &str = "original_";
 
-pub(super) fn signs_with(name: &str, record: &Record) -> bool {
+pub(super) fn is_marker_header(name: &str, record: &Record) -> bool {
     let has = |name| field::last(&record.headers, name).is_some();
     match name {
         // A record that was only piped to another topic also has the position, but no attempts.

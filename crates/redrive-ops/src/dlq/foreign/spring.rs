@@ -13,7 +13,7 @@ use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 
-pub(super) fn signs_with(name: &str) -> bool {
+pub(super) fn is_marker_header(name: &str) -> bool {
     [
         "kafka_dlt-",
         "kafka_original-",
@@ -95,7 +95,7 @@ fn attempts(headers: &[Header]) -> Option<u32> {
 }
 
 fn is_added(name: &str) -> bool {
-    signs_with(name)
+    is_marker_header(name)
         || name.starts_with("retry_topic-")
         || name.starts_with("springDeserializerException")
         || matches!(name, "kafka_deliveryAttempt" | "kafka_listenerInfo")

@@ -53,39 +53,39 @@ fn with_headers_named(names: &[&str]) -> Record {
 }
 
 #[test]
-fn every_vector_is_read_as_it_expects() {
+fn every_test_vector_is_parsed_as_expected() {
     for case in cases() {
         let (name, expect) = (&case["name"], &case["expect"]);
-        let account = system(&case).read(&record(&case));
+        let metadata = system(&case).read(&record(&case));
         for (field, found) in [
             (
                 "origin",
-                json!(account.origin.map(|origin| origin.to_string())),
+                json!(metadata.origin.map(|origin| origin.to_string())),
             ),
             (
                 "origin_timestamp",
-                json!(account.origin_timestamp.map(Timestamp::as_millis)),
+                json!(metadata.origin_timestamp.map(Timestamp::as_millis)),
             ),
-            ("class", json!(account.class.as_str())),
-            ("reason", json!(account.reason.to_string())),
-            ("attempts", json!(account.attempts)),
-            ("has_payload", json!(account.has_payload)),
+            ("class", json!(metadata.class.as_str())),
+            ("reason", json!(metadata.reason.to_string())),
+            ("attempts", json!(metadata.attempts)),
+            ("has_payload", json!(metadata.has_payload)),
         ] {
             assert_eq!(found, expect[field], "{field} of {name}");
         }
         assert!(
-            account
+            metadata
                 .detail
                 .contains(expect["detail_has"].as_str().unwrap()),
             "{name}: {}",
-            account.detail
+            metadata.detail
         );
         assert!(
-            !account.detail.contains(".java:"),
+            !metadata.detail.contains(".java:"),
             "{name}: {}",
-            account.detail
+            metadata.detail
         );
-        assert_eq!(account.headers, headers(&expect["own_headers"]), "{name}");
+        assert_eq!(metadata.headers, headers(&expect["own_headers"]), "{name}");
     }
 }
 
@@ -127,7 +127,7 @@ fn of_two_systems_the_one_that_wrote_last_is_recognised() {
 }
 
 #[test]
-fn common_header_names_make_no_dead_letter() {
+fn generic_header_names_do_not_identify_a_system() {
     let names = [
         "source_topic",
         "source_partition",
@@ -164,7 +164,7 @@ fn a_reason_is_the_simple_name_in_kebab_case_and_never_one_of_redrive() {
 }
 
 #[test]
-fn suppressed_and_circular_exceptions_are_no_causes() {
+fn suppressed_and_circular_exceptions_are_ignored() {
     let trace = "a.A\r\nCaused by: a.B: b\r\n\tSuppressed: a.C\r\n\tCaused by: a.D\r\nCaused by: [CIRCULAR REFERENCE: a.A]";
     assert_eq!(
         Chain::new(Some("a.A"), None).traced(Some(trace)).detail(),
@@ -198,7 +198,7 @@ fn a_detail_is_one_short_line_without_frames() {
 }
 
 #[test]
-fn only_a_place_that_kafka_can_have_is_an_origin() {
+fn an_origin_must_be_a_valid_kafka_position() {
     use redrive_core::position::Partition;
     let exists = |topic: &str, partition, offset| {
         field::origin(topic.as_bytes(), Partition(partition), Offset(offset)).is_some()
@@ -228,7 +228,7 @@ fn any_value() -> impl Strategy<Value = Option<Vec<u8>>> {
 
 proptest! {
     #[test]
-    fn any_bytes_in_any_header_give_an_account_that_can_be_written(
+    fn arbitrary_header_bytes_yield_valid_metadata(
         case in prop::sample::select(cases()),
         changes in prop::collection::vec((any::<prop::sample::Index>(), any_value()), 0..16),
     ) {
@@ -238,9 +238,9 @@ proptest! {
         }
         let _ = System::of(&record);
         for system in System::ALL {
-            let account = system.read(&record);
-            prop_assert!(matches!(account.reason.to_string().parse(), Ok(Reason::Named(_))));
-            prop_assert!(account.detail.len() <= LONGEST_DETAIL && !account.detail.contains(char::is_control));
+            let metadata = system.read(&record);
+            prop_assert!(matches!(metadata.reason.to_string().parse(), Ok(Reason::Named(_))));
+            prop_assert!(metadata.detail.len() <= LONGEST_DETAIL && !metadata.detail.contains(char::is_control));
         }
     }
 }

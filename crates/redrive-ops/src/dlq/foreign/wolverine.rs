@@ -11,7 +11,7 @@ use redrive_core::position::{Offset, Origin, Partition};
 use redrive_core::record::{Header, Record};
 use redrive_core::time::Timestamp;
 
-pub(super) fn signs_with(name: &str, record: &Record) -> bool {
+pub(super) fn is_marker_header(name: &str, record: &Record) -> bool {
     // This name alone is too generic.
     name == "exception-type"
         && ["failed-at", "wolverine-protocol-version"]

@@ -81,7 +81,7 @@ fn any_letter() -> impl Strategy<Value = Letter> {
 fn selected<'a>(letters: &'a [Letter], terms: &Terms, mask: &Mask) -> Vec<&'a Letter> {
     let filter = terms.read(AWAITING, NOW).unwrap();
     let takes = |it: &&Letter| {
-        filter.takes_evidence(it, mask, |_| false) && filter.takes_case(&it.case, it.is_lost)
+        filter.matches_record(it, mask, |_| false) && filter.matches_case(&it.case, it.is_lost)
     };
     letters.iter().filter(takes).collect()
 }

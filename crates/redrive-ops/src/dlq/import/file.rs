@@ -139,9 +139,9 @@ mod tests {
     #[test]
     fn an_endless_line_is_refused_with_its_number_and_the_limit() {
         let first = format!("{LINE}\n");
-        let told = refusal(BufReader::new(first.as_bytes().chain(io::repeat(b'a'))));
+        let message = refusal(BufReader::new(first.as_bytes().chain(io::repeat(b'a'))));
         assert_eq!(
-            told,
+            message,
             "line 2 cannot be read: it is larger than the limit of 32MiB"
         );
     }
@@ -152,10 +152,11 @@ mod tests {
             entries(LINE.replace('{', r#"{"attempts":null,"#).as_bytes())
                 .all(|entry| entry.is_ok())
         );
-        let told = refusal(LINE.replace('}', r#","at":"secret"}"#).as_bytes());
+        let message = refusal(LINE.replace('}', r#","at":"secret"}"#).as_bytes());
         assert!(
-            told.contains("`at` is repeated, or has another type") && !told.contains("secret"),
-            "{told}"
+            message.contains("`at` is repeated, or has another type")
+                && !message.contains("secret"),
+            "{message}"
         );
         assert!(
             refusal(format!("{LINE},").as_bytes())
@@ -164,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn indented_or_truncated_json_is_named_as_such() {
+    fn indented_and_truncated_json_get_specific_errors() {
         assert!(refusal(&b"{\n  \"state\": \"open\"\n}\n"[..]).contains("jq -c"));
         assert!(refusal(&LINE.as_bytes()[..20]).ends_with("it ends early"));
     }

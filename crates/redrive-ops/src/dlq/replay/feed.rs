@@ -15,7 +15,7 @@ use redrive_core::position::{Offset, OffsetRange, Partition, TopicName};
 use redrive_core::record::Record;
 
 /// The number of records to read ahead, over all partitions.
-const AHEAD: usize = 8_000;
+const READ_AHEAD: usize = 8_000;
 
 /// The unsent part of a plan.
 #[derive(Debug)]
@@ -74,16 +74,16 @@ impl Feed {
     }
 
     /// Up to `most` records with their payloads. Skips records deleted since planning.
-    pub(super) fn take(&mut self, office: &Office, most: u64) -> Result<Vec<Letter>, DlqError> {
+    pub(super) fn take(&mut self, client: &Office, most: u64) -> Result<Vec<Letter>, DlqError> {
         if self.ready.is_empty() {
-            self.read_ahead(office)?;
+            self.read_ahead(client)?;
         }
         let (mut letters, mut bytes) = (Vec::new(), 0);
         for _ in 0..most {
             let Some(letter) = (bytes < BATCH_BYTES).then(|| self.next()).flatten() else {
                 break;
             };
-            if let Some(letter) = self.whole(office, letter)? {
+            if let Some(letter) = self.with_payload(client, letter)? {
                 bytes += weight(&letter.record);
                 letters.push(letter);
             } else {
@@ -124,16 +124,20 @@ impl Feed {
     }
 
     /// Fetches the payload if the dead letter holds only a reference.
-    fn whole(&self, office: &Office, mut letter: Letter) -> Result<Option<Letter>, DlqError> {
+    fn with_payload(
+        &self,
+        client: &Office,
+        mut letter: Letter,
+    ) -> Result<Option<Letter>, DlqError> {
         if self.kind != Kind::Replay || letter.text(&name::PAYLOAD_REF).is_none() {
             return Ok(Some(letter));
         }
         let origin = &letter.id.origin;
-        let is_there = office.logs.partitions(&origin.topic)?.is_some_and(|count| {
+        let is_there = client.logs.partitions(&origin.topic)?.is_some_and(|count| {
             usize::try_from(origin.partition.0).is_ok_and(|number| number < count)
         });
         let found = if is_there {
-            office
+            client
                 .logs
                 .record(&origin.topic, origin.partition, origin.offset)?
         } else {
@@ -156,8 +160,8 @@ impl Feed {
         Ok(Some(letter))
     }
 
-    fn read_ahead(&mut self, office: &Office) -> Result<(), DlqError> {
-        let each = (AHEAD / self.unread.len().max(1)).max(1);
+    fn read_ahead(&mut self, client: &Office) -> Result<(), DlqError> {
+        let each = (READ_AHEAD / self.unread.len().max(1)).max(1);
         let range = |(partition, offsets): (&Partition, &VecDeque<Offset>)| {
             let last = offsets.get(each - 1).or(offsets.back())?;
             Some(OffsetRange {
@@ -168,7 +172,7 @@ impl Feed {
             })
         };
         let (ranges, mut bytes): (Vec<_>, _) = (self.unread.iter().filter_map(range).collect(), 0);
-        office.logs.read(&ranges, |task, record| {
+        client.logs.read(&ranges, |task, record| {
             let Some(offsets) = self.unread.get_mut(&task) else {
                 return ControlFlow::Continue(());
             };
@@ -186,7 +190,7 @@ impl Feed {
                 self.ready.entry(task).or_default().push_back(read(
                     &self.topic,
                     task,
-                    apart(record),
+                    detach(record),
                 ));
             }
             if bytes < BATCH_BYTES * 4 {
@@ -206,7 +210,7 @@ impl Feed {
 }
 
 /// Copies the bytes. Otherwise the record keeps the buffer of its whole fetch alive.
-fn apart(mut record: Record) -> Record {
+fn detach(mut record: Record) -> Record {
     let parts = [&mut record.key, &mut record.value].into_iter();
     for part in parts
         .chain(record.headers.iter_mut().map(|header| &mut header.value))

@@ -26,10 +26,10 @@ use redrive_kafka::ops::control_client::Actor;
 use redrive_kafka::ops::producer::{Line, Scribe};
 
 /// A process writes its job at least this often.
-pub(super) const BEAT: Duration = Duration::from_secs(3);
+pub(super) const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(3);
 
 /// A job that was not written for this long counts as interrupted.
-const SILENCE: Duration = Duration::from_secs(10);
+const INTERRUPTED_AFTER: Duration = Duration::from_secs(10);
 
 /// A replay and its report. Times are epoch milliseconds.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
@@ -148,7 +148,8 @@ impl Job {
 
     /// Whether a process runs it.
     pub(crate) fn is_attended(&self, now: Timestamp) -> bool {
-        !self.state.has_ended() && now.since(Timestamp::from_millis(self.written)) < SILENCE
+        !self.state.has_ended()
+            && now.since(Timestamp::from_millis(self.written)) < INTERRUPTED_AFTER
     }
 
     pub(super) fn ranges(&self) -> Vec<OffsetRange> {
@@ -191,13 +192,13 @@ impl Job {
 impl Office {
     /// The jobs of this pipeline as their processes last wrote them, the newest first.
     pub fn jobs(&self) -> Result<Vec<Job>, DlqError> {
-        let board = self.board_to_report()?;
-        let ids = board
+        let table = self.table_with_warning()?;
+        let ids = table
             .entries
             .keys()
             .filter_map(|key| str::from_utf8(key.strip_prefix(b"job/")?).ok());
         let mut jobs: Vec<Job> = ids
-            .filter_map(|id| board.job(id, self.now()))
+            .filter_map(|id| table.job(id, self.now()))
             .filter(|job| job.pipeline == self.pipeline.name)
             .collect();
         jobs.sort_by_key(|job| std::cmp::Reverse(job.started));
@@ -206,7 +207,7 @@ impl Office {
 
     /// A job with its current results, or `None` if the id is unknown.
     pub fn job(&self, id: &ReplayId) -> Result<Option<Job>, DlqError> {
-        let Some(mut job) = self.job_on(&self.board_to_report()?, id)? else {
+        let Some(mut job) = self.job_on(&self.table_with_warning()?, id)? else {
             return Ok(None);
         };
         // Receipts have the retention of cases. The counts in a job never expire.
@@ -240,12 +241,12 @@ impl Office {
             what: format!("job {id} {word}"),
             filter: Vec::new(),
         };
-        let mut board = self.board_at_once()?;
+        let mut table = self.table_without_waiting()?;
         // An open transaction may hide the job.
-        if self.job_on(&board, id)?.is_none() {
-            board = self.board()?;
+        if self.job_on(&table, id)?.is_none() {
+            table = self.job_table()?;
         }
-        match self.job_on(&board, id)?.map(|job| job.state) {
+        match self.job_on(&table, id)?.map(|job| job.state) {
             None => {
                 return Err(self.refuse(
                     &action,
@@ -257,14 +258,14 @@ impl Office {
                 return Err(self.refuse(
                     &action,
                     &format!(
-                        "job `{id}` is {}\nhint: what is left takes a new replay",
+                        "job `{id}` is {}\nhint: start a new replay for the remaining records",
                         state.as_str()
                     ),
                 ));
             }
             Some(_) => {}
         }
-        let told = self.entry(
+        let command = self.entry(
             kind,
             id,
             &Told {
@@ -272,26 +273,26 @@ impl Office {
                 by: actor.by.clone(),
             },
         );
-        board.take(told.2.clone());
+        table.take(command.2.clone());
         // Audit first, so that no command takes effect unaudited.
-        let scribe = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
-        scribe.write(vec![self.audited(
+        let producer = Scribe::plain(&self.topology.kafka, &self.pipeline)?;
+        producer.write(vec![self.audited(
             &action,
             RequestStatus::Obeyed,
             "",
             Value::Null,
         )])?;
-        scribe.write(vec![told])?;
-        Ok(board.job(id.as_str(), self.now()).unwrap_or_default())
+        producer.write(vec![command])?;
+        Ok(table.job(id.as_str(), self.now()).unwrap_or_default())
     }
 
-    pub(super) fn job_on(&self, board: &Board, id: &ReplayId) -> Result<Option<Job>, DlqError> {
-        match board.job(id.as_str(), self.now()) {
+    pub(super) fn job_on(&self, table: &Board, id: &ReplayId) -> Result<Option<Job>, DlqError> {
+        match table.job(id.as_str(), self.now()) {
             Some(job) if job.pipeline != self.pipeline.name => Err(DlqError::Input(format!(
-                "job `{id}` is of pipeline `{}`\nhint: --pipeline {}",
+                "job `{id}` belongs to pipeline `{}`\nhint: --pipeline {}",
                 job.pipeline, job.pipeline
             ))),
-            None if board.entries.contains_key(format!("job/{id}").as_bytes()) => {
+            None if table.entries.contains_key(format!("job/{id}").as_bytes()) => {
                 Err(DlqError::Refused(format!(
                     "job `{id}` cannot be read: a newer redrive may have written it"
                 )))
@@ -315,8 +316,8 @@ impl Office {
     }
 
     /// Reads everything written before this call.
-    pub(super) fn board(&self) -> Result<Board, DlqError> {
-        self.board_in(
+    pub(super) fn job_table(&self) -> Result<Board, DlqError> {
+        self.read_table(
             &self
                 .logs
                 .settled(&self.topology.jobs.name, &[Partition(0)])?,
@@ -324,25 +325,25 @@ impl Office {
     }
 
     /// Reads without waiting for a transaction that a killed process left open.
-    pub(super) fn board_at_once(&self) -> Result<Board, DlqError> {
-        self.board_in(&self.logs.bounds(&self.topology.jobs.name)?)
+    pub(super) fn table_without_waiting(&self) -> Result<Board, DlqError> {
+        self.read_table(&self.logs.bounds(&self.topology.jobs.name)?)
     }
 
     /// Reads without waiting, and adds a warning if an open transaction hides records.
-    fn board_to_report(&self) -> Result<Board, DlqError> {
-        self.board_in(&self.logs.ranges(&self.topology.jobs.name)?)
+    fn table_with_warning(&self) -> Result<Board, DlqError> {
+        self.read_table(&self.logs.ranges(&self.topology.jobs.name)?)
     }
 
-    fn board_in(&self, ranges: &[OffsetRange]) -> Result<Board, DlqError> {
-        let mut board = Board {
+    fn read_table(&self, ranges: &[OffsetRange]) -> Result<Board, DlqError> {
+        let mut table = Board {
             next: ranges.first().map(|range| range.to),
             ..Board::default()
         };
         self.logs.read(ranges, |_, record| {
-            board.take(record);
+            table.take(record);
             ControlFlow::Continue(())
         })?;
-        Ok(board)
+        Ok(table)
     }
 }
 
@@ -360,15 +361,15 @@ impl Board {
     }
 
     /// Applies the latest commands to a job that has not ended.
-    pub(super) fn tell(&self, job: &mut Job) {
+    pub(super) fn apply_commands(&self, job: &mut Job) {
         if job.state.has_ended() {
             return;
         }
         job.rate = self
-            .told("rate", &job.id)
-            .and_then(|told| per_second(&told.what).ok())
+            .command("rate", &job.id)
+            .and_then(|command| per_second(&command.what).ok())
             .or(job.rate);
-        (job.state, job.why) = match self.told("wish", &job.id) {
+        (job.state, job.why) = match self.command("wish", &job.id) {
             Some(Told { what, by }) if what == "cancel" => (
                 JobState::Cancelled,
                 Some(format!("`{by}` has cancelled it")),
@@ -383,14 +384,14 @@ impl Board {
     fn job(&self, id: &str, now: Timestamp) -> Option<Job> {
         let mut job: Job =
             serde_json::from_slice(self.entries.get(format!("job/{id}").as_bytes())?).ok()?;
-        self.tell(&mut job);
+        self.apply_commands(&mut job);
         if job.state == JobState::Running && !job.is_attended(now) {
             job.state = JobState::Interrupted;
         }
         Some(job)
     }
 
-    fn told(&self, kind: &str, id: &str) -> Option<Told> {
+    fn command(&self, kind: &str, id: &str) -> Option<Told> {
         serde_json::from_slice(self.entries.get(format!("{kind}/{id}").as_bytes())?).ok()
     }
 }

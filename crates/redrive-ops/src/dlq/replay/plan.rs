@@ -24,9 +24,9 @@ use redrive_core::replay::ReplayResult;
 use redrive_core::time::Timestamp;
 
 /// The maximum number of skipped records to list.
-const NAMED: usize = 20;
+const MAX_LISTED: usize = 20;
 /// Skip reason: the record changed or was deleted after planning.
-pub(super) const PASSED_OVER: &str = "changed";
+pub(super) const CHANGED: &str = "changed";
 /// Skip reason: the referenced payload is deleted.
 pub(super) const EVIDENCE_LOST: &str = "evidence-lost";
 /// Skip reason: the case may already be recovered or closed.
@@ -75,8 +75,10 @@ pub struct Preview {
 /// Explains a skip reason.
 pub fn why_in_words(why: &str) -> &'static str {
     match why {
-        "replaying" => "another replay has them",
-        "claimed" => "somebody else has claimed them; `dlq show` says who, `dlq release` ends that",
+        "replaying" => "another replay is sending them",
+        "claimed" => {
+            "somebody else has claimed them; `dlq show` prints the owner, `dlq release` releases the claim"
+        }
         "finished" => {
             "they are recovered or closed; one that failed again is the next case of its origin"
         }
@@ -84,17 +86,15 @@ pub fn why_in_words(why: &str) -> &'static str {
         "bad-header-name" => {
             "a header name cannot be carried; only `edit` sends them, without that header"
         }
-        "dead-letter" => {
-            "they are dead letters that await a person; `dlq replay` sends them, and ends their cases"
-        }
-        EVIDENCE_LOST => "their value stood only in the source, which has it no more",
+        "dead-letter" => "they are dead letters with unfinished cases; send them with `dlq replay`",
+        EVIDENCE_LOST => "their value was stored only in the source topic, which has deleted it",
         HISTORY_LOST => {
             "the cases topic has lost their history, so they may already be recovered or closed; --ignore-lost-history sends them"
         }
         "moved" => {
             "their key has moved to another task since the source has grown; `export` and `import` take them there"
         }
-        "not-read-yet" => "the pipeline is still going to read them",
+        "not-read-yet" => "the pipeline has not read them yet",
         "limit" => "they are beyond --limit",
         "there-already" => "they are dead letters of this pipeline already",
         _ => "they have changed or are gone since the replay began",
@@ -113,13 +113,13 @@ struct Candidate {
 }
 
 struct Planner<'a> {
-    office: &'a Office,
+    client: &'a Office,
     order: &'a Order,
     by: &'a str,
     now: Timestamp,
     versions: Versions<'a>,
     /// Whether the job is resumed. It then sends nothing that it skipped at the start.
-    goes_on: bool,
+    is_resumed: bool,
     referred: Referred<'a>,
     /// For a resend: the committed source offsets, and the source records that are dead letters.
     committed: Option<BTreeMap<Partition, Offset>>,
@@ -164,11 +164,11 @@ impl Office {
         filter.exact_reason = resumed.is_some_and(|job| !job.matches_last_failure);
         let left = resumed.map(Job::ranges);
         let mut planner = Planner {
-            office: self,
+            client: self,
             order,
             by,
             now: at,
-            goes_on: left.is_some(),
+            is_resumed: left.is_some(),
             dead: BTreeSet::new(),
             failed: Ok(()),
             versions: self.versions()?,
@@ -179,7 +179,7 @@ impl Office {
             preview: Preview::default(),
         };
         if order.kind != Kind::Resend {
-            let ranges = left.map_or_else(|| self.shelved(&Shelf::Own, &filter), Ok)?;
+            let ranges = left.map_or_else(|| self.candidate_ranges(&Shelf::Own, &filter), Ok)?;
             self.scan_in(&Shelf::Own, ranges, &filter, |letter| planner.take(letter))?;
             return planner.finish(&rules, at, &self.pipeline.dead_letter.name);
         }
@@ -215,7 +215,7 @@ impl Office {
         };
         self.logs.read(&ranges, |partition, record| {
             let letter = Letter::outside(topic, partition, record);
-            if self.takes_evidence(&filter, &letter) {
+            if self.matches_record(&filter, &letter) {
                 planner.take(letter)
             } else {
                 ControlFlow::Continue(())
@@ -305,15 +305,15 @@ fn check(
         .is_some_and(|origin| origin.split('/').count() > 2);
     let why = match kind {
         Kind::Replay if filter.is_empty() && !options.all => {
-            "there is no filter\nhint: name one, or say --all"
+            "there is no filter\nhint: pass a filter, or --all"
         }
-        Kind::Edit if filter.cases.len() != 1 => "an edit is of one case",
+        Kind::Edit if filter.cases.len() != 1 => "an edit needs exactly one case",
         Kind::Resend
             if !has_offsets
                 && (since.is_none() || until.is_none())
                 && !(options.all && origin.is_some()) =>
         {
-            "no range is named, with both its ends\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; a whole topic or partition needs --all"
+            "no range with a start and an end was given\nhint: --since TIME --until TIME, or --origin TOPIC/PARTITION/FROM-TO; a whole topic or partition needs --all"
         }
         Kind::Resend
             if *filter
@@ -364,7 +364,7 @@ impl Planner<'_> {
             .or(has_moved.then_some("moved"))
         {
             *self.preview.left_out.entry(why).or_default() += 1;
-            if self.preview.left_out_first.len() < NAMED {
+            if self.preview.left_out_first.len() < MAX_LISTED {
                 let name = if self.committed.is_some() {
                     letter.place.to_string()
                 } else {
@@ -391,7 +391,7 @@ impl Planner<'_> {
             group: *self.groups.entry(name).or_insert(next),
             foreseen: judged.and_then(|(key, version)| {
                 self.versions
-                    .foresee(task, (&key, version?), letter.record.value.as_deref())
+                    .predict(task, (&key, version?), letter.record.value.as_deref())
             }),
             was_replayed: letter.replays() > 0,
             is_unknown: letter.parsed(&name::CLASS) == Some(Class::Unknown),
@@ -400,7 +400,7 @@ impl Planner<'_> {
     }
 
     fn has_changed(&self, case: &Case) -> bool {
-        self.goes_on && case.version > 1 && case.changed > self.now
+        self.is_resumed && case.version > 1 && case.changed > self.now
     }
 
     fn obstacle(&self, letter: &Letter) -> Option<&'static str> {
@@ -422,7 +422,7 @@ impl Planner<'_> {
             (
                 "max-replays",
                 self.committed.is_none()
-                    && letter.replays() >= self.office.pipeline.policy.dead_letters.max_replays,
+                    && letter.replays() >= self.client.pipeline.policy.dead_letters.max_replays,
             ),
             (
                 "bad-header-name",
@@ -439,7 +439,7 @@ impl Planner<'_> {
                     .contains(&(letter.place.partition, letter.place.offset)),
             ),
             (
-                PASSED_OVER,
+                CHANGED,
                 self.has_changed(case) && case.owner(self.now) != Some(self.by),
             ),
         ];
@@ -450,10 +450,10 @@ impl Planner<'_> {
     }
 
     fn finish(self, rules: &Rules, at: Timestamp, topic: &TopicName) -> Result<Plan, DlqError> {
-        self.versions.were_read()?;
+        self.versions.check_decoded()?;
         self.failed?;
         let Self {
-            office,
+            client,
             order,
             mut candidates,
             groups,
@@ -505,7 +505,7 @@ impl Planner<'_> {
             .filter_map(|(name, group)| Some((name, *counts.get(&group)?)))
             .collect();
         let (policy, tier) = (
-            &office.pipeline.policy,
+            &client.pipeline.policy,
             order
                 .options
                 .to
@@ -531,8 +531,8 @@ impl Planner<'_> {
             (preview.to_send == 0).then(|| format!("all `{}` that match are left out", preview.matched)),
             (unknown > 0 && !policy.verifies() && !order.options.verified).then(|| {
                 format!(
-                    "`{unknown}` of them are of class `unknown`: their work may be done\n\
-                     hint: check that by hand and say --verified, or leave them out: --class permanent,transient,throttled,poison"
+                    "`{unknown}` of them are of class `unknown`: the handler may already have processed them\n\
+                     hint: check that and pass --verified, or leave them out: --class permanent,transient,throttled,poison"
                 )
             }),
         ];

@@ -17,7 +17,7 @@ use redrive_kafka::ops::range_reader::Logs;
 const RECENT: usize = 100;
 
 /// The maximum number of unrecovered records to list.
-pub(super) const NAMED: usize = 10;
+pub(super) const MAX_LISTED: usize = 10;
 
 /// The receipts read so far.
 #[derive(Debug)]
@@ -49,30 +49,30 @@ impl Office {
 
 impl Results {
     /// Reads the existing receipts from these [offsets](Office::case_ends) on.
-    pub(super) fn read(office: &Office, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
-        let mut ranges = office.case_ranges(&Shelf::Own)?;
+    pub(super) fn read(client: &Office, id: &ReplayId, from: &[i64]) -> Result<Self, DlqError> {
+        let mut ranges = client.case_ranges(&Shelf::Own)?;
         ranges
             .iter_mut()
             .zip(from)
             .for_each(|(range, from)| range.from = range.from.max(Offset(*from)));
         let mut results = Self::new(id, None);
-        office.logs.read(&ranges, |_, record| {
+        client.logs.read(&ranges, |_, record| {
             results.take(&record);
             ControlFlow::Continue(())
         })?;
         Ok(results)
     }
 
-    /// Starts following receipts from these offsets. [`Self::hear`] reads them.
+    /// Starts following receipts from these offsets. [`Self::poll_receipts`] reads them.
     pub(crate) fn follow(
-        office: &Office,
+        client: &Office,
         id: &ReplayId,
         from: &[i64],
         failures_in_100: Option<usize>,
     ) -> Result<Self, DlqError> {
         let (logs, topic) = (
-            office.reader(Isolation::Committed)?,
-            office.pipeline.cases.name.clone(),
+            client.reader(Isolation::Committed)?,
+            client.pipeline.cases.name.clone(),
         );
         logs.follow(
             &topic,
@@ -85,7 +85,7 @@ impl Results {
     }
 
     /// Reads new receipts, waiting up to `wait`. Returns whether there were any.
-    pub(crate) fn hear(&mut self, wait: Duration) -> Result<bool, DlqError> {
+    pub(crate) fn poll_receipts(&mut self, wait: Duration) -> Result<bool, DlqError> {
         let (before, followed) = (self.taken + self.ended(), self.followed.take());
         let heard = followed
             .iter()
@@ -137,7 +137,7 @@ impl Results {
         }
         *self.counts.entry(result).or_default() += 1;
         if matches!(result, ReplayResult::Failed | ReplayResult::Dropped)
-            && self.troubles.len() < NAMED
+            && self.troubles.len() < MAX_LISTED
         {
             self.troubles
                 .push(format!("{subject} {}: {words}", result.as_str()));

@@ -8,9 +8,9 @@ use serde_json::{Value, json};
 use crate::dlq::audit::Action;
 use crate::dlq::dead_letter::Letter;
 use crate::dlq::replay::feed::Feed;
-use crate::dlq::replay::job::{BEAT, Board, Job, JobState};
-use crate::dlq::replay::plan::{EVIDENCE_LOST, PASSED_OVER};
-use crate::dlq::replay::results::{NAMED, Results};
+use crate::dlq::replay::job::{Board, HEARTBEAT_INTERVAL, Job, JobState};
+use crate::dlq::replay::plan::{CHANGED, EVIDENCE_LOST};
+use crate::dlq::replay::results::{MAX_LISTED, Results};
 use crate::dlq::replay::throttle::Pace;
 use crate::dlq::replay::{Kind, Options, Order, Rules, copy};
 use crate::dlq::{DlqError, Office};
@@ -24,7 +24,7 @@ use redrive_kafka::ops::producer::{Line, Scribe, WriteError};
 use redrive_kafka::ops::range_reader::Logs;
 
 /// The interval for polling results and commands, and the minimum gap between rate-limited batches.
-const TURN: Duration = Duration::from_millis(100);
+const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Skip reason: the replay topic rejected the record.
 const REFUSED: &str = "refused";
@@ -32,15 +32,15 @@ const REFUSED: &str = "refused";
 /// Runs a job. Only one process does so at a time.
 #[derive(Debug)]
 pub struct Runner<'a> {
-    office: &'a Office,
+    client: &'a Office,
     actor: Actor,
     id: ReplayId,
     job: Job,
     rules: Rules,
     feed: Feed,
-    scribe: Scribe,
+    producer: Scribe,
     results: Results,
-    board: Board,
+    table: Board,
     /// Reads commands uncommitted, so that another job's open transaction does not delay them.
     commands: Logs,
     written: Monotonic,
@@ -65,18 +65,18 @@ impl Office {
         };
         order.options.read(&self.pipeline)?;
         // An invalid command must not fence a running job.
-        let found = self.job_on(&self.board_at_once()?, id)?;
+        let found = self.job_on(&self.table_without_waiting()?, id)?;
         if let Some(why) = refusal(id, found.as_ref(), order, actor) {
             return Err(self.refuse(&action, &why));
         }
         // Initialise the producer first. Only then is the progress of the previous process final.
-        let scribe = Scribe::transactional(
+        let producer = Scribe::transactional(
             &self.topology.kafka,
             &self.pipeline,
             self.transactional_id(id),
         )?;
-        let board = self.board()?;
-        let found = self.job_on(&board, id)?;
+        let table = self.job_table()?;
+        let found = self.job_on(&table, id)?;
         if let Some(why) = refusal(id, found.as_ref(), order, actor) {
             return Err(self.refuse(&action, &why));
         }
@@ -106,26 +106,26 @@ impl Office {
         );
         commands.follow(
             &self.topology.jobs.name,
-            [(Partition(0), board.next.unwrap_or(Offset(0)))].into_iter(),
+            [(Partition(0), table.next.unwrap_or(Offset(0)))].into_iter(),
         )?;
         let results = Results::follow(self, id, &job.receipts_from, rules.failures_in_100)?;
         let (actor, id, written) = (actor.clone(), id.clone(), (self.clocks)().mono);
         let transaction_size = u64::MAX;
         let mut runner = Runner {
-            office: self,
+            client: self,
             actor,
             id,
             job,
             rules,
             feed,
-            scribe,
+            producer,
             results,
-            board,
+            table,
             commands,
             written,
             transaction_size,
         };
-        runner.board.tell(&mut runner.job);
+        runner.table.apply_commands(&mut runner.job);
         runner.write(vec![self.audited(
             &action,
             RequestStatus::Obeyed,
@@ -178,12 +178,12 @@ pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor)
         return actor
             .ticket
             .is_none()
-            .then(|| "no ticket is named\nhint: --ticket OPS-1234".to_owned());
+            .then(|| "no ticket given\nhint: --ticket OPS-1234".to_owned());
     };
     let is_bare = order.filter.is_empty() && order.options == Options::default();
     if job.state.has_ended() {
         Some(format!(
-            "job `{id}` is {}\nhint: `redrive dlq jobs show {id}` has its report; what is left takes a new replay",
+            "job `{id}` is {}\nhint: `redrive dlq jobs show {id}` has its report; start a new replay for the remaining records",
             job.state.as_str()
         ))
     } else if !is_bare
@@ -191,7 +191,7 @@ pub fn refusal(id: &ReplayId, found: Option<&Job>, order: &Order, actor: &Actor)
             != (job.order.kind, &job.order.filter, &job.order.options)
     {
         Some(format!(
-            "job `{id}` has another filter or other options\nhint: to go on with it, give nothing but --replay-id"
+            "job `{id}` has another filter or other options\nhint: to resume it, pass only --replay-id"
         ))
     } else if job.order.kind == Kind::Edit && job.sent == 0 && order.value.is_none() {
         Some(format!(
@@ -212,13 +212,14 @@ impl<'a> Runner<'a> {
         let (mut pace, mut sent_at) = (Pace::new(self.now()), None);
         let mut wait = Duration::ZERO;
         loop {
-            self.results.hear(std::mem::replace(&mut wait, TURN / 5))?;
+            self.results
+                .poll_receipts(std::mem::replace(&mut wait, POLL_INTERVAL / 5))?;
             self.commands
-                .hear(&self.office.topology.jobs.name, Duration::ZERO, |record| {
-                    self.board.take(record)
+                .hear(&self.client.topology.jobs.name, Duration::ZERO, |record| {
+                    self.table.take(record)
                 })?;
-            self.board.tell(&mut self.job);
-            self.judge();
+            self.table.apply_commands(&mut self.job);
+            self.check_end();
             if self.job.state.has_ended() {
                 return self.end();
             }
@@ -226,7 +227,7 @@ impl<'a> Runner<'a> {
                 // Makes readers see at once that the job is interrupted.
                 self.job.written = 0;
                 let entry = self.entry();
-                self.scribe.write(vec![entry])?;
+                self.producer.write(vec![entry])?;
                 return Ok(Job {
                     state: JobState::Interrupted,
                     ..self.job
@@ -235,12 +236,12 @@ impl<'a> Runner<'a> {
             let allowed = pace.allows(self.job.rate, self.room(), self.now());
             let is_time = self.job.rate.is_none()
                 || allowed == self.rules.batch
-                || sent_at.is_none_or(|at| self.now().since(at) >= TURN);
+                || sent_at.is_none_or(|at| self.now().since(at) >= POLL_INTERVAL);
             if allowed > 0 && is_time {
                 sent_at = Some(self.now());
                 pace.took(self.send(allowed)?);
                 wait = Duration::ZERO;
-            } else if self.now().since(self.written) >= BEAT {
+            } else if self.now().since(self.written) >= HEARTBEAT_INTERVAL {
                 self.write(Vec::new())?;
             }
         }
@@ -270,9 +271,9 @@ impl<'a> Runner<'a> {
     }
 
     fn send(&mut self, most: u64) -> Result<u64, DlqError> {
-        let (office, now) = (self.office, self.office.now());
-        let replay = &office.pipeline.replay.name;
-        let letters = self.feed.take(office, most.min(self.transaction_size))?;
+        let (client, now) = (self.client, self.client.now());
+        let replay = &client.pipeline.replay.name;
+        let letters = self.feed.take(client, most.min(self.transaction_size))?;
         let copy = |letter: &Letter| {
             (
                 replay,
@@ -314,10 +315,10 @@ impl<'a> Runner<'a> {
 
     /// Records that the replay topic refuses a record. Its case does not change.
     fn leave_out(&mut self, letter: &Letter, detail: &str) {
-        let (job, topic) = (&mut self.job, &self.office.pipeline.replay.name);
+        let (job, topic) = (&mut self.job, &self.client.pipeline.replay.name);
         job.lost += 1;
         *job.left_out.entry(REFUSED.to_owned()).or_default() += 1;
-        if job.refused.len() < NAMED {
+        if job.refused.len() < MAX_LISTED {
             let name = if job.order.kind == Kind::Resend {
                 letter.place.to_string()
             } else {
@@ -330,7 +331,7 @@ impl<'a> Runner<'a> {
     }
 
     /// Ends the job if it is complete or a threshold is reached.
-    fn judge(&mut self) {
+    fn check_end(&mut self) {
         let (job, results) = (&mut self.job, &self.results);
         let (options, failed) = (&job.order.options, results.count(ReplayResult::Failed));
         let why = if options.canary.is_some_and(|canary| job.sent <= canary) && failed > 0 {
@@ -352,7 +353,7 @@ impl<'a> Runner<'a> {
             (job.state, job.why) = (JobState::Done, None);
             let passed_over = job.planned.saturating_sub(job.sent + job.lost);
             job.left_out
-                .extend((passed_over > 0).then(|| (PASSED_OVER.to_owned(), passed_over)));
+                .extend((passed_over > 0).then(|| (CHANGED.to_owned(), passed_over)));
         } else if !is_all_sent && why.is_some() {
             (job.state, job.why) = (JobState::Stopped, why);
         }
@@ -363,7 +364,7 @@ impl<'a> Runner<'a> {
     fn end(mut self) -> Result<Job, DlqError> {
         let began = self.now();
         while self.results.ended() < self.job.sent && self.now().since(began) < PATIENCE {
-            self.results.hear(TURN)?;
+            self.results.poll_receipts(POLL_INTERVAL)?;
         }
         self.job.note(&self.results, &self.rules.expect);
         let action = Action {
@@ -375,7 +376,7 @@ impl<'a> Runner<'a> {
             .into_iter()
             .chain(self.job.why.clone())
             .chain(self.job.differences.clone());
-        let line = self.office.audited(
+        let line = self.client.audited(
             &action,
             RequestStatus::Obeyed,
             &words.collect::<Vec<_>>().join("; "),
@@ -391,10 +392,10 @@ impl<'a> Runner<'a> {
     }
 
     fn try_write(&mut self, mut lines: Vec<Line<'a>>) -> Result<(), WriteError> {
-        self.job.written = self.office.now().as_millis();
+        self.job.written = self.client.now().as_millis();
         lines.push(self.entry());
         self.written = self.now();
-        self.scribe.try_write(&lines)
+        self.producer.try_write(&lines)
     }
 
     /// The job's record, with the ranges that the feed has not handed out.
@@ -405,7 +406,7 @@ impl<'a> Runner<'a> {
             self.feed.ranges()
         };
         self.job.left = left.iter().map(ToString::to_string).collect();
-        self.office.entry("job", &self.id, &self.job)
+        self.client.entry("job", &self.id, &self.job)
     }
 
     fn counts(&self) -> Value {
@@ -421,6 +422,6 @@ impl<'a> Runner<'a> {
     }
 
     fn now(&self) -> Monotonic {
-        (self.office.clocks)().mono
+        (self.client.clocks)().mono
     }
 }

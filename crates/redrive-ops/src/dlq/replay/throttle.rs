@@ -6,7 +6,7 @@ use redrive_core::forecast::approximate;
 use redrive_core::time::Monotonic;
 
 /// A delayed job catches up for at most this long. Its own transactions and reads take less.
-const CATCHES_UP: Duration = Duration::from_millis(500);
+const MAX_CATCH_UP: Duration = Duration::from_millis(500);
 
 #[derive(Debug)]
 pub(super) struct Pace {
@@ -30,7 +30,7 @@ impl Pace {
             .as_secs_f64();
         let Some(rate) = rate else { return most };
         // The extra token keeps fractions from being lost at a low rate.
-        self.tokens = (self.tokens + rate * passed).min(rate * CATCHES_UP.as_secs_f64() + 1.0);
+        self.tokens = (self.tokens + rate * passed).min(rate * MAX_CATCH_UP.as_secs_f64() + 1.0);
         Duration::try_from_secs_f64(self.tokens)
             .map_or(0, |whole| whole.as_secs())
             .min(most)
@@ -56,7 +56,7 @@ mod tests {
     }
 
     #[test]
-    fn the_rate_holds_however_unevenly_turns_divide_it() {
+    fn the_rate_holds_for_any_polling_interval() {
         for (rate, expected) in [(0.2, 20.0), (7.0, 700.0), (1_234.0, 123_400.0)] {
             let sent = approximate(sent(rate, Duration::from_millis(125), 800));
             assert!((sent - expected).abs() <= 1.0, "{sent} at {rate}");
@@ -64,7 +64,7 @@ mod tests {
     }
 
     #[test]
-    fn a_standstill_is_not_made_up_for() {
+    fn catching_up_after_a_stall_is_limited() {
         assert_eq!(sent(100.0, Duration::from_secs(60), 1), 51);
     }
 }

@@ -42,12 +42,19 @@ fn with_secrets(value: &'static str) -> (Letter, Mask) {
     )
 }
 
-fn printed((letter, mask): &(Letter, Mask), sight: Sight) -> String {
-    serde_json::to_string(&Line::of(letter, &Rendered::default(), mask, sight, NOW)).unwrap()
+fn printed((letter, mask): &(Letter, Mask), redaction: Sight) -> String {
+    serde_json::to_string(&Line::of(
+        letter,
+        &Rendered::default(),
+        mask,
+        redaction,
+        NOW,
+    ))
+    .unwrap()
 }
 
 #[test]
-fn what_is_masked_in_a_value_with_a_schema_is_not_shown_whether_the_registry_answers_or_not() {
+fn masked_fields_stay_hidden_with_or_without_the_schema_registry() {
     let mask = Mask {
         pointers: vec!["/card".parse().unwrap()],
         headers: Vec::new(),
@@ -67,7 +74,7 @@ fn what_is_masked_in_a_value_with_a_schema_is_not_shown_whether_the_registry_ans
         why_not: Some("away".to_owned()),
         ..Rendered::default()
     };
-    for (rendered, sight) in [
+    for (rendered, redaction) in [
         Rendered {
             key,
             value,
@@ -77,17 +84,21 @@ fn what_is_masked_in_a_value_with_a_schema_is_not_shown_whether_the_registry_ans
     ]
     .iter()
     .flat_map(|rendered| {
-        [Sight::Hidden, Sight::Masked, Sight::Plain].map(|sight| (rendered, sight))
+        [Sight::Hidden, Sight::Masked, Sight::Plain].map(|redaction| (rendered, redaction))
     }) {
         let printed =
-            serde_json::to_string(&Line::of(&letter, rendered, &mask, sight, NOW)).unwrap();
-        assert_eq!(printed.contains("4111"), sight == Sight::Plain, "{printed}");
+            serde_json::to_string(&Line::of(&letter, rendered, &mask, redaction, NOW)).unwrap();
+        assert_eq!(
+            printed.contains("4111"),
+            redaction == Sight::Plain,
+            "{printed}"
+        );
     }
 }
 
 proptest! {
     #[test]
-    fn any_record_comes_back_from_its_line(key in part(), value in part(), headers in vec(("[a-cé ]{0,2}", part()), 0..4)) {
+    fn any_record_round_trips_through_its_line(key in part(), value in part(), headers in vec(("[a-cé ]{0,2}", part()), 0..4)) {
         let headers = headers.into_iter().map(|(name, value)| Header { name: HeaderName::new(&name), value });
         let shown = (letter(key, value, headers.collect()), Mask::default());
         let line: Line = serde_json::from_str(&printed(&shown, Sight::Masked)).unwrap();
@@ -98,10 +109,10 @@ proptest! {
 }
 
 #[test]
-fn each_sight_shows_what_it_may_and_no_more() {
+fn each_redaction_level_shows_only_what_it_allows() {
     let shown = with_secrets(r#"{"card":"4111","again":"card 4111","town":"Ulm"}"#);
-    let seen = |sight| {
-        ["4111", "sesame", "Ulm", "north"].map(|word| printed(&shown, sight).contains(word))
+    let seen = |redaction| {
+        ["4111", "sesame", "Ulm", "north"].map(|word| printed(&shown, redaction).contains(word))
     };
     assert_eq!(seen(Sight::Hidden), [false; 4]);
     assert_eq!(seen(Sight::Masked), [false, false, true, true]);
@@ -116,16 +127,16 @@ fn a_value_in_which_masked_fields_cannot_be_found_is_hidden() {
 }
 
 #[test]
-fn a_line_with_anything_left_out_is_not_imported() {
+fn a_redacted_line_cannot_be_imported() {
     let (letter, mask) = with_secrets(r#"{"card":"4111"}"#);
-    for sight in [Sight::Hidden, Sight::Masked] {
-        let line = Line::of(&letter, &Rendered::default(), &mask, sight, NOW);
+    for redaction in [Sight::Hidden, Sight::Masked] {
+        let line = Line::of(&letter, &Rendered::default(), &mask, redaction, NOW);
         assert!(!line.is_whole() && line.letter().is_err());
     }
 }
 
 #[test]
-fn a_detail_tells_no_beginning_of_a_secret_and_no_word_of_a_value_that_is_no_json() {
+fn a_detail_reveals_neither_a_secret_prefix_nor_parts_of_invalid_json() {
     for (value, detail) in [
         (r#"{"card":"55006600"}"#, "no card 5500"),
         (r#"{"card":"5500 66"#, "5500 is no card"),

@@ -59,8 +59,8 @@ impl Gate {
             .into_iter()
             .any(|name| headers.contains_key(name));
         if self.tokens.is_none() && (is_relayed || !is_loopback(host)) {
-            let words = "without tokens only this machine is answered, as `localhost` or by a loopback address\n\
-                         hint: name `http.tokens-file` to be reached by another name or through a proxy";
+            let words = "without tokens, only this machine may connect, as `localhost` or by a loopback address\n\
+                         hint: set `http.tokens-file` to allow another host name or a proxy";
             return Err(Problem::new(StatusCode::FORBIDDEN, words));
         }
         // Browsers send `Sec-Fetch-Site` only over HTTPS and to loopback

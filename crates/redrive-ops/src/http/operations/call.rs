@@ -246,22 +246,24 @@ impl Call {
     /// The minimum role for this request, and the action that requires it.
     pub(super) fn needs(&self, mask: &Mask) -> (Role, String) {
         let (role, what) = match &self.work {
-            Work::List(_, _, sight) | Work::Export(sight) | Work::Show(_, sight) => match sight {
-                Sight::Hidden => (Role::Viewer, "looking"),
-                Sight::Masked => (Role::Operator, "seeing values"),
-                Sight::Plain => (Role::Admin, "unmasking"),
-            },
-            Work::Groups | Work::Select | Work::Jobs | Work::Job(_) => (Role::Viewer, "looking"),
+            Work::List(_, _, redaction) | Work::Export(redaction) | Work::Show(_, redaction) => {
+                match redaction {
+                    Sight::Hidden => (Role::Viewer, "viewing"),
+                    Sight::Masked => (Role::Operator, "seeing values"),
+                    Sight::Plain => (Role::Admin, "unmasking"),
+                }
+            }
+            Work::Groups | Work::Select | Work::Jobs | Work::Job(_) => (Role::Viewer, "viewing"),
             Work::Change(_, (_, Followers::Released), _) => (Role::Admin, "skipping a version"),
             Work::Change(..) => (Role::Operator, "changing a case"),
-            Work::Replay(order, _) => to_run(order),
-            Work::Steer(..) | Work::GoOn(_) => (Role::Operator, "steering a replay"),
+            Work::Replay(order, _) => role_to_run(order),
+            Work::Steer(..) | Work::GoOn(_) => (Role::Operator, "controlling a replay"),
         };
         let filters = self.filter.words().into_iter().filter_map(|word| {
-            let (role, term) = to_filter_by(&word, mask)?;
+            let (role, term) = role_to_filter_by(&word, mask)?;
             Some((
                 role,
-                format!("filtering by `{term}`, which tells of hidden values,"),
+                format!("filtering by `{term}`, which reveals hidden values,"),
             ))
         });
         filters.fold((role, what.to_owned()), |most, next| {
@@ -278,7 +280,7 @@ impl Body {
                 .ok_or_else(|| Problem::input(format!("`{verb}` needs `{name}`")))
         };
         let run = if self.yes { Run::Real } else { Run::Dry };
-        let sight = match (self.unmask, self.values) {
+        let redaction = match (self.unmask, self.values) {
             (true, _) => Sight::Plain,
             (false, true) => Sight::Masked,
             (false, false) => Sight::Hidden,
@@ -287,12 +289,12 @@ impl Body {
             let followers = match (self.skip_version, self.keep_blocked) {
                 _ if self.filter.is_empty() => {
                     return Err(Problem::input(
-                        "there is no `filter`\nhint: name `cases`, or a `state` for all in it",
+                        "there is no `filter`\nhint: set `cases`, or `state` to select all cases in a state",
                     ));
                 }
                 (true, true) => {
                     return Err(Problem::input(
-                        "it is either `skip-version` or `keep-blocked`",
+                        "`skip-version` and `keep-blocked` are mutually exclusive",
                     ));
                 }
                 (true, false) => Followers::Released,
@@ -325,7 +327,7 @@ impl Body {
                 rows @ 1..=MOST_ROWS => Ok(Work::List(
                     rows,
                     self.after.as_ref().map(cursor).transpose()?,
-                    sight,
+                    redaction,
                 )),
                 rows => Err(Problem::input(format!(
                     "`rows`: `{rows}` is not from 1 to {MOST_ROWS}"
@@ -333,15 +335,15 @@ impl Body {
             },
             Verb::Groups => Ok(Work::Groups),
             Verb::Select => Ok(Work::Select),
-            Verb::Export => Ok(Work::Export(sight)),
-            Verb::Show => Ok(Work::Show(needed("case", &self.case)?, sight)),
+            Verb::Export => Ok(Work::Export(redaction)),
+            Verb::Show => Ok(Work::Show(needed("case", &self.case)?, redaction)),
             Verb::Claim => match self.lease.as_deref().map_or(Ok(LEASE), duration::parse) {
                 Ok(lease) if lease.as_secs() > 0 => change(Change::Claim(lease)),
                 Err(bad) => Err(Problem::input(format!(
                     "`lease`: {bad}\nhint: like `30m` or `2h`"
                 ))),
                 Ok(_) => Err(Problem::input(
-                    "`lease` is no time of a second or more\nhint: like `30m` or `2h`",
+                    "`lease` must be at least one second\nhint: like `30m` or `2h`",
                 )),
             },
             Verb::Release => change(Change::Release),
@@ -356,7 +358,7 @@ impl Body {
                     })
                     .ok_or_else(|| {
                         Problem::input(format!(
-                            "`as` is no closed state\nhint: {}",
+                            "`as` is not a closed state\nhint: {}",
                             closed.map(State::as_str).collect::<Vec<_>>().join(", ")
                         ))
                     })?;
@@ -384,7 +386,7 @@ impl Body {
 }
 
 /// The minimum role to run a replay, and the action that requires it.
-pub(super) fn to_run(order: &Order) -> (Role, &'static str) {
+pub(super) fn role_to_run(order: &Order) -> (Role, &'static str) {
     match order.kind {
         Kind::Edit => (Role::Admin, "editing"),
         Kind::Replay | Kind::Resend if order.options.force_version => {
@@ -395,12 +397,12 @@ pub(super) fn to_run(order: &Order) -> (Role, &'static str) {
 }
 
 /// A filter as arguments, with the values masked that this role may not filter by.
-pub(super) fn words_for(role: Role, filter: &Terms, mask: &Mask) -> Vec<String> {
-    let told = |word: String| match to_filter_by(&word, mask) {
+pub(super) fn filter_for_role(role: Role, filter: &Terms, mask: &Mask) -> Vec<String> {
+    let redact = |word: String| match role_to_filter_by(&word, mask) {
         Some((least, term)) if least > role => format!("--{term}={MASKED}"),
         Some(_) | None => word,
     };
-    filter.words().into_iter().map(told).collect()
+    filter.words().into_iter().map(redact).collect()
 }
 
 pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
@@ -414,7 +416,7 @@ pub(super) fn parsed<T: DeserializeOwned>(bytes: &[u8]) -> Result<T, Problem> {
 
 /// The role that a filter argument requires, and the name of the condition. A match reveals the
 /// value, so filtering requires the role that may see it.
-fn to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
+fn role_to_filter_by(word: &str, mask: &Mask) -> Option<(Role, String)> {
     let (term, value) = word.strip_prefix("--")?.split_once('=')?;
     match term {
         "header" => {

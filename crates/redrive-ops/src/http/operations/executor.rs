@@ -19,11 +19,11 @@ use crate::dlq::replay::{Order, draw_id};
 use crate::dlq::select::{Cursor, Shelf};
 use crate::dlq::view::Sight;
 use crate::dlq::{Clocks, DlqError, Office};
-use crate::http::aside;
-use crate::http::operations::call::{Call, ROWS, Run, Verb, Work, to_run, words_for};
+use crate::http::operations::call::{Call, ROWS, Run, Verb, Work, filter_for_role, role_to_run};
 use crate::http::operations::replays::Replays;
 use crate::http::operations::response::{Answer, Problem};
 use crate::http::operations::tokens::{Person, Role};
+use crate::http::run_blocking;
 use redrive_core::control::RequestStatus;
 use redrive_core::invisible;
 use redrive_core::replay::ReplayId;
@@ -33,18 +33,18 @@ use redrive_topology::model::{Pipeline, Topology};
 
 /// The maximum number of concurrent operations. Each may hold tens of megabytes in addition to the
 /// workers' memory.
-const AT_ONCE: usize = 4;
+const MAX_CONCURRENT: usize = 4;
 /// One thread per operation, one to audit unauthenticated requests, and one for the lag report.
-pub(super) const THREADS: usize = AT_ONCE + 2;
+pub(super) const THREADS: usize = MAX_CONCURRENT + 2;
 
 /// The maximum number of unauthenticated requests audited per minute, so that they cannot flood the
 /// audit topic.
-const STRANGERS: u32 = 30;
+const MAX_UNAUTHENTICATED: u32 = 30;
 const MINUTE: Duration = Duration::from_secs(60);
-const STRANGER: &str = "(unknown)";
+const UNAUTHENTICATED: &str = "(unknown)";
 
 /// The maximum number of groups per kind, cases or jobs in a response.
-const NAMED: usize = 100;
+const MAX_LISTED: usize = 100;
 
 /// An export is held in memory until it is sent. The command line streams larger ones.
 const EXPORT_MIB: usize = 32;
@@ -53,12 +53,12 @@ const EXPORT_MIB: usize = 32;
 pub(super) struct Clerk {
     topology: Topology,
     clocks: Clocks,
-    branches: Vec<Arc<Branch>>,
-    turns: Arc<Semaphore>,
+    pools: Vec<Arc<Branch>>,
+    permits: Arc<Semaphore>,
     /// Unauthenticated requests queue separately, so they cannot delay others.
-    strangers_turn: Arc<Semaphore>,
+    unauthenticated_permit: Arc<Semaphore>,
     /// The start of the current minute, and its number of unauthenticated requests.
-    strangers: Mutex<(Monotonic, u32)>,
+    unauthenticated: Mutex<(Monotonic, u32)>,
     replays: Replays,
 }
 
@@ -71,15 +71,15 @@ pub(super) struct Branch {
 
 /// One operation in progress.
 struct Visit<'a> {
-    clerk: &'a Clerk,
-    office: &'a Office,
+    executor: &'a Clerk,
+    client: &'a Office,
     role: Role,
     action: Action<'a>,
 }
 
 impl Clerk {
     pub(super) fn new(topology: &Topology, clocks: Clocks) -> Self {
-        let branch = |pipeline: &Pipeline| {
+        let pool = |pipeline: &Pipeline| {
             Arc::new(Branch {
                 pipeline: pipeline.clone(),
                 idle: Mutex::default(),
@@ -88,26 +88,26 @@ impl Clerk {
         Self {
             topology: topology.clone(),
             clocks,
-            branches: topology.pipelines.iter().map(branch).collect(),
-            turns: Arc::new(Semaphore::new(AT_ONCE)),
-            strangers_turn: Arc::new(Semaphore::new(1)),
-            strangers: Mutex::default(),
+            pools: topology.pipelines.iter().map(pool).collect(),
+            permits: Arc::new(Semaphore::new(MAX_CONCURRENT)),
+            unauthenticated_permit: Arc::new(Semaphore::new(1)),
+            unauthenticated: Mutex::default(),
             replays: Replays::default(),
         }
     }
 
     /// The pipeline names, in topology order.
     pub(super) fn pipelines(&self) -> Vec<&str> {
-        self.branches
+        self.pools
             .iter()
-            .map(|branch| branch.pipeline.name.as_str())
+            .map(|pool| pool.pipeline.name.as_str())
             .collect()
     }
 
-    pub(super) fn branch(&self, pipeline: &str) -> Result<Arc<Branch>, Problem> {
-        self.branches
+    pub(super) fn pool(&self, pipeline: &str) -> Result<Arc<Branch>, Problem> {
+        self.pools
             .iter()
-            .find(|branch| branch.pipeline.name == pipeline)
+            .find(|pool| pool.pipeline.name == pipeline)
             .cloned()
             .ok_or_else(|| {
                 let words = format!(
@@ -119,15 +119,15 @@ impl Clerk {
     }
 
     /// A started operation runs to completion even if the caller disconnects.
-    pub(super) async fn attend(
+    pub(super) async fn execute(
         self: &Arc<Self>,
-        branch: Arc<Branch>,
-        person: Person,
+        pool: Arc<Branch>,
+        user: Person,
         call: Call,
     ) -> Result<Answer, Problem> {
-        self.at_office(&self.turns, branch, move |clerk, office| {
+        self.with_client(&self.permits, pool, move |executor, client| {
             let actor = Actor {
-                by: person.name,
+                by: user.name,
                 ticket: call.ticket.clone(),
             };
             let action = Action {
@@ -135,17 +135,17 @@ impl Clerk {
                 what: call.verb.to_string(),
                 filter: call.filter.words(),
             };
-            let visit = Visit {
-                clerk,
-                office,
-                role: person.role,
+            let operation = Visit {
+                executor,
+                client,
+                role: user.role,
                 action,
             };
-            let (least, what) = call.needs(&office.pipeline().policy.dead_letters.mask);
-            visit.allow((least, &what))?;
-            office.clear_warnings();
-            let done = visit.carry_out(&call);
-            let warnings = office.warnings();
+            let (least, what) = call.needs(&client.pipeline().policy.dead_letters.mask);
+            operation.allow((least, &what))?;
+            client.clear_warnings();
+            let done = operation.perform(&call);
+            let warnings = client.warnings();
             done.map(|answer| answer.with(&warnings))
                 .map_err(|problem| problem.with(&warnings))
         })
@@ -153,29 +153,29 @@ impl Clerk {
     }
 
     /// Audits a request that failed authentication, and returns the error.
-    pub(super) async fn turn_away(
+    pub(super) async fn reject_unauthenticated(
         self: &Arc<Self>,
-        branch: Arc<Branch>,
+        pool: Arc<Branch>,
         verb: &Verb,
         problem: Problem,
     ) -> Problem {
         let Problem { status, words } = problem;
-        let unnoted = |why: &str| {
+        let unaudited = |why: &str| {
             Problem::new(
                 status,
-                format!("{words}\nthis refusal is not in the audit: {why}"),
+                format!("{words}\nthis refusal was not audited: {why}"),
             )
         };
-        if !self.has_room_for_stranger() {
-            return unnoted("there are too many");
+        if !self.may_audit_unauthenticated() {
+            return unaudited("there are too many");
         }
         let (what, why) = (verb.to_string(), words.clone());
-        let noted = self.at_office(&self.strangers_turn, branch, move |_, office| {
+        let noted = self.with_client(&self.unauthenticated_permit, pool, move |_, client| {
             let actor = Actor {
-                by: STRANGER.to_owned(),
+                by: UNAUTHENTICATED.to_owned(),
                 ticket: None,
             };
-            Ok(office
+            Ok(client
                 .refuse(
                     &Action {
                         actor: &actor,
@@ -187,10 +187,10 @@ impl Clerk {
                 .to_string())
         });
         // Do not reveal broker errors to an unauthenticated caller.
-        if noted.await.is_ok_and(|told| told == words) {
+        if noted.await.is_ok_and(|message| message == words) {
             Problem::new(status, words)
         } else {
-            unnoted("it cannot be written")
+            unaudited("it cannot be written")
         }
     }
 
@@ -199,25 +199,25 @@ impl Clerk {
         self.replays.interrupt();
     }
 
-    async fn at_office<T: Send + 'static>(
+    async fn with_client<T: Send + 'static>(
         self: &Arc<Self>,
-        turns: &Arc<Semaphore>,
-        branch: Arc<Branch>,
+        permits: &Arc<Semaphore>,
+        pool: Arc<Branch>,
         work: impl FnOnce(&Self, &Office) -> Result<T, Problem> + Send + 'static,
     ) -> Result<T, Problem> {
-        let (clerk, turn) = (Arc::clone(self), Arc::clone(turns).acquire_owned().await);
-        aside(move || {
-            let kept = locked(&branch.idle).pop();
-            let office = kept.map_or_else(|| clerk.open(&branch.pipeline), Ok)?;
-            let done = work(&clerk, &office);
+        let (executor, permit) = (Arc::clone(self), Arc::clone(permits).acquire_owned().await);
+        run_blocking(move || {
+            let kept = locked(&pool.idle).pop();
+            let client = kept.map_or_else(|| executor.open(&pool.pipeline), Ok)?;
+            let done = work(&executor, &client);
             // Discard a client after a server error, since it may be broken.
             if !done
                 .as_ref()
                 .is_err_and(|problem| problem.status.is_server_error())
             {
-                locked(&branch.idle).push(office);
+                locked(&pool.idle).push(client);
             }
-            drop(turn);
+            drop(permit);
             done
         })
         .await
@@ -227,21 +227,21 @@ impl Clerk {
         Office::open(&self.topology, pipeline, Arc::clone(&self.clocks))
     }
 
-    fn has_room_for_stranger(&self) -> bool {
-        let (now, mut counted) = ((self.clocks)().mono, locked(&self.strangers));
+    fn may_audit_unauthenticated(&self) -> bool {
+        let (now, mut counted) = ((self.clocks)().mono, locked(&self.unauthenticated));
         let (since, count) = if now.since(counted.0) < MINUTE {
             *counted
         } else {
             (now, 0)
         };
         *counted = (since, count.saturating_add(1));
-        count < STRANGERS
+        count < MAX_UNAUTHENTICATED
     }
 }
 
 impl fmt::Debug for Clerk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.debug_struct("Clerk")
+        f.debug_struct("Executor")
             .field("pipelines", &self.pipelines())
             .finish_non_exhaustive()
     }
@@ -254,63 +254,65 @@ impl Visit<'_> {
         }
         let (by, has, least) = (&self.action.actor.by, self.role.as_str(), least.as_str());
         let why = format!(
-            "{what} takes the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
+            "{what} requires the role `{least}`, and `{by}` is `{has}`\nhint: roles are given in `http.tokens-file`"
         );
         Err(Problem::new(
             StatusCode::FORBIDDEN,
-            self.office.refuse(&self.action, &why).to_string(),
+            self.client.refuse(&self.action, &why).to_string(),
         ))
     }
 
-    fn carry_out(&self, call: &Call) -> Result<Answer, Problem> {
-        let (office, actor) = (self.office, self.action.actor);
-        let terms = &office.with_case_numbers(&Shelf::Own, &call.filter)?;
+    fn perform(&self, call: &Call) -> Result<Answer, Problem> {
+        let (client, actor) = (self.client, self.action.actor);
+        let terms = &client.with_case_numbers(&Shelf::Own, &call.filter)?;
         let with_terms = |order: &Order| Order {
             filter: terms.clone(),
             ..order.clone()
         };
         Ok(match &call.work {
-            Work::List(rows, after, sight) => Answer::ok(&self.list(terms, *rows, *after, *sight)?),
+            Work::List(rows, after, redaction) => {
+                Answer::ok(&self.list(terms, *rows, *after, *redaction)?)
+            }
             Work::Select => Answer::ok(&self.select(terms)?),
-            Work::Export(sight) => Answer::ok(&self.export(terms, *sight)?),
+            Work::Export(redaction) => Answer::ok(&self.export(terms, *redaction)?),
             Work::Groups => {
                 let mut groups =
-                    office.groups(&Shelf::Own, &terms.read(AWAITING, office.now())?)?;
+                    client.groups(&Shelf::Own, &terms.read(AWAITING, client.now())?)?;
                 groups
                     .by
                     .values_mut()
-                    .for_each(|groups| groups.truncate(NAMED));
+                    .for_each(|groups| groups.truncate(MAX_LISTED));
                 Answer::ok(&groups)
             }
-            Work::Show(case, sight) => {
-                let dossier = office.dossier(&Shelf::Own, case, *sight)?;
-                self.note_sight(*sight, 1)?;
+            Work::Show(case, redaction) => {
+                let dossier = client.dossier(&Shelf::Own, case, *redaction)?;
+                self.audit_unmasking(*redaction, 1)?;
                 Answer::ok(&dossier)
             }
             Work::Change(change, seen, Run::Dry) => {
-                let mut wishes = office.wishes(terms, change, *seen, actor)?;
+                let mut wishes = client.wishes(terms, change, *seen, actor)?;
                 wishes.sort_by_key(|wish| wish.obstacle.is_none());
                 let refused = wishes.partition_point(|wish| wish.obstacle.is_some());
                 let named = wishes
                     .iter()
-                    .take(NAMED)
+                    .take(MAX_LISTED)
                     .map(|wish| json!({ "subject": wish.subject, "obstacle": wish.obstacle }));
                 Answer::ok(&json!({
                     "matched": wishes.len(), "refused": refused, "cases": named.collect::<Vec<_>>(), "digest": digest(&wishes),
                 }))
             }
             Work::Change(change, seen, Run::Real) => {
-                let mut wishes = office.wishes(terms, change, *seen, actor)?;
+                let mut wishes = client.wishes(terms, change, *seen, actor)?;
                 if let Some(why) = digest(&wishes).refusal(call.digest.as_ref()) {
-                    return Err(office.refuse(&self.action, &why).into());
+                    return Err(client.refuse(&self.action, &why).into());
                 }
                 // The preview listed these as refused, and a claim can expire before the worker
                 // reads the request.
                 wishes.retain(|wish| call.digest.is_none() || wish.obstacle.is_none());
-                responded(office.ask(&self.action, &wishes)?)
+                change_response(client.ask(&self.action, &wishes)?)
             }
             Work::Replay(order, Run::Dry) => {
-                let plan = office.plan(&with_terms(order), &actor.by)?;
+                let plan = client.plan(&with_terms(order), &actor.by)?;
                 let why: BTreeMap<_, _> = plan
                     .preview
                     .left_out
@@ -320,32 +322,32 @@ impl Visit<'_> {
                 Answer::ok(&json!({ "preview": plan.preview, "why": why, "digest": plan.digest() }))
             }
             Work::Replay(order, Run::Real) => self.begin(
-                draw_id(order.kind.as_str(), office.now()),
+                draw_id(order.kind.as_str(), client.now()),
                 with_terms(order),
             )?,
             Work::Jobs => {
-                let mut jobs = office.jobs()?;
+                let mut jobs = client.jobs()?;
                 // List unfinished jobs first, so that truncation does not hide them.
                 jobs.sort_by_key(|job| job.state.has_ended());
                 Answer::ok(
-                    &json!({ "jobs": jobs.iter().take(NAMED).map(|job| self.told(job)).collect::<Vec<_>>() }),
+                    &json!({ "jobs": jobs.iter().take(MAX_LISTED).map(|job| self.job_json(job)).collect::<Vec<_>>() }),
                 )
             }
             Work::Job(id) => {
-                let job = office
+                let job = client
                     .job(id)?
                     .ok_or_else(|| DlqError::NotFound(format!("there is no job `{id}`")))?;
-                Answer::ok(&self.told(&job))
+                Answer::ok(&self.job_json(&job))
             }
-            Work::Steer(id, steer) => Answer::ok(&self.told(&office.steer(id, steer, actor)?)),
+            Work::Steer(id, steer) => Answer::ok(&self.job_json(&client.steer(id, steer, actor)?)),
             Work::GoOn(id) => {
-                let refuse = |why: String| Problem::from(office.refuse(&self.action, &why));
-                let job = office
+                let refuse = |why: String| Problem::from(client.refuse(&self.action, &why));
+                let job = client
                     .job(id)?
                     .ok_or_else(|| refuse(format!("there is no job `{id}`")))?;
-                self.allow(to_run(&job.order))?;
-                if job.is_attended(office.now()) {
-                    return Err(refuse(format!("a process runs job `{id}`")));
+                self.allow(role_to_run(&job.order))?;
+                if job.is_attended(client.now()) {
+                    return Err(refuse(format!("job `{id}` is already running")));
                 }
                 self.begin(
                     id.clone(),
@@ -363,20 +365,20 @@ impl Visit<'_> {
         terms: &Terms,
         rows: usize,
         after: Option<Cursor>,
-        sight: Sight,
+        redaction: Sight,
     ) -> Result<Value, DlqError> {
-        let (office, filter) = (self.office, terms.read(AWAITING, self.office.now())?);
-        let page = office.newest(&Shelf::Own, &filter, rows, after)?;
+        let (client, filter) = (self.client, terms.read(AWAITING, self.client.now())?);
+        let page = client.newest(&Shelf::Own, &filter, rows, after)?;
         // Finding these reads all cases, so do it only on request.
         let asks_for_lost = filter.names_evidence_lost() && after.is_none();
         let lost = if asks_for_lost {
-            office.without_evidence(&filter)?
+            client.without_evidence(&filter)?
         } else {
             Vec::new()
         };
-        self.note_sight(sight, page.letters.len())?;
+        self.audit_unmasking(redaction, page.letters.len())?;
         Ok(json!({
-            "letters": page.letters.iter().map(|letter| office.line(letter, sight)).collect::<Vec<_>>(),
+            "letters": page.letters.iter().map(|letter| client.line(letter, redaction)).collect::<Vec<_>>(),
             "without_evidence": lost.iter().take(rows).map(|(_, id, _)| id.to_string()).collect::<Vec<_>>(),
             "more": page.more.saturating_add(u64::try_from(lost.len().saturating_sub(rows)).unwrap_or(u64::MAX)),
             "unread": page.unread,
@@ -386,24 +388,24 @@ impl Visit<'_> {
 
     /// What a filter matches now, and a filter that does not match dead letters that arrive later.
     fn select(&self, terms: &Terms) -> Result<Value, DlqError> {
-        let office = self.office;
-        let pinned = terms.read(AWAITING, office.now())?.pinned();
-        let filter = pinned.read(AWAITING, office.now())?;
-        let groups = office.groups(&Shelf::Own, &filter)?;
-        let page = office.newest(&Shelf::Own, &filter, ROWS, None)?;
+        let client = self.client;
+        let pinned = terms.read(AWAITING, client.now())?.pinned();
+        let filter = pinned.read(AWAITING, client.now())?;
+        let groups = client.groups(&Shelf::Own, &filter)?;
+        let page = client.newest(&Shelf::Own, &filter, ROWS, None)?;
         Ok(json!({
             "filter": pinned,
             "total": groups.total,
-            "groups": groups.by.get("detail").into_iter().flatten().take(NAMED).collect::<Vec<_>>(),
-            "letters": page.letters.iter().map(|letter| office.line(letter, Sight::Hidden)).collect::<Vec<_>>(),
+            "groups": groups.by.get("detail").into_iter().flatten().take(MAX_LISTED).collect::<Vec<_>>(),
+            "letters": page.letters.iter().map(|letter| client.line(letter, Sight::Hidden)).collect::<Vec<_>>(),
         }))
     }
 
-    fn export(&self, terms: &Terms, sight: Sight) -> Result<Value, DlqError> {
-        let (office, filter) = (self.office, terms.read(AWAITING, self.office.now())?);
+    fn export(&self, terms: &Terms, redaction: Sight) -> Result<Value, DlqError> {
+        let (client, filter) = (self.client, terms.read(AWAITING, self.client.now())?);
         let (mut ndjson, mut exported, mut partial) = (String::new(), 0, 0);
-        office.scan(&Shelf::Own, &filter, |letter| {
-            let line = office.line(&letter, sight);
+        client.scan(&Shelf::Own, &filter, |letter| {
+            let line = client.line(&letter, redaction);
             (exported, partial) = (exported + 1, partial + usize::from(!line.is_whole()));
             ndjson.push_str(&invisible::escape(
                 &serde_json::to_string(&line).unwrap_or_default(),
@@ -420,15 +422,15 @@ impl Visit<'_> {
                 "the export is larger than the limit of {EXPORT_MIB} MiB\nhint: narrow the filter, or use `redrive dlq export`"
             )));
         }
-        self.note_sight(sight, exported)?;
+        self.audit_unmasking(redaction, exported)?;
         Ok(json!({ "exported": exported, "partial": partial, "ndjson": ndjson }))
     }
 
     /// Audits access to unmasked data before it is returned.
-    fn note_sight(&self, sight: Sight, letters: usize) -> Result<(), DlqError> {
-        match sight {
+    fn audit_unmasking(&self, redaction: Sight, letters: usize) -> Result<(), DlqError> {
+        match redaction {
             Sight::Plain => {
-                self.office
+                self.client
                     .audit(&self.action, "unmasked", json!({ "shown": letters }))
             }
             Sight::Hidden | Sight::Masked => Ok(()),
@@ -436,21 +438,21 @@ impl Visit<'_> {
     }
 
     fn begin(&self, id: ReplayId, order: Order) -> Result<Answer, DlqError> {
-        let own = self.clerk.open(self.office.pipeline())?;
+        let own = self.executor.open(self.client.pipeline())?;
         let begun = self
-            .clerk
+            .executor
             .replays
             .start(own, id, order, self.action.actor.clone());
-        let job = begun.map_err(|why| self.office.refuse(&self.action, &why))??;
-        Ok(Answer::new(StatusCode::ACCEPTED, &self.told(&job)))
+        let job = begun.map_err(|why| self.client.refuse(&self.action, &why))??;
+        Ok(Answer::new(StatusCode::ACCEPTED, &self.job_json(&job)))
     }
 
     /// A job as this role may see it.
-    fn told(&self, job: &Job) -> Value {
-        let filter = words_for(
+    fn job_json(&self, job: &Job) -> Value {
+        let filter = filter_for_role(
             self.role,
             &job.order.filter,
-            &self.office.pipeline().policy.dead_letters.mask,
+            &self.client.pipeline().policy.dead_letters.mask,
         );
         json!({
             "id": job.id, "kind": job.order.kind, "by": job.by, "ticket": job.ticket, "filter": filter,
@@ -463,7 +465,7 @@ impl Visit<'_> {
 }
 
 /// Builds the response from the task owners' results, listing requests that were not applied first.
-fn responded(mut responses: Vec<Response>) -> Answer {
+fn change_response(mut responses: Vec<Response>) -> Answer {
     let counts = tally(&responses);
     responses.sort_by_key(|response| {
         (
@@ -471,7 +473,7 @@ fn responded(mut responses: Vec<Response>) -> Answer {
             response.is_obeyed(),
         )
     });
-    responses.truncate(NAMED);
+    responses.truncate(MAX_LISTED);
     let (status, error) = match responses.first() {
         Some(first) if first.result == RequestStatus::Refused.as_str() => {
             (StatusCode::CONFLICT, Some(&first.words))

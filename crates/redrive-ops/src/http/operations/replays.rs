@@ -14,11 +14,11 @@ use redrive_kafka::ops::control_client::Actor;
 use redrive_telemetry::event::Operated;
 
 /// Each replay holds four Kafka clients and its plan in memory.
-const MOST: usize = 8;
+const MAX_REPLAYS: usize = 8;
 
 /// How long shutdown waits for replays to mark themselves interrupted. A replay that takes longer
 /// is treated as killed, which loses nothing.
-const LEAVE_WITHIN: Duration = Duration::from_secs(3);
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The replays of this process.
 #[derive(Debug, Default)]
@@ -39,24 +39,24 @@ impl Replays {
     /// attempted, and is not audited yet.
     pub(super) fn start(
         &self,
-        office: Office,
+        client: Office,
         id: ReplayId,
         order: Order,
         actor: Actor,
     ) -> Result<Result<Job, DlqError>, String> {
-        let seat = self.seat().ok_or_else(|| {
-            format!("this process runs `{MOST}` replays already\nhint: let one end, or run it with `redrive dlq replay`")
+        let slot = self.slot().ok_or_else(|| {
+            format!("this process already runs {MAX_REPLAYS} replays\nhint: wait for one to finish, or use `redrive dlq replay`")
         })?;
-        let (tell, told) = crossbeam_channel::bounded(1);
+        let (sender, started) = crossbeam_channel::bounded(1);
         let work = move || {
-            let runner = match office.begin(&id, &order, &actor) {
+            let runner = match client.begin(&id, &order, &actor) {
                 Ok(runner) => runner,
-                Err(error) => return drop(tell.send(Err(error))),
+                Err(error) => return drop(sender.send(Err(error))),
             };
             // The replay continues even if the caller has gone.
-            drop(tell.send(Ok(runner.job().clone())));
+            drop(sender.send(Ok(runner.job().clone())));
             let turn = |_: &Job| {
-                if seat.0.ending.load(Ordering::Relaxed) {
+                if slot.0.ending.load(Ordering::Relaxed) {
                     ControlFlow::Break(())
                 } else {
                     ControlFlow::Continue(())
@@ -66,28 +66,27 @@ impl Replays {
                 Ok(Job {
                     state: JobState::Interrupted,
                     ..
-                }) => "the process ends".to_owned(),
+                }) => "the process is shutting down".to_owned(),
                 Ok(_) => return,
                 Err(error) => error.to_string(),
             };
             Operated::Interrupted {
-                pipeline: &office.pipeline().name,
+                pipeline: &client.pipeline().name,
                 replay: id.as_str(),
                 detail: &detail,
             }
             .tell();
             // Close the clients before the process may exit.
-            drop(office);
-            drop(seat);
+            drop(client);
+            drop(slot);
         };
         thread::Builder::new()
             .name("replay".to_owned())
             .spawn(work)
-            .map_err(|error| format!("the system gives no thread: {error}"))?;
-        told.recv().map_err(|_| {
-            "the replay has ended before it began\nhint: the log of this process says why"
-                .to_owned()
-        })
+            .map_err(|error| format!("cannot start a thread: {error}"))?;
+        started
+            .recv()
+            .map_err(|_| "the replay failed to start\nhint: see the log of this process".to_owned())
     }
 
     /// Interrupts all replays and waits briefly for them to stop.
@@ -96,13 +95,13 @@ impl Replays {
         drop(
             self.0
                 .fewer
-                .wait_timeout_while(self.0.count(), LEAVE_WITHIN, |count| *count > 0),
+                .wait_timeout_while(self.0.count(), SHUTDOWN_TIMEOUT, |count| *count > 0),
         );
     }
 
-    fn seat(&self) -> Option<Seat> {
+    fn slot(&self) -> Option<Seat> {
         let mut count = self.0.count();
-        (*count < MOST).then(|| {
+        (*count < MAX_REPLAYS).then(|| {
             *count += 1;
             Seat(Arc::clone(&self.0))
         })

@@ -76,7 +76,7 @@ impl Tokens {
     pub(super) fn load(path: &Path) -> Result<Self, TokensError> {
         let text = text_file::read(path, LARGEST_FILE).map_err(|error| match error {
             TextError::Io(error) => format!(
-                "cannot be read: {error}\nhint: a relative path begins at the folder in which redrive is started"
+                "cannot be read: {error}\nhint: a relative path is resolved against the working directory"
             ),
             TextError::TooLarge(_) | TextError::Encoding | TextError::NotUtf8(_) => format!("cannot be read: {error}"),
         });
@@ -90,9 +90,9 @@ impl Tokens {
     /// The owner of a token. Takes constant time, whichever entry or prefix matches.
     pub(super) fn holder(&self, token: &str) -> Option<&Person> {
         let hash = is_token(token).then(|| hash(token))?;
-        self.0.iter().fold(None, |found, (known, person)| {
+        self.0.iter().fold(None, |found, (known, user)| {
             if known.as_slice().ct_eq(hash.as_slice()).into() {
-                Some(person)
+                Some(user)
             } else {
                 found
             }
@@ -107,23 +107,23 @@ impl Tokens {
             Err(error) => {
                 let span = error.span().unwrap_or_default();
                 let hint = pasted_character(text, &span).unwrap_or(FORM);
-                mistakes.push((span, format!("no TOML: {}", error.message()), hint));
+                mistakes.push((span, format!("invalid TOML: {}", error.message()), hint));
             }
             Ok(all) if all.get_ref().is_empty() => {
-                mistakes.push((0..0, "it names nobody".to_owned(), FORM))
+                mistakes.push((0..0, "the file defines no users".to_owned(), FORM))
             }
             Ok(all) => {
                 for (name, keys) in all.get_ref() {
                     match entry(name.get_ref(), name.span(), keys.get_ref()) {
-                        Ok((hash, person)) => {
-                            let first = tokens.entry(hash).or_insert_with(|| person.clone());
-                            if *first != person {
+                        Ok((hash, user)) => {
+                            let first = tokens.entry(hash).or_insert_with(|| user.clone());
+                            if *first != user {
                                 let what =
-                                    format!("`{}` has the token of `{}`", person.name, first.name);
+                                    format!("`{}` has the token of `{}`", user.name, first.name);
                                 mistakes.push((
                                     name.span(),
                                     what,
-                                    "a token names one person for the audit: make another",
+                                    "each user needs a unique token, so that the audit can identify them",
                                 ));
                             }
                         }
@@ -133,7 +133,7 @@ impl Tokens {
             }
         }
         mistakes.sort_by_key(|(place, ..)| place.start);
-        let told = |(place, what, hint): &Mistake| {
+        let report = |(place, what, hint): &Mistake| {
             let line = 1 + text
                 .bytes()
                 .take(place.start)
@@ -141,17 +141,17 @@ impl Tokens {
                 .count();
             format!("\nline {line}: {}\nhint: {hint}", shortened(what))
         };
-        let mut told: String = mistakes.iter().take(MOST_SHOWN).map(told).collect();
+        let mut report: String = mistakes.iter().take(MOST_SHOWN).map(report).collect();
         if mistakes.len() > MOST_SHOWN {
-            told += &format!(
+            report += &format!(
                 "\nthe first {MOST_SHOWN} of {} problems are shown",
                 mistakes.len()
             );
         }
-        if told.is_empty() {
+        if report.is_empty() {
             Ok(Self(tokens.into_iter().collect()))
         } else {
-            Err(format!("cannot be used{told}"))
+            Err(format!("cannot be used{report}"))
         }
     }
 }
@@ -159,18 +159,22 @@ impl Tokens {
 impl fmt::Debug for Tokens {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list()
-            .entries(self.0.iter().map(|(_, person)| person))
+            .entries(self.0.iter().map(|(_, user)| user))
             .finish()
     }
 }
 
 fn entry(name: &str, place: Range<usize>, keys: &DeValue<'_>) -> Result<(Hash, Person), Mistake> {
     let Some(keys) = keys.as_table() else {
-        return Err((place, "this is no table".to_owned(), FORM));
+        return Err((place, "expected a table".to_owned(), FORM));
     };
     if !is_name(name) {
         let what = format!("a name has 1 to {LONGEST_NAME} bytes, and no control characters");
-        return Err((place, what, "name the person as the audit is to"));
+        return Err((
+            place,
+            what,
+            "use the name that should appear in audit records",
+        ));
     }
     let (mut role, mut hashes) = (None, Vec::new());
     for (key, value) in keys {

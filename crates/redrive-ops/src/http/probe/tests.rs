@@ -16,7 +16,7 @@ fn two() -> (Health, WorkerHealth, WorkerHealth) {
 }
 
 #[test]
-fn a_process_is_live_while_every_loop_turns() {
+fn a_process_is_live_while_every_loop_runs() {
     let (health, first, second) = two();
     first.beat(at(112));
     second.beat(at(101));
@@ -24,21 +24,21 @@ fn a_process_is_live_while_every_loop_turns() {
     let verdict = live(&health.snapshot(), at(112));
     assert_eq!(
         verdict.to_string(),
-        "worker `payments/1` has not finished a turn of its loop for 11 s\n"
+        "worker `payments/1` has not finished a loop iteration for 11 s\n"
     );
     second.beat(at(112));
     assert_eq!(live(&health.snapshot(), at(122)).to_string(), "ok\n");
 }
 
 #[test]
-fn a_start_may_wait_for_brokers_for_as_long_as_it_says_so() {
+fn a_starting_worker_is_live_while_it_reports_progress() {
     let (health, first, second) = two();
     first.beat(at(400));
     assert!(live(&health.snapshot(), at(400)).is_good());
     let verdict = live(&health.snapshot(), at(401));
     assert_eq!(
         verdict.to_string(),
-        "worker `payments/1` has said nothing of its start for 301 s\n"
+        "worker `payments/1` has reported no startup progress for 301 s\n"
     );
     first.beat(at(9_000));
     second.starting(at(9_000));
@@ -58,7 +58,7 @@ fn a_process_is_ready_when_every_worker_has_producers_and_an_assignment() {
     second.assigned(0);
     assert!(
         ready(&health.snapshot(), at(100)).is_good(),
-        "an assignment of none is one"
+        "an empty assignment counts"
     );
 }
 
@@ -98,7 +98,7 @@ fn a_lost_broker_is_not_ready_and_a_blocked_task_is_only_noted() {
 }
 
 #[test]
-fn a_fatal_error_is_not_ready_and_the_first_is_told() {
+fn the_first_fatal_error_fails_readiness() {
     let (health, _, second) = two();
     second.producers_ready();
     second.assigned(1);
@@ -121,13 +121,13 @@ fn tasks_that_wait_for_the_same_command_note_it_once() {
     }
     assert_eq!(
         ready(&health.snapshot(), at(100)).to_string(),
-        "ok\nworker `payments/0` has tasks that wait: topics of redrive's own have too few partitions\n\
+        "ok\nworker `payments/0` has tasks that wait: redrive's internal topics have too few partitions\n\
          hint: redrive topics apply\n"
     );
 }
 
 #[test]
-fn a_task_whose_state_is_read_for_long_notes_how_far_until_it_is_read() {
+fn a_slow_restore_reports_its_progress_until_it_finishes() {
     let (health, first, second) = two();
     second.producers_ready();
     second.assigned(0);
@@ -143,7 +143,7 @@ fn a_task_whose_state_is_read_for_long_notes_how_far_until_it_is_read() {
 }
 
 #[test]
-fn a_task_that_waits_for_a_person_notes_what_to_type_until_it_goes_on() {
+fn a_task_that_waits_for_an_operator_reports_the_command_until_it_resumes() {
     let (health, first, second) = two();
     second.producers_ready();
     second.assigned(0);
@@ -170,8 +170,7 @@ fn a_task_that_waits_for_a_person_notes_what_to_type_until_it_goes_on() {
 }
 
 #[test]
-fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fails_the_probe_of_life()
- {
+fn a_slow_transaction_is_noted_and_a_stuck_one_fails_liveness() {
     let (health, first, second) = two();
     second.producers_ready();
     second.assigned(0);
@@ -195,12 +194,12 @@ fn a_transaction_that_takes_long_is_noted_and_one_that_the_client_never_ends_fai
     assert_eq!(both(1_020).1, "ok\n");
     let (live, ready) = both(1_021);
     assert!(live.is_good(), "{live}");
-    let noted = "ok\nworker `payments/0` has a transaction under way for 21 s, and all its tasks wait for that \
+    let noted = "ok\nworker `payments/0` has had a transaction in progress for 21 s, which blocks all its tasks \
                  (`transaction-timeout` is 10s)\n";
     assert_eq!(ready, noted, "a restart is too early");
     assert!(both(1_600).0.is_good());
     let stuck =
-        "worker `payments/0` has had no answer of the Kafka client to its transaction for 601 s\n";
+        "worker `payments/0` has been stuck in a transactional Kafka client call for 601 s\n";
     assert_eq!(both(1_601).0.to_string(), stuck);
 
     // The brokers are unreachable for a day, and the transactor keeps retrying.

@@ -48,12 +48,12 @@ fn report(workers: &[Value], reading: &Reading) -> PipelineLag {
         .unwrap()
         .pipelines
         .remove(0);
-    let bulletin =
+    let heartbeat =
         |tasks| Arc::new(serde_json::from_str(&json!({ "tasks": tasks }).to_string()).unwrap());
     let live: Vec<_> = workers
         .iter()
         .zip(0..)
-        .map(|(tasks, n)| (format!("{n}/0"), bulletin(tasks)))
+        .map(|(tasks, n)| (format!("{n}/0"), heartbeat(tasks)))
         .collect();
     let lag = Crew::of(&live).report(&pipeline, reading, Timestamp::from_millis(NOW));
     PipelineLag {
@@ -127,7 +127,7 @@ fn tasks_add_up_and_every_state_has_a_count() {
 }
 
 #[test]
-fn only_unfinished_states_have_an_age_which_is_that_of_their_oldest() {
+fn only_unfinished_states_report_the_age_of_their_oldest_case() {
     let first = task(&[
         ("open", 3, 50),
         ("replaying", 1, 20),
@@ -149,17 +149,20 @@ fn only_unfinished_states_have_an_age_which_is_that_of_their_oldest() {
 }
 
 #[test]
-fn nothing_is_told_unless_every_task_has_an_owner_that_has_read_its_cases() {
-    let told = task(&[("open", 3, 50)]);
+fn cases_are_reported_only_after_every_task_has_loaded_them() {
+    let reported = task(&[("open", 3, 50)]);
     for workers in [
         &[][..],
-        &[json!({ "0": told })],
-        &[json!({ "0": told, "1": {} })],
+        &[json!({ "0": reported })],
+        &[json!({ "0": reported, "1": {} })],
     ] {
         assert_eq!(report(workers, &two_tasks(None)).cases, None, "{workers:?}");
         assert_eq!(scraped(workers), [""; 0]);
     }
-    let without_brokers = report(&[json!({ "0": told, "1": told })], &Reading::default());
+    let without_brokers = report(
+        &[json!({ "0": reported, "1": reported })],
+        &Reading::default(),
+    );
     assert_eq!(without_brokers.cases, None);
 }
 
@@ -227,7 +230,7 @@ fn a_source_record_that_a_case_refers_to_may_expire_before_its_dead_letter() {
     assert_eq!(
         expires(700, Some(TEN_MINUTES)),
         Some(450.0),
-        "what is lost expires no more"
+        "lost evidence cannot expire"
     );
     let a_day = Retention::Age(Duration::from_secs(86_400));
     for source in [
@@ -241,7 +244,7 @@ fn a_source_record_that_a_case_refers_to_may_expire_before_its_dead_letter() {
 }
 
 #[test]
-fn lost_cases_that_fill_a_bulletin_do_not_make_those_behind_them_look_safe() {
+fn a_heartbeat_full_of_lost_cases_does_not_hide_later_expiries() {
     let mut first = task(&[("open", 17, 100)]);
     first["cases"]["references"] = (0..16)
         .map(|minute| json!([ago(1_600 - 60 * minute), "open", 1]))
@@ -262,7 +265,7 @@ fn a_case_from_a_clock_that_is_ahead_has_no_age_below_zero() {
 }
 
 #[test]
-fn a_state_that_only_a_later_version_knows_hides_no_other() {
+fn an_unknown_case_state_is_ignored() {
     let cases = cases(
         &task(&[("later", 9, 500), ("open", 1, 50)]),
         &task(&[]),
@@ -275,7 +278,7 @@ fn a_state_that_only_a_later_version_knows_hides_no_other() {
 }
 
 #[test]
-fn a_scrape_has_every_count_and_only_the_times_that_there_are() {
+fn a_scrape_has_every_count_and_only_known_times() {
     let mut lines =
         scraped(&[json!({ "0": task(&[("open", 3, 50), ("stale", 2, 70)]), "1": task(&[]) })]);
     assert_eq!(

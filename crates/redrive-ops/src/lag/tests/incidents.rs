@@ -157,7 +157,7 @@ fn open_dead_letters_remain_an_incident_with_their_cause_after_calls_recover() {
 }
 
 #[test]
-fn a_few_failures_are_shown_and_are_no_incident() {
+fn a_few_failures_are_shown_without_an_incident() {
     let lag = report("wait 2", &[worker(&[(60, 97, 3, DOWN)])], 0);
     assert_eq!(
         (kind(&lag), lag.failure.unwrap().summary.as_str()),

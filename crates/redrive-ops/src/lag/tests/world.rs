@@ -173,7 +173,7 @@ impl World {
                     self.switches.clear();
                 }
                 ["stop"] => {
-                    self.board.hear(b"pay/0/0", None, now.mono);
+                    self.board.ingest(b"pay/0/0", None, now.mono);
                     self.play("killed");
                 }
                 ["look-anew"] => self
@@ -183,7 +183,7 @@ impl World {
                     switch @ ("killed" | "mute" | "outage" | "deaf" | "failing" | "limited"
                     | "unfetched" | "transactional" | "grown" | "leaderless" | "ahead"),
                 ] => drop(self.switches.insert(switch.to_owned())),
-                _ => panic!("`{step}` is no step"),
+                _ => panic!("`{step}` is not a step"),
             }
         }
     }
@@ -204,7 +204,7 @@ impl World {
             );
             self.worker.follow(&before, EVERY);
             if !self.is("mute") && !self.is("deaf") {
-                self.board.hear(
+                self.board.ingest(
                     b"pay/0/0",
                     Some(&serde_json::to_vec(&self.worker).unwrap()),
                     now.mono,
@@ -331,7 +331,7 @@ impl World {
             pipeline: &self.pipeline,
             now,
             reading,
-            crew: Crew::of(&live),
+            live_workers: Crew::of(&live),
             trouble,
         };
         let fetch = |peek: Peek| {

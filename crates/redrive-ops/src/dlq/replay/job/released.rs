@@ -43,10 +43,10 @@ fn every_field_of_a_released_job_is_read() {
 
 #[test]
 fn released_pause_resume_rate_and_cancel_entries_steer_a_job() {
-    let (mut board, mut steps) = (Board::default(), Vec::new());
+    let (mut table, mut steps) = (Board::default(), Vec::new());
     for (key, value) in entries() {
-        board.entries.insert(key.into(), value.into());
-        let job = board.job("unfinished", Timestamp::from_millis(0));
+        table.entries.insert(key.into(), value.into());
+        let job = table.job("unfinished", Timestamp::from_millis(0));
         steps.extend(job.map(|job| {
             (
                 job.state.as_str(),

@@ -22,14 +22,14 @@ fn headers(lines: &[&str]) -> HeaderMap {
 }
 
 /// The name of the authenticated user, or the error status.
-fn post(gate: &Gate, lines: &[&str]) -> Result<String, u16> {
-    gate.admit(&Method::POST, &headers(lines))
-        .map(|person| person.name)
+fn post(auth: &Gate, lines: &[&str]) -> Result<String, u16> {
+    auth.admit(&Method::POST, &headers(lines))
+        .map(|user| user.name)
         .map_err(|problem| problem.status.as_u16())
 }
 
 #[test]
-fn a_token_counts_in_the_header_or_in_the_cookie_of_this_app() {
+fn a_token_is_accepted_in_the_header_or_in_the_app_cookie() {
     for line in [
         "authorization: Bearer TOKEN",
         "authorization: bearer  TOKEN",
@@ -52,8 +52,8 @@ fn a_token_counts_in_the_header_or_in_the_cookie_of_this_app() {
 }
 
 #[test]
-fn without_tokens_only_names_of_this_machine_are_answered_and_nobody_is_admin() {
-    let gate = Gate::new("shop", None);
+fn without_tokens_only_loopback_hosts_are_accepted_and_nobody_is_admin() {
+    let auth = Gate::new("shop", None);
     for host in [
         "localhost",
         "LOCALHOST:9401",
@@ -61,8 +61,8 @@ fn without_tokens_only_names_of_this_machine_are_answered_and_nobody_is_admin() 
         "[::1]",
         "[::1]:9401",
     ] {
-        let person = gate.admit(&Method::GET, &headers(&[&format!("host: {host}")]));
-        assert_eq!(person.unwrap().role, Role::Operator, "{host}");
+        let user = auth.admit(&Method::GET, &headers(&[&format!("host: {host}")]));
+        assert_eq!(user.unwrap().role, Role::Operator, "{host}");
     }
     for host in [
         "evil.example:9401",
@@ -73,15 +73,15 @@ fn without_tokens_only_names_of_this_machine_are_answered_and_nobody_is_admin() 
         "ü",
     ] {
         assert_eq!(
-            post(&gate, &[JSON, &format!("host: {host}")]),
+            post(&auth, &[JSON, &format!("host: {host}")]),
             Err(403),
             "{host}"
         );
     }
-    assert_eq!(post(&gate, &[JSON]), Err(403));
+    assert_eq!(post(&auth, &[JSON]), Err(403));
     assert_eq!(
         post(
-            &gate,
+            &auth,
             &[JSON, "host: localhost", "x-forwarded-for: 10.0.0.1"]
         ),
         Err(403)
@@ -89,7 +89,7 @@ fn without_tokens_only_names_of_this_machine_are_answered_and_nobody_is_admin() 
 }
 
 #[test]
-fn what_another_site_or_port_has_a_browser_send_is_refused_with_any_token() {
+fn cross_origin_requests_are_refused_even_with_a_valid_token() {
     let from = |line| {
         post(
             &locked(),
@@ -126,7 +126,7 @@ fn what_another_site_or_port_has_a_browser_send_is_refused_with_any_token() {
 }
 
 #[test]
-fn the_cookie_is_kept_from_scripts_and_other_sites_and_from_plain_http_where_the_page_has_tls() {
+fn the_cookie_is_http_only_same_site_and_secure_over_https() {
     let cookie = |token, line| locked().cookie(token, &headers(&[line]))["set-cookie"].clone();
     assert_eq!(
         cookie(Some("t"), "origin: https://a"),

@@ -16,7 +16,7 @@ fn mask() -> Mask {
 }
 
 #[test]
-fn each_call_takes_the_role_that_may_see_and_do_all_of_it() {
+fn each_request_requires_the_highest_role_that_any_part_needs() {
     let calls = [
         ("ls", "", Role::Viewer),
         (
@@ -89,19 +89,25 @@ fn each_call_takes_the_role_that_may_see_and_do_all_of_it() {
 }
 
 #[test]
-fn the_filter_of_a_job_tells_nobody_what_they_may_not_see() {
+fn the_filter_of_a_job_is_masked_by_role() {
     let filter = Terms {
         header: vec!["tenant=a".to_owned(), "token=b".to_owned()],
         ..Terms::default()
     };
-    let told = |role| words_for(role, &filter, &mask()).join(" ");
-    assert_eq!(told(Role::Viewer), "--header=tenant=*** --header=token=***");
-    assert_eq!(told(Role::Operator), "--header=tenant=a --header=token=***");
-    assert_eq!(told(Role::Admin), "--header=tenant=a --header=token=b");
+    let shown = |role| filter_for_role(role, &filter, &mask()).join(" ");
+    assert_eq!(
+        shown(Role::Viewer),
+        "--header=tenant=*** --header=token=***"
+    );
+    assert_eq!(
+        shown(Role::Operator),
+        "--header=tenant=a --header=token=***"
+    );
+    assert_eq!(shown(Role::Admin), "--header=tenant=a --header=token=b");
 }
 
 #[test]
-fn what_is_not_understood_is_told_and_not_guessed_at() {
+fn invalid_requests_are_rejected_with_a_reason() {
     let bodies = [
         ("ls", "[]", "cannot be read"),
         (
@@ -118,7 +124,7 @@ fn what_is_not_understood_is_told_and_not_guessed_at() {
         (
             "close",
             r#"{"as":"recovered","note":"n"}"#,
-            "no closed state",
+            "not a closed state",
         ),
         ("close", r#"{"as":"wont-fix","note":" "}"#, "needs `note`"),
         (

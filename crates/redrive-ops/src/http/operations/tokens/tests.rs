@@ -5,7 +5,7 @@ const TOKEN: &str = "s3cret-s3cret-s3cret";
 const ITS_SHA256: &str = "4a3057fd3371720d01f5d351fecab0d7948fd22e15a5c2c2b92b0b2696d3eeca";
 
 #[test]
-fn a_token_names_its_person_whether_the_file_has_it_or_its_hash() {
+fn a_token_identifies_its_user_whether_stored_plain_or_hashed() {
     for secret in [
         format!("token = '{TOKEN}'"),
         format!("sha256 = '{ITS_SHA256}'"),
@@ -32,11 +32,14 @@ fn a_token_names_its_person_whether_the_file_has_it_or_its_hash() {
 }
 
 #[test]
-fn a_mistake_is_told_with_its_line_and_a_hint_and_never_with_a_token() {
+fn an_error_has_a_line_and_a_hint_and_never_quotes_a_token() {
     let mistakes = [
-        ("", "line 1: it names nobody"),
-        ("[ada]\nrole = 'admin'\ntoken = TOKEN", "line 3: no TOML"),
-        ("TOKEN = 'admin'", "line 1: this is no table"),
+        ("", "line 1: the file defines no users"),
+        (
+            "[ada]\nrole = 'admin'\ntoken = TOKEN",
+            "line 3: invalid TOML",
+        ),
+        ("TOKEN = 'admin'", "line 1: expected a table"),
         (
             "[ada]\nrole = 'TOKEN'",
             "line 2: `ada` has an unknown `role`",
@@ -65,16 +68,18 @@ fn a_mistake_is_told_with_its_line_and_a_hint_and_never_with_a_token() {
         ),
     ];
     for (text, expected) in mistakes {
-        let told = Tokens::read(&text.replace("TOKEN", TOKEN)).unwrap_err();
+        let message = Tokens::read(&text.replace("TOKEN", TOKEN)).unwrap_err();
         assert!(
-            told.contains(expected) && told.contains("\nhint: ") && !told.contains("s3cret"),
-            "{told}"
+            message.contains(expected)
+                && message.contains("\nhint: ")
+                && !message.contains("s3cret"),
+            "{message}"
         );
     }
 }
 
 #[test]
-fn the_mistakes_of_all_people_are_told_at_once() {
+fn the_errors_of_all_users_are_reported_together() {
     assert_eq!(
         Tokens::read("[b]\n[a]")
             .unwrap_err()
@@ -105,24 +110,24 @@ fn a_file_from_windows_is_read_and_a_role_may_have_any_letter_case() {
 }
 
 #[test]
-fn a_file_beyond_the_limit_is_refused_and_a_long_list_of_mistakes_is_cut() {
+fn an_oversized_file_is_refused_and_a_long_error_list_is_truncated() {
     let file = tempfile::NamedTempFile::new().unwrap();
     file.as_file().set_len(100 << 20).unwrap();
-    let told = Tokens::load(file.path()).unwrap_err().to_string();
+    let message = Tokens::load(file.path()).unwrap_err().to_string();
     assert!(
-        told.ends_with("it is larger than the limit of 1MiB"),
-        "{told}"
+        message.ends_with("it is larger than the limit of 1MiB"),
+        "{message}"
     );
     assert!(
         Tokens::read(&"[a]\n".repeat(15_001))
             .unwrap_err()
             .contains("limit of 30000 keys")
     );
-    let told =
+    let message =
         Tokens::read(&(0..100).map(|n| format!("[p{n}]\n")).collect::<String>()).unwrap_err();
-    assert_eq!(told.matches("\nline ").count(), 25);
+    assert_eq!(message.matches("\nline ").count(), 25);
     assert!(
-        told.ends_with("the first 25 of 100 problems are shown"),
-        "{told}"
+        message.ends_with("the first 25 of 100 problems are shown"),
+        "{message}"
     );
 }
