@@ -54,7 +54,7 @@ fn an_old_key_is_forgotten_for_good_while_a_young_and_a_live_one_are_remembered(
     assert_eq!(process.end().code(), Some(0));
     let (_, told, _) = redrive(&text, &["versions", "old", "live"]);
     for words in [
-        "`old`  nothing is known of it; keys are forgotten after 70m",
+        "`old`  no state found; keys are forgotten after 70m",
         "kept     until 2",
         " -f ",
     ] {

@@ -6,7 +6,7 @@ use crate::probe::Probes;
 use crate::process::eventually;
 use crate::scene::{Plan, Scene};
 
-const TOLD: &str = "a transaction has been under way for long";
+const TOLD: &str = "a long-running transaction is blocking";
 
 #[test]
 fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
@@ -22,7 +22,7 @@ fn a_commit_that_does_not_return_is_told_once_and_noted_until_it_does() {
     let (process, words) = scene.run_heard_to(0, &orders);
     scene.send(200, Plan::mixed);
     eventually("the transactor stands", || parked.exists());
-    let noted = "has a transaction under way for ";
+    let noted = "has had a transaction in progress for ";
     eventually("it is noted", || probes.says("/ready", 200, noted));
     eventually("it is told", || words.said().contains(TOLD));
     assert!(probes.says("/live", 200, ""), "too early for a restart");
@@ -54,7 +54,7 @@ fn a_process_that_is_told_to_end_does_not_wait_for_ever_for_such_a_call() {
     eventually("the transactor stands", || parked.exists());
     assert_eq!(process.end().code(), Some(1), "{}", words.said());
     assert!(
-        words.said().contains("has not returned and is left behind"),
+        words.said().contains("did not return and was abandoned"),
         "{}",
         words.said()
     );

@@ -98,7 +98,7 @@ impl Operated {
         self.says(
             &["resume", "--yes"],
             0,
-            "obeyed by 2 of 2 tasks\nnext: redrive status",
+            "applied by 2 of 2 tasks\nnext: redrive status",
         );
         eventually("the rest is handled", || self.outputs() >= outputs);
         self.says(&["status"], 0, &format!("  {status}: "));
@@ -130,7 +130,7 @@ fn a_pause_outlives_everything(draft: &Draft) {
     let process = Binary::run(&it.text, 0);
     it.send(0..5);
     eventually("it works", || it.outputs() == 5);
-    it.says(&PAUSE, 0, "obeyed by 2 of 2 tasks");
+    it.says(&PAUSE, 0, "applied by 2 of 2 tasks");
     it.send(5..20);
     process.kill();
     let process = Binary::run(&it.text, 0);
@@ -165,7 +165,7 @@ fn a_pause_outlives_a_kill_and_the_offsets_of_its_group_under_a_guard() {
 fn a_pause_that_is_asked_while_no_worker_runs_lets_no_record_through() {
     let it = Operated::of(&draft().protocol("consumer"));
     it.send(0..100);
-    it.says(&PAUSE, 1, "obeyed by 0 of 2 tasks\ntasks 0-1  queued: ");
+    it.says(&PAUSE, 1, "applied by 0 of 2 tasks\ntasks 0-1  queued: ");
     let process = Binary::run(&it.text, 0);
     it.assert_paused(100);
     it.resume_until(100, "OK", process);
@@ -202,7 +202,7 @@ fn sighup_changes_the_rate_and_names_what_needs_a_restart() {
     let faster = it.text.replace("4/s", "5000/s");
     process.reload(&format!("{faster}x = {{ token = 'sesame }}\n"));
     eventually("the file is refused", || {
-        words.said().contains("is not reloaded")
+        words.said().contains("file not reloaded")
     });
     assert!(
         words.said().contains("code=syntax") && !words.said().contains("sesame"),
@@ -238,7 +238,7 @@ fn a_worker_that_gets_no_new_partition_has_less_of_the_rate_when_the_source_grow
     let _process = Binary::run(&it.text, 0);
     it.rates_are(&[30.0, 30.0]);
     grow(Kafka::shared(), it.pipeline.source.as_str(), 3);
-    it.says(&PAUSE, 1, "obeyed by 2 of 3 tasks\ntask 2  not asked: ");
+    it.says(&PAUSE, 1, "applied by 2 of 3 tasks\ntask 2  not sent: ");
     draft.apply(Kafka::shared());
     it.rates_are(&[20.0, 40.0]);
     it.says(&["status"], 1, "PAUSED: only partly, 2 of 3 tasks");

@@ -152,7 +152,7 @@ fn a_task_that_is_full_says_so() {
         0,
     );
     eventually("it is told", || {
-        probes.says("/ready", 200, "as much is held as may be")
+        probes.says("/ready", 200, "held-record limit reached")
     });
     let counts = |line: &str| {
         line.starts_with("redrive_blocked_seconds")
@@ -183,7 +183,7 @@ fn a_key_goes_on_whose_copy_was_deleted_from_its_tier() {
         words
             .said()
             .lines()
-            .any(|line| line.contains("in no tier") && line.contains(&origin))
+            .any(|line| line.contains("missing from the retry topics") && line.contains(&origin))
     );
 }
 

@@ -140,7 +140,7 @@ fn whoever_waits_for_a_name_that_is_taken_says_so_once_and_until_it_has_it() {
     let counted = probes.ask("/metrics").unwrap().text;
     let waited = |line: &str| line.contains("by=\"member-name\"") && !line.ends_with(" 0");
     assert!(counted.lines().any(waited), "{counted}");
-    let told = "the group has a member of this name";
+    let told = "group instance id is in use";
     assert_eq!(words.said().matches(told).count(), 1, "{}", words.said());
     assert_eq!(second.end().code(), Some(0));
     let report = scene.audit();

@@ -30,9 +30,9 @@ fn a_refused_login_ends_the_process_as_bad_configuration_and_says_where_to_look(
         );
     let (code, words) = Binary::fails(&draft.text(&kafka));
     assert_eq!(code, Some(2), "{words}");
-    assert!(words.contains("the brokers refuse the login"), "{words}");
+    assert!(words.contains("authentication failed"), "{words}");
     assert!(
-        words.contains("hint: look at `sasl.*` and `ssl.*`"),
+        words.contains("hint: check `sasl.*` and `ssl.*`"),
         "{words}"
     );
     assert!(!words.contains("hunter2"), "{words}");

@@ -93,7 +93,7 @@ fn a_source_that_vanishes_is_told_and_read_again_when_it_is_back() {
     });
 
     kafka.delete(pipeline.source.as_str());
-    eventually("it says so", || said("the topic of a lane is gone"));
+    eventually("it says so", || said("lane topic was deleted"));
     kafka.create(pipeline.source.as_str(), 1, &[("retention.ms", "-1")]);
     write(kafka, pipeline, 20..30);
     eventually("the new ones are handled", || {

@@ -304,7 +304,7 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
             "ls",
             json!({ "values": true }),
             403,
-            "seeing values takes the role `operator`, and `vic` is `viewer`",
+            "seeing values requires the role `operator`, and `vic` is `viewer`",
         ),
         (
             "vic",
@@ -332,7 +332,7 @@ fn each_role_sees_and_does_its_own_and_each_action_or_refusal_is_one_line_of_the
             "show",
             json!({ "case": case, "unmask": true }),
             403,
-            "unmasking takes the role `admin`",
+            "unmasking requires the role `admin`",
         ),
         (
             "olga",
@@ -474,7 +474,7 @@ fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_r
         ("click", "Dead letters"),
         ("click", &shop.case(0)),
         ("click", "Show values"),
-        ("see", "teapot.* Time line .* written to the source"),
+        ("see", "teapot.* Timeline .* written to the source"),
         ("lack", CARD),
         ("lack", SECRET),
         ("lack", &token("olga")),
@@ -507,7 +507,7 @@ fn a_replay_that_is_begun_on_the_page_outlives_its_request_and_its_process_and_r
 
     let _worker = shop.run(&shop.texts[1]);
     does(&[
-        ("click", "Go on here"),
+        ("click", "Resume here"),
         ("see", "done 4 of 4 sent .* 4 recovered"),
         ("click", "Pipelines"),
         ("see", "0 open 4 recovered"),

@@ -149,7 +149,7 @@ fn a_killed_growth_starts_no_task_and_once_it_is_finished_held_records_are_relea
     assert_eq!(scene.run(&[], Some("after-begin=kill")).0, None);
     scene.worker_says("a growth is not finished", 3);
     scene.grow_source(5);
-    scene.tells(&[], 1, "yet more partitions");
+    scene.tells(&[], 1, "still more partitions");
     scene.tells(&[], 0, "5 partitions");
     scene.tells(&["--dry-run"], 0, ": 0 of 2500 keys move");
     scene.send(&["1", "2"]);
@@ -191,7 +191,7 @@ fn a_growth_waits_for_unread_records_and_after_it_old_versions_of_keys_in_values
     Kafka::shared().produce(own.tiers[0].topic.name.as_str(), Some(1), &[(None, None)]);
     scene.tells(&[], 2, "records wait: `1` in");
     scene.partitioner[0] = "java";
-    scene.tells(&[], 2, "cannot have put them");
+    scene.tells(&[], 2, "would not have chosen");
 }
 
 #[test]

@@ -153,7 +153,7 @@ fn a_tier_that_was_taken_out_can_be_deleted_once_it_is_empty() {
     let before = draft.made(kafka);
     let tier = before.pipelines[0].tiers[0].topic.name.clone();
     let draft = draft.tiers(&["10m"]);
-    assert!(plan(&draft, kafka).contains("nothing waits: it can be deleted"));
+    assert!(plan(&draft, kafka).contains("no pending records: it can be deleted"));
 
     kafka.delete(tier.as_str());
 

@@ -218,7 +218,7 @@ fn the_log_follows_the_level_of_the_file_names_the_trace_and_tells_of_a_dead_col
         if round > 0 {
             process.reload(&format!("{text}{log}"));
             eventually("it is reloaded", || {
-                lines(&words, "is reloaded").len() == round
+                lines(&words, "topology file reloaded").len() == round
             });
         }
         send(&draft, "a", &TRACED);

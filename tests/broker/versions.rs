@@ -127,7 +127,7 @@ fn a_gap_is_shown_listed_and_nothing_wrong_and_a_key_on_two_partitions_is_found(
         (code, stdout.as_str()),
         (
             Some(0),
-            format!("`{state}`: 2 keys, nothing wrong\n").as_str()
+            format!("`{state}`: 2 keys, no problems\n").as_str()
         )
     );
     process.end().expect("a clean end");
@@ -212,7 +212,7 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
     let (code, stdout, stderr) = skip(&[KEY, "--to", "11"]);
     assert_eq!((code, unexpected(&stderr)), (Some(0), None));
     assert!(
-        stdout.contains("would be asked: skip-versions `order 7` to 11  (by grace)"),
+        stdout.contains("would send: skip-versions `order 7` to 11  (by grace)"),
         "{stdout}"
     );
     assert!(
@@ -232,7 +232,7 @@ fn a_skip_frees_what_follows_and_what_comes_after_all_is_stale() {
     let (code, stdout, stderr) = skip(&["nobody", "--to", "9", "--yes"]);
     assert_eq!((code, stdout.as_str()), (Some(2), ""), "{stderr}");
     assert!(
-        stderr.contains("nothing is known of the key `nobody`\nhint: "),
+        stderr.contains("no state found for key `nobody`\nhint: "),
         "{stderr}"
     );
 

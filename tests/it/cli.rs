@@ -145,7 +145,7 @@ fn a_command_needs_a_topology_file() {
         assert_eq!((code, stdout.as_str()), (2, ""), "{command:?}");
         assert_eq!(
             stderr,
-            "error: no topology file is named\nhint: -f FILE, or REDRIVE_TOPOLOGY\n"
+            "error: no topology file given\nhint: pass -f FILE, or set REDRIVE_TOPOLOGY\n"
         );
     }
 }
@@ -199,7 +199,7 @@ fn run_refuses_what_it_cannot_run_before_it_connects() {
     ]));
     assert_eq!(code, 2);
     assert!(
-        stderr.starts_with("error: `loud=very` is no log level: "),
+        stderr.starts_with("error: `loud=very` is not a valid log level: "),
         "{stderr}"
     );
 }
@@ -256,11 +256,11 @@ fn what_resume_cannot_ask_ends_with_2_and_says_why() {
     for (arguments, why) in [
         (
             &["--accept-repeats", "payments/0/9"][..],
-            "no `topic/partition/from-to`",
+            "expected `topic/partition/from-to`",
         ),
         (
             &["--accept-repeats", "payments/0/9-9"],
-            "no `topic/partition/from-to`",
+            "expected `topic/partition/from-to`",
         ),
         (
             &["--accept-repeats", "orders/0/0-9"],
@@ -312,8 +312,8 @@ fn resume_says_what_it_would_ask_and_touches_no_broker_until_it_is_told_yes() {
     assert_eq!(
         lines,
         [
-            "task 0  would be asked: accept-repeats shop.payments.retry.5s/0/3-4  (by ada)",
-            "task 1  would be asked: accept-repeats payments/1/0-9  (by ada)",
+            "task 0  would send: accept-repeats shop.payments.retry.5s/0/3-4  (by ada)",
+            "task 1  would send: accept-repeats payments/1/0-9  (by ada)",
             &format!(
                 "next: redrive resume payments --accept-repeats payments/1/0-9 --accept-repeats \
              shop.payments.retry.5s/0/3-4 --by=ada -f {} --yes",
@@ -332,7 +332,7 @@ fn the_dry_run_of_pause_and_resume_ends_with_the_whole_command() {
             command, "-f", path, "--by", "ada l", "--ticket", "OPS-1",
         ]));
         let expected = format!(
-            "every task of `payments` would be asked: {command}  (by ada l)\n\
+            "would send `{command}` to every task of `payments`  (by ada l)\n\
              next: redrive {command} payments --by='ada l' --ticket=OPS-1 -f {path} --yes\n"
         );
         assert_eq!(told, (0, expected, String::new()));
@@ -353,7 +353,7 @@ fn an_id_that_no_request_has_is_bad_input() {
             id,
         ]));
         assert_eq!(code, 2, "{id}");
-        assert!(stderr.contains("no id of a request"), "{id}: {stderr}");
+        assert!(stderr.contains("not a request id"), "{id}: {stderr}");
     }
 }
 
@@ -370,15 +370,15 @@ fn what_versions_cannot_look_for_ends_with_2_and_says_why() {
         (
             &plain,
             &["order-7"][..],
-            "`payments` keeps nothing of keys\nhint: `guard`",
+            "`payments` has no per-key state\nhint: set `guard`",
         ),
-        (&plain, &["verify"], "keeps nothing of keys"),
+        (&plain, &["verify"], "has no per-key state"),
         (
             &counting,
             &["order-7", "--pipeline", "refunds"],
             "there is no pipeline `refunds`",
         ),
-        (&counting, &["%%", "--base64"], "`%%` is no base64"),
+        (&counting, &["%%", "--base64"], "`%%` is not valid base64"),
         (&counting, &[], "<KEY>"),
         (&counting, &["skip", "order-7"], "--to"),
         (&counting, &["skip", "order-7", "--to", "x"], "--to"),
@@ -390,12 +390,12 @@ fn what_versions_cannot_look_for_ends_with_2_and_says_why() {
         (
             &latest,
             &["skip", "order-7", "--to", "7", "--by", "ada"],
-            "`payments` counts no versions\nhint: ",
+            "`payments` has no version gaps to skip\nhint: ",
         ),
         (
             &counting,
             &["ls"],
-            "which keys are to be listed is not said",
+            "no keys selected",
         ),
         (
             &counting,

@@ -70,11 +70,11 @@ fn malformed() -> Vec<(Value, Vec<u8>, &'static str)> {
             "far more values than bytes",
         ),
         (doubling, Vec::new(), "far more values than bytes"),
-        (list, vec![2; 1_000_000], "no more than 512 others"),
+        (list, vec![2; 1_000_000], "at most 512 levels deep"),
         (
             record("A", &[("b", record("B", &[("a", json!("A"))]))]),
             Vec::new(),
-            "no more than 512 others",
+            "at most 512 levels deep",
         ),
         (
             decimal,

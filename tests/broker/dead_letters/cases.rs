@@ -19,7 +19,7 @@ fn dead_letters_are_listed_grouped_shown_and_traced() {
     has(
         &incident.says(0, "dlq ls"),
         &[
-            "no case of the last 24 hours is open",
+            "no open cases in the last 24 hours",
             "next: redrive dlq groups",
         ],
     );
@@ -125,7 +125,7 @@ fn a_case_has_one_owner_and_every_action_one_line_in_the_audit() {
     let [one, two, three] = [0, 1, 2].map(|offset| incident.case(offset, 1));
     has(
         &incident.says(0, &format!("dlq claim {one} --by ada")),
-        &["1 would be obeyed", "nothing was done"],
+        &["1 would be applied", "nothing was changed"],
     );
     assert_eq!(incident.states(), json!({ "open": 3 }));
     incident.says(0, &format!("dlq claim {one} --by ada --yes"));
@@ -199,7 +199,7 @@ fn a_case_whose_dead_letter_is_deleted_is_listed_and_can_be_closed() {
     assert_eq!(incident.lines(0, "dlq ls --state evidence-lost").len(), 2);
     has(
         &incident.says(0, "dlq groups"),
-        &["2 dead letters await a person", "evidence-lost"],
+        &["2 dead letters are unresolved", "evidence-lost"],
     );
     has(
         &incident.says(0, &format!("dlq show {}", incident.case(0, 1))),

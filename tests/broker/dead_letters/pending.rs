@@ -27,7 +27,7 @@ fn a_waiting_record_is_expedited_or_cancelled_and_its_tier_passes_over_it() {
     );
     has(
         &incident.says(0, &format!("pending expedite {third}")),
-        &["1 would be obeyed"],
+        &["1 would be applied"],
     );
 
     incident.says(0, &format!("pending expedite {third} --yes"));

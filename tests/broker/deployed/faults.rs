@@ -37,7 +37,7 @@ fn a_wrong_password_ends_every_container_as_bad_configuration() {
     let run = |release: &Release| release.exec(&["run"]);
     for container in [Release::hook, Release::init_containers, Release::test, run] {
         let (clock, ending) = (Stopwatch::start(), container(&release));
-        ending.is(2, "the brokers refuse the login");
+        ending.is(2, "authentication failed");
         assert!(!ending.words.contains("hunter2"), "{ending:?}");
         assert_within("a wrong password is told", clock.seconds(), SECONDS);
     }

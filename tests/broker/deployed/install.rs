@@ -126,7 +126,7 @@ fn canaries_come_through_a_tier_leave_no_lag_and_call_no_handler() {
         json!({}),
     );
     // It would fail by itself after 55 s.
-    release.test().is(0, "its worker has ended in order");
+    release.test().is(0, "worker shut down gracefully");
 
     thread::scope(|scope| {
         (0..2).for_each(|_| drop(scope.spawn(|| release.test().is(0, "no lag is left"))))
@@ -150,6 +150,6 @@ fn a_canary_without_brokers_says_in_time_how_far_it_has_come() {
     let release = Release::of(&topology, &[], json!({ "canary": { "timeoutSeconds": 2 } }));
     release.test().is(
         1,
-        "has not come this far within `2` s: its topics are there",
+        "did not reach this step within 2 s: topics exist",
     );
 }

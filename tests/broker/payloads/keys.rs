@@ -56,7 +56,7 @@ fn avro_keys_are_shown_and_matched_decoded() {
         .map(|key| &key["key"])
         .collect();
     assert_eq!(keys, ["b", "c", "c"]);
-    assert!(versions(1, "e").0.contains("nothing is known"));
+    assert!(versions(1, "e").0.contains("no state found"));
     assert!(
         versions(0, "skip b --to 2 --by someone")
             .0

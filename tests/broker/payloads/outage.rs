@@ -138,7 +138,7 @@ fn no_gap_ends_while_what_fills_it_waits_and_held_records_wait_for_their_own_sch
     let _process = Binary::run(&text, 0);
     at_least(1, &draft.output_topic());
     eventually("the held one waits", || {
-        probes.says("/ready", 200, "does not give schema `2`")
+        probes.says("/ready", 200, "cannot fetch schema `2`")
     });
     registry.has(2, SCHEMA);
     let values: Vec<_> = at_least(2, &draft.output_topic())

@@ -217,9 +217,9 @@ fn a_single_object_is_read_by_the_schemas_of_the_topology_without_a_registry() {
             .event_id,
         text("z")
     );
-    let unknown = "unknown-schema: the value names schema `0x0000000000000009`, which is none of `decode-schemas`";
+    let unknown = "unknown-schema: the value names schema `0x0000000000000009`, which is not in `decode-schemas`";
     assert_eq!(told(lab.read(single(9))), unknown);
-    assert!(told(lab.read(record(framed(7, &[])))).ends_with("which takes a `schema-registry`"));
+    assert!(told(lab.read(record(framed(7, &[])))).ends_with("which requires a `schema-registry`"));
 }
 
 const ANSWER: &str = r#"{"type":"record","name":"Answer","fields":[
@@ -253,7 +253,7 @@ fn what_json_leaves_out_is_the_default_or_null_and_a_union_takes_a_value_as_it_i
 fn json_that_would_lose_something_is_refused_by_its_place_and_without_its_values() {
     for (json, expected) in [
         ("secret", "it should be JSON"),
-        ("{}", "`id` should be there"),
+        ("{}", "`id` should be present"),
         (
             r#"{"id":2147483648}"#,
             "`id` should be a whole number of 32 bits",

@@ -26,7 +26,7 @@ fn no_fault_makes_a_record_poison_and_none_is_remembered() {
         let words = lab.hindered(record(framed(7, &[])));
         assert!(
             words.starts_with(&format!(
-                "the registry does not give schema `7`: {}",
+                "cannot fetch schema `7`: {}",
                 registry.url
             )),
             "{words}"
